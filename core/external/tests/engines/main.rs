@@ -2,23 +2,21 @@
 #![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
 
 mod host;
+mod proxy;
 #[path = "../../../runtime/tests/support/slow.rs"]
 mod slow;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_engine::{Block, Failure, Position, Reply, Request, Seen, Snapshot, contract};
 use diwan_external::{Address, Client, CopyError, copy};
+use proxy::Proxy;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use support::{Etcd, PgBouncer, Postgres, wanted};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -91,56 +89,6 @@ async fn eventually(client: &Client, log: &str, request: Request) -> Reply {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     panic!("the engine does not come back");
-}
-
-/// Between a client and an engine: hands on, until it is told to swallow what comes back.
-#[derive(Clone, Default)]
-struct Proxy {
-    port: u16,
-    swallows: Arc<AtomicBool>,
-    connections: Arc<Mutex<JoinSet<()>>>,
-}
-
-impl Proxy {
-    async fn start(to: u16) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = Self {
-            port: listener.local_addr().unwrap().port(),
-            ..Self::default()
-        };
-        let serving = proxy.clone();
-        tokio::spawn(async move {
-            loop {
-                let (near, _) = listener.accept().await.unwrap();
-                let far = TcpStream::connect(("127.0.0.1", to)).await.unwrap();
-                let handing = hand_on(near, far, serving.swallows.clone());
-                serving.connections.lock().unwrap().spawn(handing);
-            }
-        });
-        proxy
-    }
-
-    /// All connections die, and new ones work.
-    fn cut(&self) {
-        self.connections.lock().unwrap().abort_all();
-        self.swallows.store(false, SeqCst);
-    }
-}
-
-async fn hand_on(mut near: TcpStream, mut far: TcpStream, swallows: Arc<AtomicBool>) {
-    let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (near.split(), far.split());
-    let back = async {
-        let mut buffer = [0; 4096];
-        while let Ok(bytes @ 1..) = far_in.read(&mut buffer).await {
-            if !swallows.load(SeqCst) && near_out.write_all(&buffer[..bytes]).await.is_err() {
-                break;
-            }
-        }
-    };
-    tokio::select! {
-        _ = tokio::io::copy(&mut near_in, &mut far_out) => {}
-        () = back => {}
-    }
 }
 
 /// A connection that dies between request and reply: unknown, and it was carried out.
