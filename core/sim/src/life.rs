@@ -87,6 +87,9 @@ impl World {
         config.seed =
             options.seed ^ (node as u64) << 32 ^ (group as u64) << 40 ^ it.life << 48 ^ 0x5eed;
         config.lease_reads = options.lease_reads;
+        // One world in seven elects as Diwan's nodes do, the others as JRaft's.
+        config.blank_abstains = options.seed.is_multiple_of(7);
+        config.begins_with_all = config.blank_abstains;
         config.append_timeout = Duration::from_millis(700);
         config.install_timeout = Duration::from_secs(5);
         config.cache_bytes_max = 4_000;

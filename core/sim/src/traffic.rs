@@ -276,6 +276,7 @@ impl World {
             Ok(()) => {}
             Err(StepError::NoRequest(_)) => self.counts.add("answers nobody waited for"),
             Err(StepError::NotMember(_)) => self.counts.add("requests of non-members"),
+            Err(StepError::Blank(_)) => self.counts.add("votes refused by blank members"),
             // Of one that led before the group became this member alone.
             Err(StepError::OwnLog { .. }) => self.counts.add("requests of former leaders"),
             Err(error) => self.violated(format!("node {node} refuses a message: {error}")),

@@ -3,7 +3,7 @@
 use diwan_sim::{Counts, Options, run};
 
 /// Everything that must have happened at least once in the fixed worlds: a fault that never comes proves nothing.
-const HAPPENS: [&str; 56] = [
+const HAPPENS: [&str; 57] = [
     "batches of several groups",
     "batches of several groups doubled",
     "batches of several groups lost",
@@ -58,6 +58,7 @@ const HAPPENS: [&str; 56] = [
     "torn tails cut",
     "transfers",
     "transfers failed",
+    "votes refused by blank members",
     "writes by way of the reserve",
     "writes refused by a full disk",
 ];
@@ -77,9 +78,9 @@ fn live_through(seeds: impl Iterator<Item = u64>) -> Counts {
 
 #[test]
 fn fixed_worlds_hold_and_everything_happens_in_them() {
-    // Beyond the first ones: several groups that may be silent, a group of one member that nobody found who guessed, and votes so
-    // late that they make a leader of a term that is over.
-    let total = live_through((0..64).chain([95, 605_463_255, 955_001_082]));
+    // Beyond the first ones: several groups that may be silent, a group of one member that nobody found who guessed, votes so
+    // late that they make a leader of a term that is over, and a member that starts after the first leader has gone.
+    let total = live_through((0..64).chain([95, 1785, 605_463_255, 955_001_082]));
     for name in HAPPENS {
         assert!(total.get(name) > 0, "no {name} in the fixed worlds");
     }
