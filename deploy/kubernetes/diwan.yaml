@@ -33,6 +33,9 @@ data:
   diwan.toml: |
     peers = ["diwan-0.diwan-nodes:8701", "diwan-1.diwan-nodes:8701", "diwan-2.diwan-nodes:8701"]
     listen = "0.0.0.0:8701"
+    [raft]
+    # Two pods that have lost their volumes must not begin a second cluster.
+    begin_with_all = true
     [log]
     format = "json"
     [cluster]

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::{diwan, said};
@@ -159,6 +160,112 @@ fn a_node_that_has_lost_its_disk_elects_nobody_who_lacks_a_write() {
     for node in [&behind, &empty] {
         assert!(node.until(&format!("GET {ITEM}"), "").contains("precious"));
     }
+}
+
+#[test]
+fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
+    let root = tempfile::tempdir().unwrap();
+    let ([mut keeper, mut loser, mut behind], start) = three(root.path());
+    behind.kill();
+    let precious = format!(r#"{{"content":"{}"}}"#, "precious".repeat(100_000));
+    keeper.until(&format!("PUT {ITEM}"), &precious);
+    keeper.until(&format!("GET {ITEM}"), "");
+    keeper.kill();
+    loser.kill();
+    let mut slow = diwan();
+    slow.env("DIWAN__LIMITS__SNAPSHOT_BYTES_PER_SECOND", "100");
+    slow.env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
+    // Together they have it applied, so that the snapshot holds it.
+    let mut keeper = Server::start_by(slow, &keeper.data, &keeper.host, &[]);
+    let mut loser = start(&loser.data, &loser.host);
+    keeper.until_ready();
+    keeper.until("POST /raft/config/snapshot", "");
+    loser.kill();
+    let mut behind = start(&behind.data, &behind.host);
+    let empty = start(&root.path().join("empty"), &loser.host);
+    empty.until_says("GET /readyz", "config: has 0 of");
+    let fetches = format!("{} fetches a snapshot", empty.name());
+    let status = keeper.until_says("GET /cluster", &fetches);
+    assert!(status.contains("no node may fail now"), "{status}");
+
+    keeper.kill();
+    // It forgets what it has heard, and stands again and again.
+    behind.kill();
+    let behind = start(&behind.data, &behind.host);
+    let began = Instant::now();
+    let stands = "diwan_raft_pre_votes_total{group=\"config\"} ";
+    let times = |metrics: &str| metrics.split(stands).nth(1)?.lines().next()?.parse().ok();
+    while times(&behind.until("GET /metrics", "")) < Some(5_u32) {
+        assert!(began.elapsed() < PATIENCE, "{}", behind.logged());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let _keeper = start(&keeper.data, &keeper.host);
+    for node in [&behind, &empty] {
+        node.until_says(&format!("GET {ITEM}"), "precious");
+    }
+}
+
+#[test]
+fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
+    let root = tempfile::tempdir().unwrap();
+    let hosts = [(); 3].map(|()| free_host());
+    let names = hosts.clone().map(|host| host + ":8701");
+    let start = |host: &str| {
+        let mut program = diwan();
+        program.env("DIWAN__RAFT__BEGIN_WITH_ALL", "true");
+        let peers = ["--peers", &names.join(",")];
+        Server::start_by(program, &root.path().join(host), host, &peers)
+    };
+    let mut first = Server::start(root.path(), &hosts[0], &[]);
+    first.until(&format!("PUT {ITEM}"), r#"{"content":"precious"}"#);
+    first.kill();
+    let others = [start(&hosts[1]), start(&hosts[2])];
+    others[0].until_logged("no connection to a member", 1);
+    // Several election timeouts.
+    std::thread::sleep(Duration::from_secs(2));
+    let first = start(&hosts[0]);
+    first.until_ready();
+    for other in &others {
+        assert!(
+            !other.logged().contains("role=Leader"),
+            "{}",
+            other.logged()
+        );
+        first.done(&["cluster", "add", &other.name()]);
+        other.until_says(&format!("GET {ITEM}"), "precious");
+    }
+}
+
+/// As a pod does.
+#[test]
+fn a_member_comes_back_at_another_address() {
+    let root = tempfile::tempdir().unwrap();
+    let (hosts, stays) = (root.path().join("hosts"), free_host());
+    let with_names = || {
+        let mut command = Command::new("unshare");
+        let inside = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
+        command.args(["--user", "--map-root-user", "--mount", "sh", "-c", inside]);
+        command.arg(&hosts).arg(diwan().get_program());
+        command
+    };
+    let move_to = |host: &str| fs::write(&hosts, format!("{host} pod.test\n")).unwrap();
+    let before = free_host();
+    move_to(&before);
+    let version = with_names().arg("--version").output();
+    if !version.is_ok_and(|it| it.status.success()) {
+        return println!("skipped: no names of one's own here");
+    }
+    let peers = format!("{stays}:8701,pod.test:8701");
+    let data = root.path().join("stays");
+    let first = Server::start_by(with_names(), &data, &stays, &["--peers", &peers]);
+    for host in [before, free_host()] {
+        move_to(&host);
+        let more = ["--peers", &peers, "--node", "pod.test:8701"];
+        let pod = Server::start_by(with_names(), &root.path().join("pod"), &host, &more);
+        pod.until_ready();
+        first.until_ready();
+    }
+    first.until_logged("a member has another address", 1);
 }
 
 #[test]

@@ -89,6 +89,18 @@ impl Server {
         }
     }
 
+    /// Asks until the answer, whatever its code, has this text in it.
+    pub(crate) fn until_says(&self, request: &str, text: &str) -> String {
+        let began = Instant::now();
+        loop {
+            match self.ask(request, "") {
+                Some((_, body)) if body.contains(text) => return body,
+                other => assert!(began.elapsed() < PATIENCE, "{text}: {other:?}"),
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     /// All roles answer.
     pub(crate) fn until_ready(&self) {
         self.until("GET /readyz", "");

@@ -61,6 +61,14 @@ impl Scribe {
         self.ahead
     }
 
+    /// The same as of `now`, if this replica leads.
+    pub fn ahead_at(&self, now: Clocks) -> i64 {
+        match &self.leadership {
+            Some((_, clock)) => clock.clone().stamp(now.monotonic, now.wall).ahead,
+            None => self.ahead,
+        }
+    }
+
     /// What goes into the log for a command, and by how many microseconds the wall clock is ahead if that is news.
     /// # Errors
     /// The log is plain and this is no command, or the replica does not lead: one that was elected and has not applied

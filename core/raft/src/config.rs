@@ -55,6 +55,7 @@ pub struct Config {
     pub lease_reads: bool,
     /// Whether a member that has never been in a term refuses candidates that have a log. It may have lost its disk, and its vote would
     /// elect one that lacks what it had acknowledged. The price: a member that starts late is of no use until a leader has reached it.
+    /// From then on it refuses those who lack what a leader has called committed, also before it has that itself.
     pub blank_abstains: bool,
     /// Whether a member with an empty log stands only if all voters would elect it: one of them may have a log of this name from before.
     pub begins_with_all: bool,

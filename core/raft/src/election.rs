@@ -5,7 +5,7 @@ use crate::peer::{PeerId, Priority};
 use crate::raft::{Raft, Role};
 use crate::ready::StepError;
 use crate::time::Time;
-use crate::{bug, invariant};
+use crate::{LogId, bug, invariant};
 
 impl Raft {
     /// No leader was heard of, or an election found no winner.
@@ -14,7 +14,7 @@ impl Raft {
         if self.leader_id.take().is_some() {
             self.tell_role();
         }
-        let is_sound = self.contradicted_at.is_none();
+        let is_sound = self.contradicted_at.is_none() && !self.lacks_commits(self.last_id());
         if !is_sound || !self.may_stand() || self.fetch.is_some() || !self.priority_allows() {
             if self.role != Role::Follower {
                 self.become_follower(self.hard_state.term, None);
@@ -148,6 +148,12 @@ impl Raft {
         self.config.blank_abstains && self.hard_state.term == 0
     }
 
+    /// Whether a log that ends so lacks what this member has heard to be committed.
+    fn lacks_commits(&self, last: LogId) -> bool {
+        self.catching_up
+            .is_some_and(|known| last.term < known.term || last.index < known.index)
+    }
+
     pub(crate) fn on_vote_request(
         &mut self,
         from: &PeerId,
@@ -167,6 +173,7 @@ impl Raft {
             return Err(StepError::Blank(from.clone()));
         }
         let (term, last) = (self.hard_state.term, self.last_id());
+        let has_enough = request.last >= last && !self.lacks_commits(request.last);
         if request.pre_vote {
             // One that this member does not know may be known to entries that this member lacks: JRaft refuses it, and a
             // group whose members each lack the other's newest configuration then never elects anybody (world 1075).
@@ -181,7 +188,7 @@ impl Raft {
             let granted = !self.follows_living_leader()
                 && self.now >= self.abstain_until
                 && request.term >= term
-                && request.last >= last;
+                && has_enough;
             return answer(self, granted);
         }
         if request.term < term {
@@ -202,7 +209,7 @@ impl Raft {
             .vote
             .as_ref()
             .is_none_or(|vote| vote == from);
-        let granted = free && self.role != Role::Leader && request.last >= last;
+        let granted = free && self.role != Role::Leader && has_enough;
         if granted {
             if self.role == Role::PreCandidate {
                 self.become_follower(request.term, None);

@@ -1,5 +1,6 @@
 //! What a follower does with entries and snapshots of its leader.
 
+use crate::LogId;
 use crate::durable::FULL;
 use crate::message::{AppendRequest, AppendResponse, Body, ErrorCode, InstallRequest, Token};
 use crate::peer::PeerId;
@@ -78,6 +79,16 @@ impl Raft {
         Ok(true)
     }
 
+    /// The leader has the entry `held`, and has committed up to an index.
+    fn hear_of_commit(&mut self, held: LogId, committed: u64) {
+        if let Some(known) = &mut self.catching_up {
+            known.index = known.index.max(committed);
+            if held.index <= committed {
+                known.term = known.term.max(held.term);
+            }
+        }
+    }
+
     pub(crate) fn on_append_request(
         &mut self,
         from: &PeerId,
@@ -96,6 +107,7 @@ impl Raft {
             self.answer_append(from, token, false, None);
             return Ok(());
         }
+        self.hear_of_commit(request.prev, request.committed);
         if self.fetch.is_some() && !request.entries.is_empty() {
             self.out.refuse(
                 from,
@@ -127,6 +139,10 @@ impl Raft {
         }
         if let Err(index) = self.take_entries(&request) {
             return self.contradicted(from, token, index);
+        }
+        // An entry of the leader's own term stands behind all that earlier leaders have committed.
+        if self.last_id().term == request.term && self.log.last_index() >= request.committed {
+            self.catching_up = None;
         }
         // A leader's committed index says nothing about entries that this log does not have in common with its own.
         let allowed = match crate::bug!(self, CommitBeyondMatch) {
@@ -205,6 +221,9 @@ impl Raft {
         }
         self.refuse_other_group(from, token)?;
         let accepted = self.accept_leader(from, token, request.term)?;
+        if accepted {
+            self.hear_of_commit(meta.last, meta.last.index);
+        }
         // All of it may be here already.
         if !accepted || meta.last.index <= self.commit {
             let (term, success) = (self.hard_state.term, accepted);
@@ -231,7 +250,7 @@ impl Raft {
     }
 
     /// The end of the snapshot that this fetch is about, while it is wanted.
-    pub fn fetching(&self, token: Token) -> Option<crate::LogId> {
+    pub fn fetching(&self, token: Token) -> Option<LogId> {
         self.fetch
             .as_ref()
             .filter(|(open, ..)| *open == token)

@@ -123,6 +123,7 @@ impl Raft {
         let term = self.hard_state.term;
         self.role = Role::Leader;
         self.fresh = false;
+        self.catching_up = None;
         self.leader_id = Some(self.config.id.clone());
         self.votes.clear();
         self.vote_tokens.clear();

@@ -105,6 +105,8 @@ pub struct Status {
     pub cache_bytes: usize,
     /// The first entry that is committed here and that the group's leader contradicts: nothing that this member says counts.
     pub contradicted_at: Option<u64>,
+    /// Since its start it has not held all that is committed, which reaches at least so far.
+    pub catching_up_to: Option<u64>,
     /// Counters.
     pub counters: Counters,
 }
@@ -153,6 +155,9 @@ pub struct Raft {
     pub(crate) fetch: Option<(Token, PeerId, LogId)>,
     /// The first entry that is committed here and contradicts what a leader has: this member cannot be believed any more.
     pub(crate) contradicted_at: Option<u64>,
+    /// From its start until it has caught up with a leader: the highest term and index that leaders have called committed. A member
+    /// that has lost its disk may have acknowledged all of that, and whoever can be elected has it.
+    pub(crate) catching_up: Option<LogId>,
     pub(crate) counters: Counters,
     pub(crate) out: Out,
     pub(crate) disk: Disk,
@@ -251,6 +256,7 @@ impl Raft {
             handed: commit,
             ..Apply::default()
         };
+        let catching_up = config.blank_abstains.then(LogId::default);
         let mut raft = Self {
             now,
             random,
@@ -272,6 +278,7 @@ impl Raft {
             commit_allowed: 0,
             fetch: None,
             contradicted_at: None,
+            catching_up,
             counters: Counters::default(),
             out: Out {
                 next_token,
@@ -576,6 +583,7 @@ impl Raft {
             quiesced: self.is_quiesced(),
             cache_bytes: self.log.cache_bytes(),
             contradicted_at: self.contradicted_at,
+            catching_up_to: self.catching_up.map(|committed| committed.index),
             counters: self.counters,
         }
     }
@@ -652,6 +660,7 @@ impl Raft {
             return Err(crate::ChangeError::Invalid("no voter"));
         }
         self.log.override_configuration(configuration.stable());
+        self.catching_up = None;
         self.become_follower(self.hard_state.term + 1, None);
         self.configuration_changed();
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use diwan_log::provider::Clocks;
 use diwan_raft::Time;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -18,4 +19,12 @@ pub fn wall() -> u64 {
     since.map_or(0, |since| {
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     })
+}
+
+/// Now by both.
+pub(crate) fn both() -> Clocks {
+    Clocks {
+        monotonic: now().0,
+        wall: wall(),
+    }
 }

@@ -22,6 +22,8 @@ pub struct GroupOptions {
     /// An earlier group of the node. Once that has begun, its voters stand in for `initial` unless that is empty, and all of them have to be there
     /// for this one to begin: each node would otherwise begin it by itself, or with those whom it was once started with.
     pub begins_as: Option<String>,
+    /// Whether the group begins only when all of `initial` are there and have no log, and not with a majority of them.
+    pub begins_with_all: bool,
     /// Makes the state machine, on the node's thread.
     pub machine: Box<dyn FnOnce() -> Box<dyn StateMachine> + Send>,
     /// A follower stands for election after one to two of these without a leader.
@@ -59,6 +61,7 @@ impl GroupOptions {
             name: name.to_owned(),
             initial,
             begins_as: None,
+            begins_with_all: false,
             machine: Box::new(machine),
             election_timeout: Duration::from_millis(1000),
             snapshot_log_bytes: 64 << 20,
@@ -111,7 +114,7 @@ impl Hosted {
             leading: self.scribe.epoch().is_some(),
             time: self.machine.time(),
             versions: self.machine.versions(),
-            clock_ahead_us: self.scribe.ahead(),
+            clock_ahead_us: self.scribe.ahead_at(crate::clock::both()),
             sessions: self.machine.sessions() as u64,
             proposals_open: self.group.proposals_open() as u64,
             proposals_refused: self.refused,

@@ -60,7 +60,7 @@ pub struct GroupMetrics {
     pub time: LogTime,
     /// The versions of its commands.
     pub versions: Versions,
-    /// Microseconds by which this member's wall clock was ahead of the log's time when it last proposed as leader.
+    /// Microseconds by which this member's wall clock is ahead of the log's time; of a follower, when it last led.
     pub clock_ahead_us: i64,
     /// Open sessions.
     pub sessions: u64,

@@ -162,7 +162,7 @@ impl Node {
             config.start_timeout = config.start_timeout.max(start_timeout);
             config.lease_reads = group.lease_reads;
             config.blank_abstains = true;
-            config.begins_with_all = group.begins_as.is_some();
+            config.begins_with_all = group.begins_with_all;
             config.commit_delay = COMMIT_DELAY;
             let mut machine = Applier::new((group.machine)(), group.plain);
             let newest = start.snapshot.clone();

@@ -26,15 +26,20 @@ use crate::traffic;
 /// The serializer byte of JRaft's frames: the content is what the class's own serializer wrote.
 pub(crate) const CODEC: u8 = 1;
 
+/// So often a member's host name is looked up: a pod comes back at another address, and its old one may be another pod's by then.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(2);
+/// The same while the name has no address.
+const LOOK_UP_AGAIN: Duration = Duration::from_millis(200);
+
 /// Connections to other members.
 pub(crate) struct Peers {
     workers: Workers,
     tasks: mpsc::UnboundedSender<Task>,
-    clients: HashMap<PeerId, Client>,
+    clients: HashMap<PeerId, (SocketAddr, Client)>,
     /// Nodes of ours, as far as their connections live: they understand batches.
     ours: HashSet<PeerId>,
     dialing: Dialing,
-    /// Nodes whose host name is being looked up.
+    /// Nodes whose host name is followed.
     looked_up: HashSet<PeerId>,
 }
 
@@ -103,7 +108,7 @@ impl Peers {
             .clients
             .get(&node)
             .filter(|_| self.ours.contains(&node));
-        client.map(Client::peer)
+        client.map(|(_, client)| client.peer())
     }
 
     /// Connects to a node that lives at `addr`.
@@ -126,25 +131,33 @@ impl Peers {
             ..ClientOptions::default()
         };
         let client = Client::connect_on(&self.workers, 0, addr, options);
-        Ok(self.clients.entry(node.clone()).or_insert(client))
+        let entry = self.clients.entry(node.clone());
+        Ok(&entry.insert_entry((addr, client)).into_mut().1)
     }
 
     /// Looks up the address of a member, wherever that may block, and connects.
     pub(crate) async fn look_up(&mut self, to: &PeerId) -> Result<(), PeerError> {
         let node = node_of(to);
         if !self.clients.contains_key(&node) {
-            let addr = look_up(&node).await?;
-            self.connect(&node, addr)?;
+            let addrs = look_up(&node).await?;
+            self.connect(&node, addrs[0])?;
         }
         Ok(())
     }
 
-    /// A name was looked up.
-    pub(crate) fn found(&mut self, node: &PeerId, addr: Result<SocketAddr, PeerError>) {
-        self.looked_up.remove(node);
-        if let Err(error) = addr.and_then(|addr| self.connect(node, addr).map(drop)) {
+    /// A name stands for these addresses now. Whether a connection to another one was given up.
+    pub(crate) fn found(&mut self, node: &PeerId, addrs: &[SocketAddr]) -> bool {
+        let old = self.clients.get(node).map(|(addr, _)| *addr);
+        let is_right = old.is_some_and(|old| addrs.contains(&old));
+        let Some(&new) = addrs.first().filter(|_| !is_right) else {
+            return false;
+        };
+        if let Err(error) = self.connect(node, new) {
             tracing::debug!(%error, "a member is not to be reached");
+            return false;
         }
+        old.inspect(|old| tracing::info!(%node, %old, %new, "a member has another address"))
+            .is_some()
     }
 
     /// Sends `message` to a member.
@@ -198,15 +211,11 @@ impl Peers {
     ) -> Result<Call, PeerError> {
         let node = node_of(to);
         let client = match (self.clients.get(&node), literal(&node)) {
-            (Some(client), _) => client,
+            (Some((_, client)), _) => client,
             (None, Some(addr)) => self.connect(&node, addr)?,
             (None, None) => {
                 if self.looked_up.insert(node.clone()) {
-                    let tasks = self.tasks.clone();
-                    tokio::task::spawn_local(async move {
-                        let addr = look_up(&node).await;
-                        let _ = tasks.send(Box::new(move |it| it.peer_found(&node, addr)));
-                    });
+                    tokio::task::spawn_local(follow(node, self.tasks.clone()));
                 }
                 return Err(PeerError::LookedUp(to.clone()));
             }
@@ -254,8 +263,26 @@ fn literal(peer: &PeerId) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, peer.port()))
 }
 
+/// Tells the node what a name stands for, as long as the node lives.
+async fn follow(name: PeerId, tasks: mpsc::UnboundedSender<Task>) {
+    while !tasks.is_closed() {
+        let pause = match look_up(&name).await {
+            Ok(addrs) => {
+                let name = name.clone();
+                let _ = tasks.send(Box::new(move |node| node.peer_found(&name, &addrs)));
+                LOOK_UP_EVERY
+            }
+            Err(error) => {
+                tracing::debug!(%error, "a member is not to be reached");
+                LOOK_UP_AGAIN
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
 /// The same as `resolve` on a thread that may block.
-async fn look_up(peer: &PeerId) -> Result<SocketAddr, PeerError> {
+async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError> {
     let name = peer.clone();
     let found = tokio::task::spawn_blocking(move || resolve(&name)).await;
     found
@@ -263,13 +290,14 @@ async fn look_up(peer: &PeerId) -> Result<SocketAddr, PeerError> {
         .map_err(|error| PeerError::Address(peer.to_string(), error.to_string()))
 }
 
-/// The address that a member's name stands for. May block for as long as the system looks for it.
-pub(crate) fn resolve(peer: &PeerId) -> io::Result<SocketAddr> {
+/// The addresses that a member's name stands for, at least one. May block for as long as the system looks for them.
+pub(crate) fn resolve(peer: &PeerId) -> io::Result<Vec<SocketAddr>> {
     let host = peer.host().trim_matches(['[', ']']);
-    let mut found = (host, peer.port()).to_socket_addrs()?;
-    found
-        .next()
-        .ok_or_else(|| io::Error::other("no address has this name"))
+    let found: Vec<SocketAddr> = (host, peer.port()).to_socket_addrs()?.collect();
+    match found.is_empty() {
+        true => Err(io::Error::other("no address has this name")),
+        false => Ok(found),
+    }
 }
 
 /// Waits for the answer to a call, whatever is in it.
@@ -300,7 +328,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_host_name_is_looked_up_elsewhere_once_at_a_time() {
+    async fn a_host_name_is_looked_up_elsewhere_and_followed() {
         let (tasks, mut found) = mpsc::unbounded_channel();
         let workers = Workers::start("test", Some(1)).unwrap();
         let mut peers = Peers::new(workers, tasks, Dialing::default());
@@ -318,13 +346,12 @@ mod tests {
                 assert_eq!(call(&mut peers), looked_up);
                 assert!(found.recv().await.is_some());
                 assert!(found.try_recv().is_err(), "looked up twice");
-                // It was not found: the next call has it looked up again.
-                let why = PeerError::Address("localhost:1".into(), "no such name".into());
-                peers.found(&peer, Err(why));
-                assert_eq!(call(&mut peers), looked_up);
-                assert!(found.recv().await.is_some());
-                peers.found(&peer, Ok(SocketAddr::from(([127, 0, 0, 1], 1))));
+                let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
+                assert!(!peers.found(&peer, &[old]));
                 assert_eq!(call(&mut peers), Ok(()));
+                // A name with several addresses has them in any order.
+                assert!(!peers.found(&peer, &[new, old]));
+                assert!(peers.found(&peer, &[new]));
             })
             .await;
     }

@@ -216,9 +216,9 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             .iter()
             .find(|(elder, ..)| Some(&elder.name) == group.begins_as.as_ref());
         let members = elder.and_then(|(_, start, ..)| start.members());
-        match members.filter(|_| !group.initial.is_empty()) {
-            Some(members) => group.initial = Configuration::of(members.peers.clone()),
-            None => group.begins_as = None,
+        if let Some(members) = members.filter(|_| !group.initial.is_empty()) {
+            group.initial = Configuration::of(members.peers.clone());
+            group.begins_with_all = true;
         }
         let path = directory.path().join("groups").join(file_name(&group.name));
         let mut older = snapshot::find_all(&path, group.keeps_entries)?;
@@ -310,7 +310,7 @@ fn own_address(node: &PeerId) -> io::Result<SocketAddr> {
     loop {
         let error = match peers::resolve(node) {
             Err(error) if began.elapsed() < NAMED_WITHIN => error,
-            resolved => return resolved,
+            resolved => return resolved.map(|addrs| addrs[0]),
         };
         if std::mem::take(&mut first) {
             tracing::warn!(%node, %error, within = ?NAMED_WITHIN, "this node's name is not known yet: waiting for it");

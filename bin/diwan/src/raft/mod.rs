@@ -477,6 +477,11 @@ fn explain(error: &CliError) -> String {
             code: ErrorCode::Busy,
             ..
         } => format!("{error}; try again"),
+        CliError::Refused {
+            // JRaft's EACCES.
+            code: ErrorCode::Other(1016),
+            ..
+        } => format!("{error}; --config FILE names the token"),
         CliError::NoAnswer { .. } => {
             format!("{error}; whether it was done is not known: look with `diwan raft peers`")
         }

@@ -210,7 +210,8 @@ pub(super) async fn ready(State(admin): State<Admin>) -> Response {
     // While a cluster is upgraded node by node, the others do not know such a log yet: nobody leads it.
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
-        is_member && group.status.last.index > 0 || !later.contains(&&*group.name)
+        let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
+        is_member && has_begun || !later.contains(&&*group.name)
     };
     let mut waiting: Vec<String> = metrics
         .groups
@@ -283,7 +284,9 @@ fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
             "applied {} of {} committed entries",
             status.applied, status.committed
         )),
-        Some(_) => None,
+        Some(_) => status
+            .catching_up_to
+            .map(|committed| format!("has {} of {committed} committed entries", status.last.index)),
     }
 }
 
@@ -479,6 +482,7 @@ pub(super) fn describe(node: &PeerId, group: &GroupMetrics) -> Value {
         "version": group.versions.log,
         "program_version": group.versions.program,
         "time_ms": group.time.0 / 1000,
+        "clock_ahead_s": group.clock_ahead_us / 1_000_000,
         "sessions": group.sessions,
     })
 }

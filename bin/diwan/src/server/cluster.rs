@@ -373,18 +373,25 @@ async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Membe
 pub(super) async fn status(node: &NodeHandle) -> Value {
     let (mut rows, mut troubles, mut least) = (Vec::new(), Vec::new(), None::<usize>);
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
+    let mut catching_up = BTreeSet::new();
     for (group, known, said) in of_leaders(node).await {
         match said {
             Ok(said) => {
                 let status = &said["status"];
                 let (voters, alive) =
                     (strings(&status["peers"]), strings(&said["answer"]["peers"]));
-                let left = may_fail(voters.len(), alive.len());
+                let followers = || status["followers"].as_array().into_iter().flatten();
+                // Who fetches a snapshot acknowledges nothing.
+                let fetches = |voter: &&String| {
+                    followers().any(|one| one["peer"] == **voter && one["state"] == "snapshot")
+                };
+                let fetching: Vec<&String> = alive.iter().filter(fetches).collect();
+                let left = may_fail(voters.len(), alive.len() - fetching.len());
+                catching_up.extend(fetching.into_iter().cloned());
                 least = Some(least.unwrap_or(usize::MAX).min(left.unwrap_or(0)));
                 let leader = status["leader"].as_str().unwrap_or_default();
                 let figure = |voter: &str, name: &str| {
-                    let followers = status["followers"].as_array().into_iter().flatten();
-                    let its = followers.filter(|one| one["peer"] == voter);
+                    let its = followers().filter(|one| one["peer"] == voter);
                     its.filter_map(|one| one[name].as_u64()).max().unwrap_or(0)
                 };
                 for voter in &voters {
@@ -399,7 +406,7 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
                 memberships.insert(voters.iter().cloned().collect::<BTreeSet<String>>());
                 rows.push(json!({
                     "group": group, "leader": leader, "voters": voters, "alive": alive,
-                    "learners": status["learners"], "may_fail": left,
+                    "learners": status["learners"], "may_fail": left, "clock_ahead_s": status["clock_ahead_s"],
                 }));
             }
             Err(why) => {
@@ -432,6 +439,9 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
         troubles.push(
             "the groups have different members: repeat `diwan cluster add` or `remove`".to_owned(),
         );
+    }
+    for node in catching_up {
+        troubles.push(format!("{node} fetches a snapshot: wait until it is ready"));
     }
     troubles.extend(member_troubles(node, &mut members).await);
     let nodes = members.into_iter().map(|(node, member)| {

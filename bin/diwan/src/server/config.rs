@@ -220,6 +220,7 @@ section! { Raft {
     election_timeout_ms: u64 = 400,
     snapshot_log_bytes: u64 = 64 << 20,
     snapshot_keep_entries: u64 = 1000,
+    begin_with_all: bool = false,
     lease_reads: bool = false,
     jraft: Vec<String> = Vec::new(),
     entry_checksums: bool = false,

@@ -449,6 +449,7 @@ fn groups(
         group.election_timeout = raft.election_timeout();
         group.snapshot_log_bytes = raft.snapshot_log_bytes;
         group.snapshot_keep_entries = raft.snapshot_keep_entries;
+        group.begins_with_all = raft.begin_with_all;
         group.lease_reads = raft.lease_reads;
         group.entry_checksums = raft.entry_checksums;
         group.jraft.clone_from(&settings.jraft);

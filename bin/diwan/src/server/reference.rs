@@ -71,6 +71,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 20] = [
                 "entries kept behind a snapshot for slow followers",
             ),
             (
+                "begin_with_all",
+                "a cluster begins only with all of peers, all empty; else with a majority",
+            ),
+            (
                 "lease_reads",
                 "reads trust the leader's lease; not with JRaft's nodes",
             ),

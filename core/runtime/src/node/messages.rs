@@ -198,14 +198,11 @@ impl Node {
         }
     }
 
-    /// The address of a node was found, or was not.
-    pub(crate) fn peer_found(
-        &self,
-        node: &PeerId,
-        addr: Result<std::net::SocketAddr, peers::PeerError>,
-    ) {
-        if let Some(peers) = self.peers.get() {
-            peers.borrow_mut().found(node, addr);
+    /// The name of a node stands for these addresses.
+    pub(crate) fn peer_found(&self, node: &PeerId, addrs: &[std::net::SocketAddr]) {
+        let peers = self.peers.get();
+        if peers.is_some_and(|peers| peers.borrow_mut().found(node, addrs)) {
+            self.connection_lost(node);
         }
     }
 

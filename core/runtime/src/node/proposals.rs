@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use diwan_log::provider::{Clocks, Entry, Kind, Proposed, Read};
+use diwan_log::provider::{Entry, Kind, Proposed, Read};
 use diwan_log::{Committed, Event as LogEvent, Once, ProposalError, ReadError, SessionId};
 use diwan_raft::{Payload, ProposeError, Role};
 use diwan_replica::{Apply, Outcome, ReadOutcome};
@@ -195,11 +195,7 @@ impl Node {
 impl Hosted {
     /// What goes into the log for a command.
     fn entry(&mut self, kind: Kind, data: Bytes) -> Result<Bytes, ProposalError> {
-        let now = Clocks {
-            monotonic: clock::now().0,
-            wall: clock::wall(),
-        };
-        match self.scribe.write(kind, data, now) {
+        match self.scribe.write(kind, data, clock::both()) {
             Ok((entry, ahead)) => {
                 if let Some(ahead) = ahead {
                     tracing::warn!(
