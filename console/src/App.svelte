@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { live, watch } from "./lib/live.svelte";
+  import { gaps, live, watch } from "./lib/live.svelte";
   import { pages } from "./lib/page";
   import { link, route } from "./lib/route.svelte";
   import { span } from "./lib/words";
@@ -16,6 +16,7 @@
 
   // Only the console for other machines is encrypted, and only there is a login.
   const hasLogin = location.protocol === "https:";
+  if (hasLogin) fetch("/whoami").then(async (response) => (live.user = response.ok ? await response.json() : undefined), () => {});
   async function logOut() {
     await fetch("/logout", { method: "POST" });
     location.assign("/login");
@@ -91,13 +92,14 @@
   </nav>
   <div class="right">
     <span class="live" class:lost={!isLive} role="status">{isLive ? "live" : `last seen ${span(silence)} ago`}</span>
-    {#if hasLogin}<button type="button" class="plain" onclick={logOut}>Log out</button>{/if}
+    {#if hasLogin}<button type="button" class="plain" onclick={logOut} title={live.user && `${live.user.name}, ${live.user.role}`}>Log out</button>{/if}
     <button type="button" class="plain" onclick={turn} aria-label="Light or dark">◐</button>
     <button type="button" class="plain explains" onclick={() => help.showModal()} aria-label="Keys"><kbd>?</kbd></button>
   </div>
 </header>
 <main id="main" tabindex="-1" class:one={!!route.id}>
   {#if route.id}<a class="back small soft" href={link(route.page, "", route.filter)}>← {current?.title}</a>{/if}
+  {#each live.refused ? [live.refused] : gaps() as gap (gap)}<p class="card pad trouble sentence" role="status">{gap}</p>{/each}
   {#if current}<current.component />{/if}
 </main>
 <dialog bind:this={help} aria-label="Keys">

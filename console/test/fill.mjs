@@ -14,6 +14,9 @@ function seata(type, ...fields) {
 /** A text with four bytes of length. */
 const longText = (text) => [Buffer.byteLength(text), Buffer.from(text)];
 
+/** JSON whose numbers may be beyond 2^53. */
+const json = (body) => JSON.stringify(body, (_, value) => (typeof value === "bigint" ? `big ${value}` : value))?.replace(/"big (\d+)"/g, "$1");
+
 /** The port of a service that answers each call of Bolt's with nothing, which is its success. */
 async function willing(host) {
   const type = Buffer.from("com.alipay.sofa.rpc.core.response.SofaResponse");
@@ -30,7 +33,7 @@ export async function fill(host, name, until) {
   const long = name + "x".repeat(10_000);
   const headers = { "content-type": "application/json" };
   const post = (port, path, body, method = "POST") =>
-    until(path, async () => (await fetch(`http://${host}:${port}${path}`, { method, headers, body: JSON.stringify(body) })).ok);
+    until(path, async () => (await fetch(`http://${host}:${port}${path}`, { method, headers, body: json(body) })).ok);
   const first = async (path, list) => {
     const look = async () => (await (await fetch(`http://${host}:8790${path}`)).json())[list].find((one) => JSON.stringify(one).includes("onerror"));
     await until(path, look);
@@ -42,7 +45,7 @@ export async function fill(host, name, until) {
   const Retry = [{ Exceptions: ["java.lang.Throwable"], IntervalSeconds: 60, MaxAttempts: 100, BackoffRate: 1 }];
   const States = { [name]: { ...step, CompensateState: "Undo", Next: "Done", Retry }, Undo: step, Done: { Type: "Succeed" } };
   await post(8790, "/saga/v1/machines", { Name: "wait", StartState: name, States });
-  await post(8790, "/saga/v1/sagas", { id: "one", machine: "wait", params: { long }, wait_ms: 0 });
+  await post(8790, "/saga/v1/sagas", { id: "one", machine: "wait", params: { long, order: 924498652037120123n }, wait_ms: 0 });
   // The debit is made, the credit finds no service.
   const money = (effect, account) => ({ IsForUpdate: true, Extensions: { effect, account: `$.[${account}]`, amount: "$.[cents]" } });
   const Debit = { ...step, ServiceName: `bolt://${host}:${await willing(host)}/com.x.Accounts:1.0`, ...money("debit", "from"), Next: "Credit" };
@@ -52,6 +55,7 @@ export async function fill(host, name, until) {
   await post(8790, "/saga/v1/machines", { Name: "nothing", StartState: "Done", States: { Done: { Type: "Succeed" } } });
   await post(8790, "/saga/v1/sagas", { id: "just-ended", machine: "nothing" });
   for (const content of ["first", long]) await post(8790, "/config/v1/items/public/DEFAULT_GROUP/shop.toml", { content }, "PUT");
+  await fetch(`http://${host}:8848/nacos/v1/cs/configs`, { method: "POST", headers: { betaIps: "10.1.1.1" }, body: new URLSearchParams({ dataId: "shop.toml", group: "DEFAULT_GROUP", content: "beta" }) });
   for (const count of [10, 20]) {
     await post(8790, "/quota/v1/rules/shop", { flow: [{ resource: name, count, clusterMode: true, clusterConfig: { flowId: 1, thresholdType: 1 } }] }, "PUT");
   }

@@ -77,6 +77,9 @@ try {
 
   await open("sagas");
   await shows("just-ended");
+  await open("sagas/one");
+  await shows("924498652037120123");
+  await shows(/The call has failed \d+ times?, and is made again/);
   await open("sagas/P-91");
   await shows("990 left A0001 and has not reached A0704");
   await shows(/Credit again (in|now)/);
@@ -88,9 +91,26 @@ try {
   await open("overview");
   await shows(/The oldest began .* ago; the next try is/);
   await shows("no executor is there");
+  await shows("a service that fails");
   console.log("ok pages say who is waited for, since when, and what comes next");
 
   await page.setViewportSize({ width: 1200, height: 800 });
+  async function act(label) {
+    await page.getByRole("button", { name: `${label}…` }).click();
+    await page.getByRole("dialog").getByRole("button", { name: label }).click();
+    await page.getByRole("button", { name: `${label}…` }).waitFor({ state: "detached" });
+  }
+  await open(details.find((name) => name.startsWith("transactions/")));
+  await act("Settled by hand");
+  await shows("settled elsewhere");
+  await open("sagas/P-91");
+  await act("Settled by hand");
+  await act("Bring it back");
+  await shows("wants a decision");
+  await open("configuration/public%2FDEFAULT_GROUP%2Fshop.toml");
+  await act("Take it back");
+  console.log("ok what is settled asks for nothing more");
+
   await page.goto(`http://${admin}/#/jobs`);
   await page.getByText(EVIL).first().waitFor();
   assert.equal(await page.title(), "Jobs · Diwan");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use hyper::Method;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::operator::{self, Node, cells, encoded, list};
 use crate::table::table;
@@ -26,6 +26,9 @@ The console takes users of other machines at `console.listen`. Where configurati
 
 Exit codes: 0 done, 1 not done, 2 command line.";
 
+const USERS: &str = "/config/v1/users";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
 #[derive(Args)]
 pub(crate) struct UserArguments {
     #[command(flatten)]
@@ -40,9 +43,9 @@ enum UserCommand {
     Add {
         /// Up to 64 bytes, without spaces
         name: String,
-        /// What this user may do
-        #[arg(long, value_enum, default_value_t = Role::Viewer)]
-        role: Role,
+        /// What this user may do; without it a new user is a viewer, and another keeps the role
+        #[arg(long, value_enum)]
+        role: Option<Role>,
     },
     /// List who can log in
     List,
@@ -105,11 +108,23 @@ pub(crate) fn password() -> std::io::Result<String> {
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
+/// None if there is no such user; null if the user has grants only.
+fn present_role(node: &Node, name: &str) -> Result<Option<Value>, Box<dyn std::error::Error>> {
+    let all = operator::fetch(node, TIMEOUT, Method::GET, USERS, String::new())?;
+    let user = list(&all["users"]).iter().find(|user| user["name"] == name);
+    Ok(user.map(|user| user["role"].clone()))
+}
+
 pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let path = |name: &str| format!("/config/v1/users/{}", encoded(name));
+    let path = |name: &str| format!("{USERS}/{}", encoded(name));
     let (method, path, body) = match &arguments.command {
         UserCommand::Add { name, role } => {
-            let user = json!({ "password": password()?, "role": role.name() });
+            let password = password()?;
+            let role = match role {
+                Some(role) => role.name().into(),
+                None => present_role(&arguments.node, name)?.unwrap_or(Role::Viewer.name().into()),
+            };
+            let user = json!({ "password": password, "role": role });
             (Method::PUT, path(name), user.to_string())
         }
         UserCommand::Remove { name } => (Method::DELETE, path(name), String::new()),
@@ -120,10 +135,9 @@ pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn std::er
                 false => (Method::PUT, path, json!({ "may": may }).to_string()),
             }
         }
-        UserCommand::List => (Method::GET, "/config/v1/users".to_owned(), String::new()),
+        UserCommand::List => (Method::GET, USERS.to_owned(), String::new()),
     };
-    let timeout = Duration::from_secs(30);
-    operator::ask(&arguments.node, timeout, method, &path, body, |answer| {
+    operator::ask(&arguments.node, TIMEOUT, method, &path, body, |answer| {
         if !matches!(arguments.command, UserCommand::List) {
             let secret = answer["secret"].as_str().unwrap_or("done");
             return format!("{secret}\n");

@@ -12,6 +12,10 @@ class Live {
   /** When the node was last heard of. */
   seen = $state(Date.now());
   isConnected = $state(false);
+  /** Why the node tells this page nothing. */
+  refused = $state("");
+  /** Who has logged in, where there is a login. */
+  user: { name: string; role: string } | undefined = $state();
   now = $state(Date.now());
 }
 
@@ -39,10 +43,11 @@ function connect(): void {
   const heard = () => {
     live.seen = Date.now();
     live.isConnected = true;
+    live.refused = "";
   };
   stream.onmessage = (event: MessageEvent<string>) => {
     heard();
-    const { path, ...answer } = JSON.parse(event.data) as Answer & { path: string };
+    const { path, ...answer } = JSON.parse(event.data, exact) as Answer & { path: string };
     // What nobody follows any more would be taken for news when somebody comes back to it.
     const kept = Object.entries(live.answers).filter(([known]) => wanted.includes(known));
     live.answers = { ...Object.fromEntries(kept), [path]: answer };
@@ -53,9 +58,21 @@ function connect(): void {
     // A refusal ends the stream for good; a lost connection is made again by the browser.
     if (stream.readyState !== EventSource.CLOSED) return;
     again = setTimeout(connect, 2000);
-    // The stream does not say why it was refused. If a login has ended, the node sends who asks for the page to its form.
-    fetch("/livez").then((response) => response.status === 401 && location.reload(), () => {});
+    askWhy(stream.url).catch(() => {});
   };
+}
+
+/** A stream does not say why it was refused. If a login has ended, the node sends who asks for the page to its form. */
+async function askWhy(url: string): Promise<void> {
+  const response = await fetch(url);
+  if (response.ok) await response.body?.cancel();
+  else if (response.status === 401) location.reload();
+  else live.refused = wordsOf(await response.json()) ?? "";
+}
+
+/** A whole number beyond 2^53 stays the text that it was: rounded, it would be another account or order. */
+function exact(_: string, value: unknown, parsed?: { source?: string }): unknown {
+  return typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(parsed?.source ?? "") ? parsed?.source : value;
 }
 
 document.addEventListener("visibilitychange", connect);
@@ -67,11 +84,17 @@ export function read<T>(path: string): T | undefined {
   return answer?.status === 200 ? (answer.body as T) : undefined;
 }
 
+/** What may be missing in the answers that are shown, or old. */
+export function gaps(): string[] {
+  const all = Object.entries(live.answers).flatMap(([path, { gaps }]) => (gaps && wanted.includes(path) ? [gaps] : []));
+  return all.filter((gap, place) => all.indexOf(gap) === place);
+}
+
 /** Why there is no answer, in the node's own words. */
 export function refusal(path: string): string | undefined {
   const answer = live.answers[path];
   if (!answer || answer.status === 200) return undefined;
-  return wordsOf(answer.body) ?? `the node answers ${answer.status}`;
+  return wordsOf(answer.body) || (answer.status === 404 ? "There is nothing of that name." : `the node answers ${answer.status}`);
 }
 
 function wordsOf(body: unknown): string | undefined {

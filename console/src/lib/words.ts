@@ -27,8 +27,9 @@ export function clock(ms: number): string {
   return Math.abs(Date.now() - ms) < 43_200_000 ? hours : `${day} ${hours}`;
 }
 
-export function count(number: number, one: string, many = `${one}s`): string {
-  return `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
+/** What is not known yet is not none. */
+export function count(number: number | undefined, one: string, many = `${one}s`): string {
+  return `${number?.toLocaleString("en") ?? "…"} ${number === 1 ? one : many}`;
 }
 
 /** Of a list that may be cut. */

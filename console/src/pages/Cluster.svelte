@@ -25,7 +25,7 @@
   <div><h1 class="sentence">{all.verdict}</h1>{#each all.troubles.filter((trouble) => !all.groups.some((one) => trouble === `${one.group}: ${one.error}`)) as trouble (trouble)}<p>{trouble}</p>{/each}</div>
   <section class="card scroll" hidden={!all.nodes.length}><div class="head"><h2>Nodes</h2></div>
     <table><thead><tr><th>node</th><th class="num">entries behind</th><th class="num">answers</th></tr></thead>
-      <tbody>{#each all.nodes as node (node.node)}<tr><td class="id">{node.node}<span class="under">{node.leads.length ? `leads ${node.leads.join(", ")}` : "follows"}</span></td><td class="num">{node.behind}</td>
+      <tbody>{#each all.nodes as node (node.node)}<tr><td class="id">{node.node}<span class="under">{node.leads.length ? `leads ${node.leads.join(", ")}` : node.alive ? "follows" : ""}</span></td><td class="num">{node.alive || node.behind ? node.behind : "–"}</td>
         <td class="num">{#if node.alive}<Say kind="good">yes</Say>{:else}<Say kind="bad">{node.silent_ms ? `not for ${span(node.silent_ms)}` : "no"}</Say>{/if}</td></tr>{/each}</tbody></table></section>
   <section class="card scroll"><div class="head"><h2>Logs</h2><span class="soft small">each has a leader of its own</span></div>
     <table><thead><tr><th>log</th><th>leader</th><th class="explains">members</th><th class="num">may fail</th></tr></thead>

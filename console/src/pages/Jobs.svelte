@@ -37,7 +37,7 @@
   const when = (of: Job) => (typeof of.schedule.every_ms === "number" ? `every ${span(of.schedule.every_ms)}` : Object.values(of.schedule).join(" ") || "when asked");
 </script>
 
-<h1>{count(jobs?.length ?? 0, "job")}</h1>
+<h1>{count(jobs?.length, "job")}</h1>
 <div class="two">
   <section class="stack list"><Filter by="name, application or handler" />
     <div class="card scroll">

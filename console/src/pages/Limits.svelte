@@ -15,6 +15,7 @@
 </script>
 
 <script lang="ts">
+  import { dated } from "../lib/asked";
   import { change, read } from "../lib/live.svelte";
   import { route } from "../lib/route.svelte";
   import { clock, count, quoted } from "../lib/words";
@@ -35,7 +36,7 @@
   );
 </script>
 
-<div><h1>{count(limits.length, "shared limit")}</h1>
+<div><h1>{count(status && limits.length, "shared limit")}</h1>
   {#if status}<p class="soft">{status.granted} granted, {status.blocked} refused, {status.undecided} left to the clients' own rules since this node's start.</p>{/if}</div>
 <Filter by="application or resource" />
 <section class="card scroll">
@@ -46,7 +47,7 @@
 </section>
 {#each namespaces as [name, one] (name)}
   <section class="card pad"><h2>Rules of <span>{name}</span></h2>
-    <details><summary>{count(Object.values(one.rules).flat().length, "rule")}, revision {one.revision}, {clock(one.changed_ms)}</summary><Text text={JSON.stringify(one.rules, null, 1)} /></details>
+    <details><summary>{count(Object.values(one.rules).flat().length, "rule")}, revision {one.revision}, {clock(dated("quota", one.changed_ms))}</summary><Text text={JSON.stringify(one.rules, null, 1)} /></details>
     {#if one.earlier.length}
       <div class="acts"><Ask label="Roll back" means="The rules before these count again for all clients of this application." command={`diwan quota rollback ${quoted(name)}`}
         run={() => change("POST", `${RULES}/${encodeURIComponent(name)}/rollback`, {})} /></div>

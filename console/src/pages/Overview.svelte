@@ -4,6 +4,7 @@
 
   const history = (service: string) => `/registry/v1/push-history?service=${encodeURIComponent(service)}`;
   const SAGAS = "/saga/v1/sagas?limit=1";
+  const RETRYING = "/saga/v1/sagas?retrying=true";
   const TRANSACTIONS = "/tx/v1/transactions?limit=1";
   const JOBS = "/job/v1/jobs";
   const EXECUTORS = "/job/v1/executors";
@@ -16,18 +17,16 @@
     key: "o",
     sign: "M3 11.5 12 4l9 7.5M6 10v9h12v-9",
     always: [CLUSTER, SERVICES, STUCK_SAGAS, STUCK_TRANSACTIONS],
-    paths: () => [SAGAS, TRANSACTIONS, JOBS, EXECUTORS, GROUPS, ...missingServices().slice(0, 3).map((one) => history(one.service))],
+    paths: () => [SAGAS, RETRYING, TRANSACTIONS, JOBS, EXECUTORS, GROUPS, ...missingServices().slice(0, 3).map((one) => history(one.service))],
   };
 </script>
 
 <script lang="ts">
-  import { cluster, hasMore, ofNodes, services, stuckSagas, stuckTransactions } from "../lib/asked";
+  import { cluster, dated, hasMore, ofNodes, services, stuckSagas, stuckTransactions } from "../lib/asked";
   import { live, read, refusal } from "../lib/live.svelte";
   import { link } from "../lib/route.svelte";
-  import type { Job, Sagas, Transactions } from "../lib/types";
+  import type { ConsumerGroup, Job, Sagas, Transactions } from "../lib/types";
   import { ago, atLeast, count, dataId, service, span, until } from "../lib/words";
-
-  interface Group { name: string; lag: number; members: number }
 
   const missing = $derived(
     missingServices().map((one) => {
@@ -47,13 +46,15 @@
   const jobs = $derived(read<{ jobs: Job[] }>(JOBS)?.jobs);
   const executors = $derived(read<{ executors: { app: string }[] }>(EXECUTORS)?.executors);
   const unserved = $derived(jobs?.filter((job) => !job.paused && job.next.length > 0 && executors?.every((one) => one.app !== job.app)) ?? []);
-  const groups = $derived(read<{ groups: Group[] }>(GROUPS)?.groups ?? []);
+  const groups = $derived(read<{ groups: ConsumerGroup[] }>(GROUPS)?.groups ?? []);
   const unread = $derived(groups.filter((group) => group.lag > 0 && group.members === 0));
-  const things = $derived(missing.length + ofNodesAlone.length + [leaderless, otherSagas, transactions, unserved, unread].filter((all) => all.length).length);
-  const oldest = (times: number[]) => `The oldest began ${ago(live.now, Math.min(...times))}`;
-  function nextTry(times: (number | null)[]): string {
-    const known = times.filter((time) => time !== null);
-    return known.length ? `; the next try is ${until(live.now, Math.min(...known))}.` : "; nothing is tried any more until somebody decides.";
+  const givenUp = $derived(groups.filter((group) => group.dead > 0));
+  const retrying = $derived(read<Sagas>(RETRYING)?.sagas ?? []);
+  const things = $derived(missing.length + ofNodesAlone.length + [leaderless, otherSagas, retrying, transactions, unserved, unread, givenUp].filter((all) => all.length).length);
+  function since(log: string, begun: number[], tries: (number | null)[]): string {
+    const known = tries.filter((time) => time !== null);
+    const next = known.length ? `the next try is ${until(live.now, dated(log, Math.min(...known)))}` : "nothing is tried any more until somebody decides";
+    return `The oldest began ${ago(live.now, dated(log, Math.min(...begun)))}; ${next}.`;
   }
   const isKnown = $derived(cluster() !== undefined);
   const alive = $derived(cluster()?.nodes.filter((node) => node.alive).length ?? 0);
@@ -74,7 +75,7 @@
   {@const node = cluster()?.nodes.find((one) => trouble.startsWith(`${one.node} `))}
   <section class="card pad trouble"><h2>{trouble}</h2>
     {#if node?.silent_ms}<p class="soft">It has been silent for {span(node.silent_ms)}.</p>{/if}
-    <p>{#if node}Start the node again with the same command. What was acknowledged is on the others.{/if}
+    <p>{#if node && !node.alive}Start the node again with the same command. What was acknowledged is on the others.{/if}
       <a href={link("cluster")}>The cluster</a></p></section>
 {/each}
 {#each missing as one (one.service)}
@@ -89,12 +90,17 @@
 {#if otherSagas.length}
   <section class="card pad trouble"><h2><a href={link("sagas")}>{atLeast(hasMore(STUCK_SAGAS), count(otherSagas.length, "saga has", "sagas have"))}</a> not ended well</h2>
     <p class="soft brief">{otherSagas[0]?.trouble ?? ""}</p>
-    <p>{oldest(otherSagas.map((one) => one.started_ms))}{nextTry(otherSagas.map((one) => one.recovers_ms))} <b>Start the service that fails</b>, or open a saga to skip or undo.</p></section>
+    <p>{since("saga", otherSagas.map((one) => one.started_ms), otherSagas.map((one) => one.recovers_ms))} <b>Start the service that fails</b>, or open a saga to skip or undo.</p></section>
+{/if}
+{#if retrying.length}
+  <section class="card pad trouble"><h2><a href={link("sagas", retrying[0]?.id)}>{atLeast(hasMore(RETRYING), count(retrying.length, "saga calls", "sagas call"))}</a> a service that fails</h2>
+    <p class="soft brief">{retrying[0]?.trouble ?? ""}</p>
+    <p>{since("saga", retrying.map((one) => one.started_ms), retrying.map((one) => one.retry?.due_ms ?? 0))} <b>Start the service that fails</b>: the sagas go on by themselves.</p></section>
 {/if}
 {#if transactions.length}
   <section class="card pad trouble"><h2><a href={link("transactions")}>{atLeast(hasMore(STUCK_TRANSACTIONS), count(transactions.length, "transaction is", "transactions are"))}</a> decided, and somebody has not heard it</h2>
     <p class="soft brief">{transactions[0]?.trouble ?? ""}</p>
-    <p>{oldest(transactions.map((one) => one.begun_ms))}{nextTry(transactions.map((one) => one.next_try_ms))} <b>Start the service that is away.</b> Its rows are free afterwards.</p></section>
+    <p>{since("tx", transactions.map((one) => one.begun_ms), transactions.map((one) => one.next_try_ms))} <b>Start the service that is away.</b> Its rows are free afterwards.</p></section>
 {/if}
 {#if unserved.length}
   <section class="card pad trouble"><h2><a href={link("jobs", unserved[0]?.name)}>{count(unserved.length, "job has", "jobs have")}</a> a schedule, and no executor is there</h2>
@@ -103,6 +109,10 @@
 {#if unread.length}
   <section class="card pad trouble"><h2><a href={link("queues", unread[0]?.name)}>{count(unread.reduce((sum, group) => sum + group.lag, 0), "message waits", "messages wait")}</a>, and no consumer is there</h2>
     <p><b>Start a consumer</b> of <span>{unread.slice(0, 5).map((group) => group.name).join(", ")}</span>: it goes on where the last one was.</p></section>
+{/if}
+{#if givenUp.length}
+  <section class="card pad trouble"><h2><a href={link("queues", givenUp[0]?.name)}>{count(givenUp.reduce((sum, group) => sum + group.dead, 0), "message was", "messages were")}</a> given up</h2>
+    <p><b>Mend the consumers</b> of <span>{givenUp.slice(0, 5).map((group) => group.name).join(", ")}</span>, then deliver the messages again or drop them.</p></section>
 {/if}
 
 <section class="figures" aria-label="What there is">

@@ -18,6 +18,7 @@
 <script lang="ts">
   import { change, read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
+  import type { ConsumerGroup } from "../lib/types";
   import { count, quoted } from "../lib/words";
   import Ask from "../parts/Ask.svelte";
   import Filter from "../parts/Filter.svelte";
@@ -26,27 +27,26 @@
   import Text from "../parts/Text.svelte";
 
   interface Topic { name: string; queues: number; type: string; messages: number }
-  interface Group { name: string; lag: number; unacknowledged: number; ordered: boolean; members: number }
   interface Queue { topic: string; broker: string; queue: number; offset: number; next: number; lag: number; unacknowledged: number; owner: string | null }
 
   const has = (name: string) => name.toLowerCase().includes(route.filter.toLowerCase());
   const topics = $derived(read<{ topics: Topic[] }>(TOPICS)?.topics.filter((one) => has(one.name)));
-  const groups = $derived(read<{ groups: Group[] }>(GROUPS)?.groups.filter((one) => has(one.name)) ?? []);
+  const groups = $derived(read<{ groups: ConsumerGroup[] }>(GROUPS)?.groups.filter((one) => has(one.name)));
   const view = $derived(route.id ? read<{ members: string[]; queues: Queue[] }>(group(route.id)) : undefined);
-  const dead = $derived(read<{ messages: { id: string; topic: string; body: string }[] }>(`${group(route.id)}/dead`)?.messages ?? []);
+  const dead = $derived(read<{ messages: { id: string; topic: string; body: string }[]; count: number }>(`${group(route.id)}/dead`));
   const operate = (what: string) => () => change("POST", `${group(route.id)}/dead/${what}`);
 </script>
 
-<h1>{count(topics?.length ?? 0, "topic")}, {count(groups.length, "group")} of consumers</h1>
+<h1>{count(topics?.length, "topic")}, {count(groups?.length, "group")} of consumers</h1>
 <div class="list"><Filter by="name" /></div>
 <div class="two">
   <div class="stack list">
     <section class="card scroll"><div class="head"><h2>Who consumes</h2></div>
-      {#if groups.length}
+      {#if groups?.length}
         <table><thead><tr><th>group</th><th class="num">consumers</th><th class="num">wait</th></tr></thead>
-          <tbody>{#each groups as one (one.name)}<tr class:chosen={one.name === route.id}><td class="id"><a data-row href={link("queues", one.name, route.filter)}><b>{one.name}</b></a></td><td class="num">{one.members}</td>
+          <tbody>{#each groups as one (one.name)}<tr class:chosen={one.name === route.id}><td class="id"><a data-row href={link("queues", one.name, route.filter)}><b>{one.name}</b>{#if one.dead}<span class="under">{count(one.dead, "message")} given up</span>{/if}</a></td><td class="num">{one.members}</td>
             <td class="num">{#if one.lag && !one.members}<Say kind="wait">{one.lag}</Say>{:else}{one.lag}{/if}</td></tr>{/each}</tbody></table>
-      {:else}<Missing path={GROUPS} empty="Nobody has consumed anything yet." />{/if}</section>
+      {:else}<Missing path={GROUPS} empty={groups ? "Nobody has consumed anything yet." : ""} />{/if}</section>
     <section class="card scroll"><div class="head"><h2>Topics</h2></div>
       {#if topics?.length}
         <table><thead><tr><th>topic</th><th class="explains">type</th><th class="num">queues</th><th class="num">messages</th></tr></thead>
@@ -56,11 +56,11 @@
   {#if view}
     <section class="card">
       <div class="pad"><h2 class="id">{route.id}</h2><p class="soft">{view.members.length ? view.members.join(", ") : "No consumer is there: start one, and it goes on where the last one was."}</p></div>
-      {#if dead.length}
-        <div class="pad"><h2>{count(dead.length, "message")} given up</h2>
-          {#each dead.slice(0, 5) as letter, place (place)}<Text text={letter.body} />{/each}
-          <div class="acts"><Ask isSafe label="Deliver again" means="Each of them goes to this group once more." command={`diwan mq dlq resend ${quoted(route.id)}`} run={operate("resend")} />
-            <Ask label="Drop" means="They are gone for good." command={`diwan mq dlq drop ${quoted(route.id)}`} run={operate("drop")} /></div></div>
+      {#if dead?.count}
+        <div class="pad"><h2>{count(dead.count, "message")} given up</h2>
+          {#each dead.messages.slice(0, 5) as letter, place (place)}<Text text={letter.body} />{/each}
+          <div class="acts"><Ask isSafe label="Deliver again" means={`${count(dead.count, "message goes", "messages go")} to this group once more.`} command={`diwan mq dlq resend ${quoted(route.id)}`} run={operate("resend")} />
+            <Ask label="Drop" means={`${count(dead.count, "message is", "messages are")} gone for good.`} command={`diwan mq dlq drop ${quoted(route.id)}`} run={operate("drop")} /></div></div>
       {/if}
       <table><thead><tr><th>queue</th><th class="explains">consumer</th><th class="num">at</th><th class="num">wait</th></tr></thead>
         <tbody>{#each view.queues as one, place (place)}<tr><td class="id">{one.topic} {one.queue}<span class="under">{one.broker}</span></td><td class="id soft explains">{one.owner ?? ""}</td><td class="num">{one.offset} of {one.next}</td><td class="num">{one.lag}</td></tr>{/each}</tbody></table>

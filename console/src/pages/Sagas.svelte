@@ -1,5 +1,5 @@
 <script module lang="ts">
-  import { STUCK_SAGAS, hasMore, stuckSagas } from "../lib/asked";
+  import { STUCK_SAGAS, dated, hasMore, stuckSagas } from "../lib/asked";
   import type { Page } from "../lib/page";
 
   const one = (id: string) => `/saga/v1/sagas/${encodeURIComponent(id)}`;
@@ -36,7 +36,7 @@
 {#if route.id}
   {#if view}<OneSaga saga={view} drawing={read<Drawing>(`${one(route.id)}/drawing`)} />{:else}<Missing path={one(route.id)} />{/if}
 {:else}
-  <h1>{#if stuckSagas().length}{atLeast(hasMore(STUCK_SAGAS), count(stuckSagas().length, "saga needs", "sagas need"))} somebody{:else}{atLeast(!!parts[1]?.more, count(parts[1]?.sagas.length ?? 0, "saga"))} under way{/if}</h1>
+  <h1>{#if stuckSagas().length}{atLeast(hasMore(STUCK_SAGAS), count(stuckSagas().length, "saga needs", "sagas need"))} somebody{:else}{atLeast(!!parts[1]?.more, count(parts[1]?.sagas.length, "saga"))} under way{/if}</h1>
   <Filter by="id, machine or business key" />
   <div class="card scroll">
     {#if shown.length}
@@ -44,8 +44,8 @@
         <thead><tr><th>saga</th><th class="explains">machine</th><th class="explains">begun</th><th class="num">state</th></tr></thead>
         <tbody>
           {#each shown as saga (saga.id)}
-            <tr><td class="id"><a data-row href={link("sagas", saga.id)}><b>{saga.id}</b></a>{#if saga.business_key}<span class="under">{saga.business_key}</span>{/if}{#if saga.stuck && saga.trouble}<span class="under">{saga.trouble}</span>{/if}</td>
-              <td class="explains">{saga.machine}</td><td class="explains">{clock(saga.started_ms)}</td><td class="num"><SagaState {saga} /></td></tr>
+            <tr><td class="id"><a data-row href={link("sagas", saga.id)}><b>{saga.id}</b></a>{#if saga.business_key}<span class="under">{saga.business_key}</span>{/if}{#if (saga.stuck || saga.retry) && saga.trouble}<span class="under">{saga.trouble}</span>{/if}</td>
+              <td class="explains">{saga.machine}</td><td class="explains">{clock(dated("saga", saga.started_ms))}</td><td class="num"><SagaState {saga} /></td></tr>
           {/each}
         </tbody>
       </table>

@@ -19,7 +19,7 @@
 </script>
 
 <script lang="ts">
-  import { ofNodes, services } from "../lib/asked";
+  import { ofNodes } from "../lib/asked";
   import { read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
   import type { Services } from "../lib/types";
@@ -31,7 +31,7 @@
 
   interface Instance { regist_id: string; node: string; address: string | null; data: (string | null)[]; state: string; timestamp: number }
   interface Subscriber { regist_id: string; address: string; state: string }
-  interface Push { version: number; unix_ms: number; receivers: number; acknowledged: number; acknowledged_ms: number | null }
+  interface Push { version: number | string; unix_ms: number; receivers: number; acknowledged: number; acknowledged_ms: number | null }
 
   const shown = $derived(
     (read<Services>(list(route.filter))?.services ?? [])
@@ -45,7 +45,7 @@
   const name = $derived(service(route.id));
 </script>
 
-<h1>{#if missingServices().length}{count(missingServices().length, "service has", "services have")} no instance{:else}{atLeast(hasMore(SERVICES), count(services().length, "service"))}{/if}</h1>
+<h1>{#if missingServices().length}{count(missingServices().length, "service has", "services have")} no instance{:else}{atLeast(hasMore(SERVICES), count(read<Services>(SERVICES)?.services.length, "service"))}{/if}</h1>
 <div class="two">
   <section class="stack list">
     <Filter by="name" />

@@ -15,33 +15,31 @@
 </script>
 
 <script lang="ts">
-  import { live, read } from "../lib/live.svelte";
+  import { read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
   import { clock, count, span, text } from "../lib/words";
   import Filter from "../parts/Filter.svelte";
   import Missing from "../parts/Missing.svelte";
   import Say from "../parts/Say.svelte";
 
-  interface Line { trace: string; service: string; operation: string; start_ns: number; duration_ns: number; errors: number; services: string[] }
-  interface Span { span: string; depth: number; service: string; name: string; start_ns: number; duration_ns: number; error: boolean; message: string | null; attributes: Record<string, unknown> }
+  interface Line { trace: string; service: string; operation: string; start_ns: string; duration_ns: number; errors: number; services: string[] }
+  interface Span { span: string; depth: number; service: string; name: string; start_ns: string; duration_ns: number; error: boolean; message: string | null; attributes: Record<string, unknown> }
 
   const traces = $derived(read<(Line & { spans: number })[]>(list(route.filter)));
   const trace = $derived(route.id ? read<Line & { spans: Span[] }>(one(route.id)) : undefined);
   const spans = $derived(trace?.spans.slice(0, 2000) ?? []);
-  const gaps = $derived(live.answers[route.id ? one(route.id) : list(route.filter)]?.gaps);
   const percent = (ns: number) => (100 * ns) / Math.max(1, trace?.duration_ns ?? 1);
 </script>
 
-{#if gaps}<p class="card pad trouble sentence">{gaps}</p>{/if}
 {#if route.id}
   {#if trace}
-    <div><p class="soft small">Trace <span class="id">{trace.trace}</span>, {clock(trace.start_ns / 1e6)}</p><h1><span>{trace.service}</span> <span>{trace.operation}</span></h1>
+    <div><p class="soft small">Trace <span class="id">{trace.trace}</span>, {clock(Number(trace.start_ns) / 1e6)}</p><h1><span>{trace.service}</span> <span>{trace.operation}</span></h1>
       <p>{#if trace.errors}<Say kind="bad">{count(trace.errors, "error")}</Say>{:else}<Say kind="good">no error</Say>{/if} <span class="soft">{span(trace.duration_ns / 1e6)}, {count(trace.spans.length, "span")}</span></p></div>
     <section class="card">
       {#each spans as it, place (place)}
         <details><summary>
           <span class="name brief" class:error={it.error}>{"· ".repeat(Math.min(it.depth, 12))}<b>{it.name}</b> <span class="soft small">{it.service}</span></span>
-          <svg viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true"><rect class:error={it.error} x={percent(it.start_ns - trace.start_ns)} width={Math.max(0.4, percent(it.duration_ns))} height="8" /></svg>
+          <svg viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true"><rect class:error={it.error} x={percent(Number(it.start_ns) - Number(trace.start_ns))} width={Math.max(0.4, percent(it.duration_ns))} height="8" /></svg>
           <span class="num small">{span(it.duration_ns / 1e6)}</span></summary>
           <dl class="small">{#if it.message}<dt>said</dt><dd>{it.message}</dd>{/if}{#each Object.entries(it.attributes) as [key, value] (key)}<dt class="id">{key}</dt><dd class="id">{text(value)}</dd>{/each}</dl>
         </details>
@@ -50,13 +48,13 @@
     </section>
   {:else}<Missing path={one(route.id)} />{/if}
 {:else}
-  <h1>{count(traces?.length ?? 0, "trace")}{#if traces?.length === 100} and more{/if}</h1>
+  <h1>{count(traces?.length, "trace")}{#if traces?.length === 100} and more{/if}</h1>
   <Filter by="service, or “errors”" />
   <section class="card scroll">
     {#if traces?.length}
       <table><thead><tr><th>what</th><th class="explains">services</th><th class="explains">at</th><th class="num">took</th></tr></thead>
         <tbody>{#each traces as it (it.trace)}<tr><td><a data-row href={link("traces", it.trace)}><b>{it.operation}</b><span class="under">{it.service}</span></a></td><td class="explains">{it.services.join(", ")}</td>
-          <td class="explains">{clock(it.start_ns / 1e6)}</td><td class="num">{#if it.errors}<Say kind="bad">{span(it.duration_ns / 1e6)}</Say>{:else}{span(it.duration_ns / 1e6)}{/if}</td></tr>{/each}</tbody></table>
+          <td class="explains">{clock(Number(it.start_ns) / 1e6)}</td><td class="num">{#if it.errors}<Say kind="bad">{span(it.duration_ns / 1e6)}</Say>{:else}{span(it.duration_ns / 1e6)}{/if}</td></tr>{/each}</tbody></table>
     {:else}<Missing path={list(route.filter)} empty={traces ? "No trace is kept, or none of that service. Programs send them to the ports that `diwan server` names for OpenTelemetry and Zipkin." : ""} />{/if}
   </section>
 {/if}

@@ -1,5 +1,6 @@
 <script lang="ts">
   // A change: first what it means, then whether to do it. The safe answer is the coloured one.
+  import { live } from "../lib/live.svelte";
   import { straight } from "../lib/words";
   import Command from "./Command.svelte";
   interface Props {
@@ -16,6 +17,7 @@
   let refused = $state("");
   let isBusy = $state(false);
   const id = $props.id();
+  const mayNot = $derived(live.user?.role === "viewer");
 
   async function go() {
     isBusy = true;
@@ -25,7 +27,7 @@
   }
 </script>
 
-<button type="button" class={isSafe ? "main" : ""} onclick={() => { refused = ""; dialog.showModal(); }}>{label}{isSafe ? "" : "…"}</button>
+<button type="button" class={isSafe ? "main" : ""} disabled={mayNot} onclick={() => { refused = ""; dialog.showModal(); }}>{label}{mayNot ? " (operators only)" : isSafe ? "" : "…"}</button>
 <dialog bind:this={dialog} aria-labelledby={id}>
   <h2 {id}>{straight(title)}</h2>
   <p>{straight(means)}</p>

@@ -14,6 +14,7 @@
 
 <script lang="ts">
   // One saga: where it stands in its machine, what each try said, what happens next.
+  import { dated } from "../lib/asked";
   import { change, live } from "../lib/live.svelte";
   import { clock, count, quoted, span, straight, text, until } from "../lib/words";
   import Ask from "./Ask.svelte";
@@ -35,7 +36,8 @@
   const here = $derived(saga.history.at(-1)?.state);
   const doneStates = $derived(new Set(saga.history.filter((step) => step.status === "SU").map((step) => step.state)));
   const undoneStates = $derived(new Set(saga.history.filter((step) => step.compensation_status === "SU").map((step) => step.state)));
-  const isOpen = $derived(saga.is_running || saga.stuck);
+  const isOpen = $derived((saga.is_running || saga.stuck) && !saga.is_archived);
+  const next = $derived(saga.recovers_ms ?? saga.retry?.due_ms);
   const isUndoing = $derived(saga.compensation_status !== null);
 
   /** Where a state stands; what undoes it is drawn with it. */
@@ -56,7 +58,7 @@
   const paid = $derived(moves("debit", (name) => doneStates.has(name) && !undoneStates.has(name)));
   const owed = $derived(moves("credit", (name) => !doneStates.has(name)));
   const beginning = $derived(saga.started_ms);
-  const end = $derived(Math.max(beginning + 1, saga.history.at(-1)?.ended_ms ?? 0, isOpen ? live.now : (saga.ended_ms ?? 0)));
+  const end = $derived(Math.max(beginning + 1, saga.history.at(-1)?.ended_ms ?? 0, isOpen ? live.now - dated("saga", 0) : (saga.ended_ms ?? 0)));
   const percent = (ms: number) => (100 * (ms - beginning)) / (end - beginning);
 
   // Once it is being undone, the way on is back.
@@ -67,11 +69,15 @@
 
 <div>
   <p class="soft small">Saga <span class="id">{saga.id}</span>, machine <span>{saga.machine}</span>{#if saga.business_key}, for <b>{saga.business_key}</b>{/if}</p>
-  <h1>{#if isOpen && paid && isUndoing}{paid.amount} left {paid.account} and has not come back{:else if isOpen && paid && owed}{paid.amount} left {paid.account} and has not reached {owed.account}{:else if isOpen}<span>{here ?? "It"}</span> {saga.is_running ? "is under way" : "has not ended well"}{:else if saga.compensation_status === "SU"}Everything is undone{:else if saga.status === "SU"}Done{:else}Failed{/if}</h1>
-  <p><SagaState {saga} /> {#if saga.recovers_ms !== null}<span class="soft">It is tried again by itself, {count(saga.tries, "time")} so far.</span>{/if}</p>
+  <h1>{#if isOpen && paid && isUndoing}{paid.amount} left {paid.account} and has not come back{:else if isOpen && paid && owed}{paid.amount} left {paid.account} and has not reached {owed.account}{:else if isOpen}<span>{here ?? "It"}</span> {saga.is_running ? "is under way" : "has not ended well"}{:else if saga.stuck}Set aside before it ended well{:else if saga.compensation_status === "SU"}Everything is undone{:else if saga.status === "SU"}Done{:else}Failed{/if}</h1>
+  <p><SagaState {saga} /> {#if saga.recovers_ms !== null}<span class="soft">It is tried again by itself, {count(saga.tries, "time")} so far.</span>
+    {:else if saga.retry}<span class="soft">The call has failed {count(saga.retry.failures, "time")}, and is made again by itself.</span>{/if}</p>
   {#if saga.trouble}<p class="soft">{saga.trouble}</p>{/if}
 </div>
-{#if saga.stuck}
+{#if saga.stuck && saga.is_archived}
+  <p>Nobody is called for it any more: it was settled by hand, or nobody decided in time.</p>
+  <div class="acts"><Ask label="Bring it back" means="It is in the list again, and can be tried again or undone. Nobody is called yet." command={command("reload")} run={operate("reload")} /></div>
+{:else if saga.stuck}
   <div class="acts">
     <Ask isSafe label="Try now" title={`Try ${here} again now`} means="The service that failed is called once more. Nothing else changes." command={command(again)} run={operate(again)} />
     {#if !isUndoing}
@@ -83,7 +89,7 @@
 {/if}
 <div class="two">
   <section class="card">
-    <div class="head"><h2>What happened</h2><span class="soft small">{clock(beginning)}, {span(end - beginning)}</span></div>
+    <div class="head"><h2>What happened</h2><span class="soft small">{clock(dated("saga", beginning))}, {span(end - beginning)}</span></div>
     <ol>
       {#each steps as step (step.id)}
         <li><details open={step === steps.at(-1) && !!step.exception}>
@@ -93,14 +99,14 @@
             <span class="num small soft">{step.ended_ms ? span(step.ended_ms - step.started_ms) : "waits"}</span>
           </summary>
           <dl class="small">
-            <dt>began</dt><dd>{clock(step.started_ms)}</dd>
+            <dt>began</dt><dd>{clock(dated("saga", step.started_ms))}</dd>
             {#if step.input.length}<dt>given</dt><dd><code>{step.input.map(text).join(", ")}</code></dd>{/if}
             {#if step.exception}<dt>said</dt><dd>{step.exception.message ?? step.exception.class}</dd>
             {:else if step.output !== null}<dt>answered</dt><dd><code>{text(step.output)}</code></dd>{/if}
           </dl>
         </details></li>
       {/each}
-      {#if saga.recovers_ms !== null}<li class="next soft">◷ <b>{here}</b> again {until(live.now, saga.recovers_ms)}</li>{/if}
+      {#if next}<li class="next soft">◷ <b>{here}</b> again {until(live.now, dated("saga", next))}</li>{/if}
     </ol>
   </section>
   <div class="stack">

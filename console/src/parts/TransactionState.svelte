@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { dated } from "../lib/asked";
   import { live } from "../lib/live.svelte";
   import type { Transaction } from "../lib/types";
   import { until } from "../lib/words";
@@ -6,8 +7,9 @@
   const { transaction: one }: { transaction: Transaction } = $props();
 </script>
 
-{#if one.stuck && one.next_try_ms}<Say kind="wait">{until(live.now, one.next_try_ms)}</Say>
+{#if one.stuck && one.next_try_ms}<Say kind="wait">{until(live.now, dated("tx", one.next_try_ms))}</Say>
 {:else if one.stuck}<Say kind="bad">wants a decision</Say>
 {:else if one.status.startsWith("Committed")}<Say kind="good">done</Say>
-{:else if /Rollbacked|Finished/.test(one.status)}<Say kind="off">undone</Say>
+{:else if one.status.includes("Rollbacked")}<Say kind="off">undone</Say>
+{:else if one.status === "Finished"}<Say kind="off">settled elsewhere</Say>
 {:else}<Say kind="run">{one.status === "Begin" ? "under way" : one.status.includes("Rollback") ? "being undone" : one.status.includes("Commit") ? "being committed" : one.status}</Say>{/if}

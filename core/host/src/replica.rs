@@ -10,6 +10,7 @@ use diwan_log::{Command, Event, LogTime, SnapshotWriter, StateMachine};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc};
 
+use crate::clock::Clock;
 use crate::service::{Context, Output, Service};
 
 /// What a replica tells its host, on the log's thread.
@@ -42,6 +43,7 @@ pub type Signals<S> = mpsc::UnboundedReceiver<Signal<S>>;
 struct Shared<S: Service> {
     state: Mutex<S>,
     now_us: AtomicU64,
+    clock: Mutex<Clock>,
     changed: Notify,
     signal: Box<dyn Fn(Signal<S>) + Send + Sync>,
     archive: Option<Archive>,
@@ -74,6 +76,7 @@ impl<S: Service> State<S> {
         Self(Arc::new(Shared {
             state: Mutex::new(state),
             now_us: AtomicU64::new(0),
+            clock: Mutex::default(),
             changed: Notify::new(),
             signal: Box::new(signal),
             archive,
@@ -88,6 +91,11 @@ impl<S: Service> State<S> {
     /// The log's time as of the last entry; 0 until there is one, and after a snapshot was loaded.
     pub fn now(&self) -> LogTime {
         LogTime(self.0.now_us.load(Relaxed))
+    }
+
+    /// The log's time, which goes on while nothing is written.
+    pub fn clock(&self) -> MutexGuard<'_, Clock> {
+        self.0.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for the next entry.
@@ -151,6 +159,7 @@ impl<S: Service> StateMachine for Replica<S> {
         }
         drop(state);
         self.state.0.now_us.store(entry.time.0, Relaxed);
+        self.state.clock().update(entry.time);
         self.state.0.changed.notify_waiters();
         if self.leads && !output.effects.is_empty() {
             self.state.signal(Signal::Effects(output.effects));

@@ -1,5 +1,6 @@
 //! The console and the administration for people of other machines: encrypted, and for those who log in.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,12 +15,13 @@ use axum::serve::Listener;
 use diwan_config::edge::{Configuration, TOKEN_SECONDS};
 use diwan_config::state::Role;
 use diwan_host::LoggedIn;
-use diwan_meter::{Gauge, Named};
+use diwan_meter::{Counter, Gauge, Named};
 use diwan_net::{ServerTls, TlsStream};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::admin::{self, Admin, error};
 use super::config::{ConfigError, Console, Tls};
@@ -28,9 +30,13 @@ use super::{ServeError, certificate, console, io as failed};
 const COOKIE: &str = "diwan-session";
 /// Who says nothing is not waited for.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+/// The same while others wait.
+const CROWDED_WITHIN: Duration = Duration::from_secs(1);
 /// Whoever tries passwords waits for each.
 const WRONG_PASSWORD_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
+/// Between two looks whether this node knows its users.
+const USERS_PAUSE: Duration = Duration::from_secs(1);
 const LOGIN_BYTES_MAX: usize = 4096;
 /// Connections that are encrypted and wait to be served.
 const READY_MAX: usize = 16;
@@ -40,7 +46,7 @@ const HANDSHAKES_MAX: usize = 256;
 /// Where to listen, and with which certificate.
 #[derive(Debug)]
 pub(super) struct Port {
-    at: SocketAddr,
+    pub(super) at: SocketAddr,
     files: [PathBuf; 2],
     tls: ServerTls,
 }
@@ -101,15 +107,18 @@ impl Port {
     }
 }
 
-/// Takes connections; a slow one holds up no other.
+/// Takes connections; one that says nothing makes room for the next.
 async fn encrypt(
     listener: TcpListener,
     tls: ServerTls,
     ready: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
 ) {
-    let free = std::sync::Arc::new(tokio::sync::Semaphore::new(HANDSHAKES_MAX));
+    static DROPPED: Named<Counter> = Named::new(
+        "diwan_console_handshakes_dropped",
+        "Connections to console.listen that did not begin TLS while others waited",
+    );
+    let mut beginning = VecDeque::<(Instant, JoinHandle<()>)>::new();
     loop {
-        let permit = free.clone().acquire_owned().await;
         let (stream, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -118,16 +127,25 @@ async fn encrypt(
                 continue;
             }
         };
+        beginning.retain(|(_, handshake)| !handshake.is_finished());
+        if beginning.len() >= HANDSHAKES_MAX
+            && let Some((since, mut oldest)) = beginning.pop_front()
+            && timeout_at(since + CROWDED_WITHIN, &mut oldest)
+                .await
+                .is_err()
+        {
+            oldest.abort();
+            DROPPED.add(1);
+        }
         let (tls, ready) = (tls.clone(), ready.clone());
-        tokio::spawn(async move {
-            let encrypted = timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await;
-            drop(permit);
-            match encrypted {
+        let handshake = tokio::spawn(async move {
+            match timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await {
                 Ok(Ok(stream)) => drop(ready.send((stream, remote)).await),
                 Ok(Err(error)) => tracing::debug!(%remote, %error, "no TLS"),
                 Err(_) => tracing::debug!(%remote, "no TLS in time"),
             }
         });
+        beginning.push_back((Instant::now(), handshake));
     }
 }
 
@@ -156,8 +174,29 @@ impl Listener for Encrypted {
 
 /// Serves until the process ends.
 pub(super) async fn serve(listener: Encrypted, admin: Admin) {
+    tracing::info!(listen = %listener.local, "console for other machines");
+    tokio::spawn(warn_without_users(admin.clone()));
     let login = middleware::from_fn_with_state(admin.clone(), logged_in);
     crate::listener::serve(listener, admin::router(admin).layer(login)).await;
+}
+
+fn users(admin: &Admin) -> Option<&Configuration> {
+    let mut running = admin.roles.iter().filter_map(|role| role.running.get());
+    running.find_map(|running| running.users())
+}
+
+async fn warn_without_users(admin: Admin) {
+    let users = loop {
+        sleep(USERS_PAUSE).await;
+        if let Some(users) = users(&admin)
+            && users.read(USERS_PAUSE).await
+        {
+            break users;
+        }
+    };
+    if !users.look(|all| all.users().all().values().any(|user| user.role().is_some())) {
+        tracing::warn!("nobody can log in at console.listen yet: diwan user add NAME --role admin");
+    }
 }
 
 /// What it takes to ask for something. What is secret, and who rules, is for those who rule.
@@ -214,8 +253,11 @@ async fn logged_in(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let running = admin.roles.iter().filter_map(|role| role.running.get());
-    let Some(users) = running.filter_map(|running| running.users()).next() else {
+    static WRONG_TOKENS: Named<Counter> = Named::new(
+        "diwan_console_tokens_refused",
+        "Requests at console.listen with a token that is forged or has ended",
+    );
+    let Some(users) = users(&admin) else {
         let why = "this node does not know its users yet";
         return error(StatusCode::SERVICE_UNAVAILABLE, why, json!({}));
     };
@@ -230,7 +272,9 @@ async fn logged_in(
         (&Method::POST, "/logout") => return with_cookie("", 0, "/login"),
         _ => {}
     }
-    let Some((name, role)) = token(request.headers()).and_then(|token| users.role_of(token)) else {
+    let token = token(request.headers());
+    let Some((name, role)) = token.and_then(|token| users.role_of(token)) else {
+        WRONG_TOKENS.add(token.is_some().into());
         let accepted = request.headers().get(header::ACCEPT);
         let is_browser = accepted.is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
         return match is_browser {
@@ -241,6 +285,9 @@ async fn logged_in(
             }
         };
     };
+    if request.uri().path() == "/whoami" {
+        return axum::Json(json!({ "name": name, "role": role })).into_response();
+    }
     request.extensions_mut().insert(LoggedIn(name.clone()));
     let needed = needed(request.method(), request.uri());
     if role < needed {

@@ -28,7 +28,10 @@ impl Summary {
             node: settings.node.to_string(),
             data: settings.data.display().to_string(),
             admin: settings.admin,
-            ports: Vec::new(),
+            ports: Vec::from_iter(settings.console.iter().map(|port| {
+                let who = "people of other machines: the console, by https";
+                ("console.listen".to_owned(), port.at, who)
+            })),
             kept_local: settings.kept_local.clone(),
         }
     }

@@ -236,6 +236,8 @@ struct Details {
     number: Option<u64>,
     author: String,
     audience: Option<Audience>,
+    /// Which release for some clients, if not that of a rollout: Nacos names its own `beta` and `tag_...`.
+    gray: Option<String>,
 }
 
 async fn act(
@@ -248,11 +250,12 @@ async fn act(
         number,
         author,
         audience,
+        gray,
     } = match body.is_empty() {
         true => Details::default(),
         false => read_json(&body)?,
     };
-    let gray = ROLLOUT.to_owned();
+    let gray = gray.unwrap_or_else(|| ROLLOUT.to_owned());
     let command = match (&*name.action, audience) {
         ("rollback", None) => Command::Rollback {
             key,

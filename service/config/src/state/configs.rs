@@ -248,7 +248,9 @@ impl Service for Configs {
         match command {
             Command::Publish(publish) => self.publish(at, publish, output),
             Command::Remove { key, gray } => {
-                self.change(key, "value", output, |key, item, _, output| match gray {
+                let what = gray.as_ref().map(|gray| format!("release {gray:?}"));
+                let what = what.as_deref().unwrap_or("value");
+                self.change(key, what, output, |key, item, _, output| match gray {
                     Some(name) => item.grays.remove(&name).is_some(),
                     None if item.live.is_none() => false,
                     None => {

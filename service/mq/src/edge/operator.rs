@@ -218,6 +218,7 @@ async fn delete_topic(
 struct GroupSums {
     lag: u64,
     unacknowledged: usize,
+    dead: usize,
     is_ordered: bool,
     members: BTreeSet<String>,
 }
@@ -240,6 +241,7 @@ async fn groups(State(messages): State<Messages>) -> Json<Value> {
             }
         }
         for (name, sums) in &mut all {
+            sums.dead += count_letters(&log, name);
             sums.members
                 .extend(log.clients().consumers(name).into_keys());
         }
@@ -247,7 +249,7 @@ async fn groups(State(messages): State<Messages>) -> Json<Value> {
     let groups = all.iter().map(|(name, sums)| {
         json!({
             "name": name, "members": sums.members.len(), "lag": sums.lag, "unacknowledged": sums.unacknowledged,
-            "ordered": sums.is_ordered,
+            "ordered": sums.is_ordered, "dead": sums.dead,
         })
     });
     Json(json!({ "groups": groups.collect::<Vec<_>>() }))

@@ -59,6 +59,7 @@ impl Step<'_> {
             epoch: 0,
             waits: Waits::Child,
             is_detached,
+            thrown: None,
         });
     }
 
@@ -151,6 +152,7 @@ impl Step<'_> {
                 .saturating_add(pause_ms(retry, pending.retries[index]));
             pending.retries[index] += 1;
             pending.waits = Waits::Pause(until_ms);
+            pending.thrown = Some(exception.into());
             self.world.arm(self.saga, until_ms);
             self.saga.pending.push(pending);
             return;

@@ -213,12 +213,36 @@ impl Saga {
         self.pending.len()
     }
 
+    /// The calls that have failed, and that a rule of their state's `Retry` makes again.
+    pub(crate) fn retried_calls(&self) -> impl Iterator<Item = RetriedCall<'_>> {
+        self.pending.iter().filter_map(|pending| {
+            Some(RetriedCall {
+                record: pending.record,
+                failures: pending.retries.iter().sum(),
+                due_ms: match pending.waits {
+                    Waits::Pause(due_ms) => Some(due_ms),
+                    Waits::Answer(_) | Waits::Child => None,
+                },
+                thrown: pending.thrown.as_deref()?,
+            })
+        })
+    }
+
     /// How many calls of participants have no outcome yet.
     #[must_use]
     pub fn open_calls(&self) -> usize {
         let is_open = |one: &&Pending| matches!(one.waits, Waits::Answer(_));
         self.pending.iter().filter(is_open).count()
     }
+}
+
+/// A call that has failed, and is made again.
+pub(crate) struct RetriedCall<'a> {
+    pub record: u32,
+    pub failures: u32,
+    /// None while it is being made.
+    pub due_ms: Option<u64>,
+    pub thrown: &'a Exception,
 }
 
 /// What started the way that a saga is on.
@@ -334,6 +358,9 @@ pub(super) struct Pending {
     /// The machine goes on without it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_detached: bool,
+    /// What the last attempt threw; only shown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub thrown: Option<Box<Exception>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -214,6 +214,7 @@ impl Step<'_> {
             epoch: 0,
             waits: Waits::Child,
             is_detached: false,
+            thrown: None,
         });
         self.world.work.push_back(errand);
         Flow::Wait

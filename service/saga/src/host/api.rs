@@ -133,6 +133,8 @@ struct Filter {
     stuck: bool,
     /// Only those that are on their way.
     running: bool,
+    /// Only those with a call that has failed, and that their state's `Retry` makes again.
+    retrying: bool,
     /// Those that have left, from this node's archive.
     ended: bool,
     /// Only those whose id, machine or business key contains this.
@@ -145,6 +147,7 @@ impl Default for Filter {
         Self {
             stuck: false,
             running: false,
+            retrying: false,
             ended: false,
             contains: String::new(),
             limit: 100,
@@ -159,6 +162,7 @@ async fn list(State(hosts): State<Hosts>, Query(filter): Query<Filter>) -> Respo
         let has = |text: &str| text.contains(&filter.contains);
         (!filter.stuck || is_stuck(saga))
             && (!filter.running || saga.is_running)
+            && (!filter.retrying || saga.retried_calls().next().is_some())
             && (has(&saga.id)
                 || has(machine_name(saga, sagas))
                 || saga.business_key.as_deref().is_some_and(has))

@@ -23,7 +23,7 @@ use crate::engine::{Call, Command, Ended, Outcome, Saga, Sagas};
 pub use api::{TRACE, TRACE_HEADER};
 pub use log::{Shared, Signal, batch};
 pub use spread::Hosts;
-pub use view::{Counts, RecordView, SagaView, Summary};
+pub use view::{Counts, RecordView, RetryView, SagaView, Summary};
 
 /// What will be.
 pub type Promise<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -281,7 +281,11 @@ impl Host {
         }
         let ended = self.archived(id).await?;
         let sagas = self.shared.lock();
-        Ok(ended.map(|ended| SagaView::new(&ended.saga, &sagas)))
+        let view = ended.map(|ended| SagaView::new(&ended.saga, &sagas));
+        Ok(view.map(|view| SagaView {
+            summary: view.summary.archived(),
+            ..view
+        }))
     }
 
     async fn archived(&self, id: &str) -> Result<Option<Ended>, HostError> {
@@ -307,7 +311,7 @@ impl Host {
             let page = archive.list(None, limit, |kept| {
                 let ended: Ended = serde_json::from_slice(&kept.value).ok()?;
                 let sagas = shared.lock();
-                is(&ended.saga, &sagas).then(|| Summary::new(&ended.saga, &sagas))
+                is(&ended.saga, &sagas).then(|| Summary::new(&ended.saga, &sagas).archived())
             })?;
             Ok((page.entries, page.more.is_some()))
         })

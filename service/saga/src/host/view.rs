@@ -36,6 +36,19 @@ pub struct Summary {
     pub stuck: bool,
     /// What went wrong.
     pub trouble: Option<String>,
+    /// A call has failed, and its state's `Retry` makes it again.
+    pub retry: Option<RetryView>,
+    /// It has left: nothing is tried or decided until it is reloaded.
+    pub is_archived: bool,
+}
+
+/// A call that is made again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct RetryView {
+    /// How often it has failed.
+    pub failures: u32,
+    /// When it is made; none while it is under way.
+    pub due_ms: Option<u64>,
 }
 
 /// How many sagas there are.
@@ -90,7 +103,7 @@ pub struct RecordView {
     pub input: Vec<Value>,
     /// What it returned.
     pub output: Option<Value>,
-    /// What it threw.
+    /// What it threw; while it is tried again, the last time.
     pub exception: Option<Exception>,
 }
 
@@ -127,7 +140,9 @@ impl Summary {
             .iter()
             .rev()
             .find_map(|record| record.exception.as_deref());
-        let trouble = saga.exception.as_deref().or(thrown);
+        let retried = saga.retried_calls().next();
+        let trouble = retried.as_ref().map(|call| call.thrown);
+        let trouble = trouble.or(saga.exception.as_deref()).or(thrown);
         let refused = saga
             .recovery
             .as_ref()
@@ -147,6 +162,18 @@ impl Summary {
             tries: saga.recovery.as_ref().map_or(0, |recovery| recovery.tries),
             stuck: is_stuck(saga),
             trouble: refused.or_else(|| trouble.map(|exception| exception.message.clone())),
+            retry: retried.map(|call| RetryView {
+                failures: call.failures,
+                due_ms: call.due_ms,
+            }),
+            is_archived: false,
+        }
+    }
+
+    pub(super) fn archived(self) -> Self {
+        Self {
+            is_archived: true,
+            ..self
         }
     }
 }
@@ -154,6 +181,10 @@ impl Summary {
 impl SagaView {
     pub(super) fn new(saga: &Saga, sagas: &Sagas) -> Self {
         let machine = sagas.machine(saga.machine);
+        let thrown = |number| {
+            let retried = saga.retried_calls().find(|call| call.record == number);
+            retried.map(|call| call.thrown)
+        };
         let record = |(number, record): (u32, &crate::engine::Record)| RecordView {
             id: saga.record_id(number),
             state: machine.map_or_else(String::new, |machine| record.name(machine)),
@@ -167,7 +198,7 @@ impl SagaView {
                 .map(|value| Value::clone(value))
                 .collect(),
             output: record.output.as_deref().cloned(),
-            exception: record.exception.as_deref().cloned(),
+            exception: record.exception.as_deref().or(thrown(number)).cloned(),
         };
         Self {
             summary: Summary::new(saga, sagas),

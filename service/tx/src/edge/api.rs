@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Handle;
 use super::peers::PeerResponse;
 use super::queue::ReplyTo;
-use crate::state::{Answer, Branch, Decision, Global, Kind, Operate};
+use crate::state::{Answer, Branch, Coordinator, Decision, Global, Kind, Operate};
 
 /// A transaction that was told in vain so often is listed as stuck.
 const STUCK_TRIES: u32 = 3;
@@ -101,6 +101,12 @@ async fn in_archive<T: Send + 'static>(
 fn ended(global: &Global, ended_ms: u64) -> Value {
     let mut said = summary(global, ended_ms * 1_000);
     said["ended_ms"] = ended_ms.into();
+    said["stuck"] = false.into();
+    said["next_try_ms"] = Value::Null;
+    // Why an operator gave it up is worth keeping; what held it up until it ended well is not.
+    if global.status != GlobalStatus::Finished {
+        said["trouble"] = Value::Null;
+    }
     said
 }
 
@@ -136,7 +142,7 @@ async fn transactions(State(handle): State<Handle>, Query(filter): Query<Filter>
             oldest.pop();
         }
     }
-    let now_us = state.now_us();
+    let now_us = now_us(&handle, &state);
     let all = oldest.into_sorted_vec().into_iter();
     let all: Vec<Value> = all
         .filter_map(|id| state.global(id))
@@ -145,6 +151,11 @@ async fn transactions(State(handle): State<Handle>, Query(filter): Query<Filter>
     let open = state.len();
     drop(state);
     Json(json!({ "transactions": all, "more": more, "open": open })).into_response()
+}
+
+/// Of a state that comes from a snapshot alone, only the state knows the time.
+fn now_us(handle: &Handle, state: &Coordinator) -> u64 {
+    handle.state().clock().now().0.max(state.now_us())
 }
 
 fn summary(global: &Global, now_us: u64) -> Value {
@@ -212,7 +223,7 @@ async fn transaction(State(handle): State<Handle>, Path(One { id }): Path<One>) 
     let open = {
         let state = handle.state().lock();
         let global = state.global(id);
-        global.map(|global| with_branches(global, summary(global, state.now_us())))
+        global.map(|global| with_branches(global, summary(global, now_us(&handle, &state))))
     };
     if let Some(said) = open {
         return Json(said).into_response();

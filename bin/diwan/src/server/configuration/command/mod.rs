@@ -129,9 +129,17 @@ enum ConfigCommand {
         /// To everybody
         #[arg(long)]
         all: bool,
+        /// Which release, if it was made by Nacos' tools: `beta` or `tag_TAG`
+        #[arg(long)]
+        gray: Option<String>,
     },
     /// Take a release back from those who have it
-    Halt { name: String },
+    Halt {
+        name: String,
+        /// Which release, if it was made by Nacos' tools: `beta` or `tag_TAG`
+        #[arg(long)]
+        gray: Option<String>,
+    },
     /// Who has which value
     Watchers { name: String },
     /// Who may log in where `config.login` is on, and what they may do
@@ -273,10 +281,13 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
             name,
             audience,
             all,
+            gray,
         } => {
             let (action, details) = match (audience.json()?, all) {
-                (None, true) => ("promote", json!({})),
-                (Some(audience), false) => ("rollout", json!({ "audience": audience })),
+                (None, true) => ("promote", json!({ "gray": gray })),
+                (Some(audience), false) => {
+                    ("rollout", json!({ "audience": audience, "gray": gray }))
+                }
                 _ => return Err("rollout: one of --percent, --ips, --label and --all".into()),
             };
             ask(
@@ -286,11 +297,11 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
                 &done,
             )?;
         }
-        ConfigCommand::Halt { name } => {
+        ConfigCommand::Halt { name, gray } => {
             ask(
                 Method::POST,
                 &format!("{}/halt", path(name)),
-                Some(json!({})),
+                Some(json!({ "gray": gray })),
                 &done,
             )?;
         }
