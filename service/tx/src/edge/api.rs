@@ -105,7 +105,7 @@ fn ended(global: &Global, ended_ms: u64) -> Value {
     said["next_try_ms"] = Value::Null;
     // Why an operator gave it up is worth keeping; what held it up until it ended well is not.
     if global.status != GlobalStatus::Finished {
-        said["trouble"] = Value::Null;
+        said["trouble"] = "".into();
     }
     said
 }
