@@ -191,22 +191,21 @@ fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     let root = tempfile::tempdir().unwrap();
     let mut queue = start(root.path());
     queue.mq(&["send", "orders", "before"]);
+    // In its first moments a log is of the version that knows no wall clock.
+    let is_raised =
+        |(code, said): &(u16, String)| *code == 200 && !said.contains(r#""version":1,"#);
+    queue.node.until("GET /raft/mq", is_raised);
     queue.node.kill();
     std::thread::sleep(Duration::from_secs(4));
     queue.node.start_again();
     queue
         .node
         .until("GET /mq/v1/topics", |(code, _)| *code == 200);
-    let began = std::time::Instant::now();
-    let is_current = || {
-        let from = jiff::Timestamp::now() - Duration::from_secs(1);
-        queue.mq(&["send", "orders", "after"]);
-        let tail = ["tail", "orders", "--once", "--from", &from.to_string()];
-        queue.mq(&tail).contains("after")
-    };
-    while !is_current() {
-        assert!(began.elapsed() < Duration::from_secs(60), "it is behind");
-    }
+    // Also the first one of a leadership.
+    let from = jiff::Timestamp::now() - Duration::from_secs(1);
+    queue.mq(&["send", "orders", "after"]);
+    let tail = ["tail", "orders", "--once", "--from", &from.to_string()];
+    assert!(queue.mq(&tail).contains("after"));
 }
 
 #[test]

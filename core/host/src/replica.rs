@@ -186,6 +186,11 @@ impl<S: Service> StateMachine for Replica<S> {
         self.state.lock().oldest_needed()
     }
 
+    fn first_command(&self, epoch: u64, version: u32, wall_us: u64) -> Option<Bytes> {
+        let command = S::first_command(epoch, version, wall_us)?;
+        Some(S::encode(&[command]))
+    }
+
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut events = Vec::new();
         let state = S::restore(&self.state, snapshot, &mut events)?;

@@ -60,6 +60,11 @@ pub trait Service: Sized + Send + 'static {
         None
     }
 
+    /// What a leadership begins with, see [`diwan_log::StateMachine::first_command`].
+    fn first_command(_epoch: u64, _version: u32, _wall_us: u64) -> Option<Self::Command> {
+        None
+    }
+
     /// The command that only says that time has passed.
     fn tick() -> Self::Command;
 

@@ -260,6 +260,12 @@ impl Applier {
         self.machine.oldest_needed()
     }
 
+    /// See [`StateMachine::first_command`].
+    pub fn first_command(&self, epoch: u64, wall_us: u64) -> Option<Bytes> {
+        self.machine
+            .first_command(epoch, self.versions().log, wall_us)
+    }
+
     /// Replaces the state by what a snapshot holds.
     /// # Errors
     /// The snapshot is not one of this kind of log, or cannot be read; it is [`io::ErrorKind::Unsupported`] if its commands are

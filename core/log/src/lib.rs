@@ -94,6 +94,13 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// A command that is to stand before all others of a leadership that begins here now; `version` is the log's, `wall_us` this machine's
+    /// clock. It is not proposed again if it is refused or lost. Not for logs in an engine.
+    fn first_command(&self, epoch: u64, version: u32, wall_us: u64) -> Option<Bytes> {
+        let _ = (epoch, version, wall_us);
+        None
+    }
+
     /// Something happened to this replica.
     fn event(&mut self, event: &Event) {
         let _ = event;

@@ -152,6 +152,11 @@ impl Node {
             let time = hosted.machine.time();
             hosted.scribe.begin(epoch, time, clock::now().0);
             hosted.machine.event(&LogEvent::StartLeading { epoch });
+            if let Some(first) = hosted.machine.first_command(epoch, clock::wall()) {
+                let (node, group) = (self.clone(), hosted.name.clone());
+                // Before those who are told something in this turn: they may propose.
+                done.insert(0, Box::new(move || node.propose(&group, first, drop)));
+            }
         }
         let snapshots = &mut hosted.snapshots;
         snapshots.log_bytes += bytes as u64;

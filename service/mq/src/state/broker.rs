@@ -18,7 +18,7 @@ use super::place::{Name, Place, key_checksum};
 use super::queue::Queue;
 use super::recent::{Recent, Withdrawn};
 use super::topic::Topic;
-use super::wall::WallClock;
+use super::wall::{WALL_CLOCK_SINCE, WallClock};
 use super::{answer, entry, snapshot};
 
 /// The newest version of the log. From 3 on:
@@ -479,6 +479,12 @@ impl Service for Broker {
         let checks = self.waiting.checks.first().map(|(check_ms, _)| *check_ms);
         let due_ms = timed.into_iter().chain(checks).min()?;
         Some(self.head.clock.log_time(due_ms))
+    }
+
+    /// Messages that have waited for a leader would be dated before the wait: their timers would be early, and they might count as old.
+    fn first_command(epoch: u64, version: u32, wall_us: u64) -> Option<Command> {
+        let wall_ms = wall_us / 1_000;
+        (version >= WALL_CLOCK_SINCE).then_some(Command::Clock { epoch, wall_ms })
     }
 
     fn oldest_needed(&self) -> Option<u64> {
