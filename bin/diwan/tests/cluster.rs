@@ -218,7 +218,13 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
     };
     let mut first = Server::start(root.path(), &hosts[0], &[]);
     first.until(&format!("PUT {ITEM}"), r#"{"content":"precious"}"#);
+    let file = root.path().join("backup").display().to_string();
+    first.done(&["backup", &file]);
     first.kill();
+    fs::remove_dir_all(&first.data).unwrap();
+    let mut restore = diwan();
+    restore.args(["restore", &file, "--data"]).arg(&first.data);
+    assert_eq!(said(restore.output().unwrap()).0, 0);
     let others = [start(&hosts[1]), start(&hosts[2])];
     others[0].until_logged("no connection to a member", 1);
     // Several election timeouts.

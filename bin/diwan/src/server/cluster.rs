@@ -331,6 +331,8 @@ struct Member {
     leads: Vec<String>,
     behind: u64,
     silent_ms: u64,
+    /// It fetches a snapshot, or its disk is full.
+    acknowledges_nothing: bool,
 }
 
 /// What each group's leader says of it, all asked at once.
@@ -361,19 +363,38 @@ async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Membe
         if !*member.is_alive.get_or_insert(said.is_some()) {
             troubles.push(format!("{name} does not answer"));
         } else if said.is_some_and(|said| said["disk_full"] == true) {
+            member.acknowledges_nothing = true;
             troubles.push(format!(
                 "{name} has a full disk: make room, and it goes on by itself"
             ));
+        } else if member.acknowledges_nothing {
+            troubles.push(format!("{name} fetches a snapshot: wait until it is ready"));
         }
     }
     troubles
 }
 
+/// `least`: how many members may fail in the group that bears the fewest.
+fn verdict(least: Option<u64>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
+    let all_answer = members.values().all(|it| it.is_alive == Some(true));
+    match least {
+        None => NO_MEMBER,
+        _ if !all_work && all_answer => {
+            "not all groups work, though all nodes answer: one with an empty directory does not vote, nor does a role that is turned off"
+        }
+        _ if !all_work => "not all groups work: a majority of their members has to answer",
+        Some(0) if members.len() <= 1 => "no node may fail: this is the only one; add two",
+        Some(0) => "no node may fail now",
+        Some(1) => "one node may fail",
+        Some(more) => return format!("{more} nodes may fail"),
+    }
+    .to_owned()
+}
+
 /// All groups at once, and how many nodes may fail.
 pub(super) async fn status(node: &NodeHandle) -> Value {
-    let (mut rows, mut troubles, mut least) = (Vec::new(), Vec::new(), None::<usize>);
+    let (mut rows, mut troubles) = (Vec::new(), Vec::new());
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
-    let mut catching_up = BTreeSet::new();
     for (group, known, said) in of_leaders(node).await {
         match said {
             Ok(said) => {
@@ -381,14 +402,6 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
                 let (voters, alive) =
                     (strings(&status["peers"]), strings(&said["answer"]["peers"]));
                 let followers = || status["followers"].as_array().into_iter().flatten();
-                // Who fetches a snapshot acknowledges nothing.
-                let fetches = |voter: &&String| {
-                    followers().any(|one| one["peer"] == **voter && one["state"] == "snapshot")
-                };
-                let fetching: Vec<&String> = alive.iter().filter(fetches).collect();
-                let left = may_fail(voters.len(), alive.len() - fetching.len());
-                catching_up.extend(fetching.into_iter().cloned());
-                least = Some(least.unwrap_or(usize::MAX).min(left.unwrap_or(0)));
                 let leader = status["leader"].as_str().unwrap_or_default();
                 let figure = |voter: &str, name: &str| {
                     let its = followers().filter(|one| one["peer"] == voter);
@@ -399,6 +412,8 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
                     *member.is_alive.get_or_insert(true) &= alive.contains(voter);
                     member.behind += figure(voter, "lag");
                     member.silent_ms = member.silent_ms.max(figure(voter, "silent_ms"));
+                    member.acknowledges_nothing |=
+                        followers().any(|one| one["peer"] == **voter && one["state"] == "snapshot");
                     if voter == leader {
                         member.leads.push(group.clone());
                     }
@@ -406,11 +421,10 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
                 memberships.insert(voters.iter().cloned().collect::<BTreeSet<String>>());
                 rows.push(json!({
                     "group": group, "leader": leader, "voters": voters, "alive": alive,
-                    "learners": status["learners"], "may_fail": left, "clock_ahead_s": status["clock_ahead_s"],
+                    "learners": status["learners"], "clock_ahead_s": status["clock_ahead_s"],
                 }));
             }
             Err(why) => {
-                least = Some(0);
                 for voter in &known {
                     members.entry(voter.clone()).or_default();
                 }
@@ -419,17 +433,8 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
             }
         }
     }
-    let verdict = match (least, troubles.is_empty()) {
-        (None, _) => NO_MEMBER.to_owned(),
-        (_, false) => "not all groups work: a majority of their members has to answer".to_owned(),
-        (Some(0), _) if members.len() <= 1 => {
-            "no node may fail: this is the only one; add two".to_owned()
-        }
-        (Some(0), _) => "no node may fail now".to_owned(),
-        (Some(1), _) => "one node may fail".to_owned(),
-        (Some(more), _) => format!("{more} nodes may fail"),
-    };
-    if !troubles.is_empty() {
+    let all_work = troubles.is_empty();
+    if !all_work {
         // What other leaders have said is as old as the wait for the missing ones.
         for member in members.values_mut() {
             member.is_alive.take_if(|is_alive| *is_alive);
@@ -440,12 +445,17 @@ pub(super) async fn status(node: &NodeHandle) -> Value {
             "the groups have different members: repeat `diwan cluster add` or `remove`".to_owned(),
         );
     }
-    for node in catching_up {
-        troubles.push(format!("{node} fetches a snapshot: wait until it is ready"));
-    }
     troubles.extend(member_troubles(node, &mut members).await);
+    for row in rows.iter_mut().filter(|row| row["error"].is_null()) {
+        let counts = |name: &String| members.get(name).is_some_and(|it| !it.acknowledges_nothing);
+        let counting = strings(&row["alive"]).into_iter().filter(counts).count();
+        row["may_fail"] = may_fail(strings(&row["voters"]).len(), counting).into();
+    }
+    let least = rows.iter().map(|row| row["may_fail"].as_u64().unwrap_or(0));
+    let least = least.min();
+    let verdict = verdict(least, all_work, &members);
     let nodes = members.into_iter().map(|(node, member)| {
-        let Member { is_alive, leads, behind, silent_ms } = member;
+        let Member { is_alive, leads, behind, silent_ms, .. } = member;
         let silent_ms = (is_alive == Some(false) && silent_ms > 0).then_some(silent_ms);
         json!({ "node": node, "alive": is_alive, "leads": leads, "behind": behind, "silent_ms": silent_ms })
     });

@@ -42,7 +42,9 @@ impl Node {
         let mut is_empty = true;
         self.each_group(|hosted| {
             let status = hosted.group.raft().status();
-            is_empty &= status.last.index == 0 && status.configuration.is_empty();
+            // One that was started with `peers` knows members, and has taken part in nothing before its first term.
+            let is_new = status.configuration.is_empty() || status.term == 0;
+            is_empty &= status.last.index == 0 && is_new;
         });
         is_empty
     }
