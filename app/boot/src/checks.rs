@@ -12,6 +12,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Between two tries before the first one that passes.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// So many of those; then it is asked as one that fails.
+const FIRST_TRIES: u32 = 20;
 /// Between two tries while it fails.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -182,8 +184,8 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
         });
         tokio::time::sleep(match (failures, has_passed) {
             (0, _) => options.every,
-            (_, true) => options.every.min(PAUSE),
-            (_, false) => FIRST_PAUSE,
+            (..FIRST_TRIES, false) => FIRST_PAUSE,
+            _ => options.every.min(PAUSE),
         })
         .await;
     }

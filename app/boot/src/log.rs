@@ -37,11 +37,10 @@ impl fmt::Debug for Levels {
 /// `level` is none.
 pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     let set = std::env::var("RUST_LOG").unwrap_or_default();
-    let level = match set.is_empty() {
-        true => level,
-        false => &set,
+    let levels = match set.is_empty() {
+        true => parse(level).map_err(|why| format!("log.level: {why}"))?,
+        false => parse(&with_levels(&set)).map_err(|why| format!("RUST_LOG: {why}"))?,
     };
-    let levels = parse(level)?;
     // Both forms are types of their own.
     macro_rules! install {
         ($lines:expr) => {{
@@ -66,6 +65,18 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     };
     let levels = Arc::new(Mutex::new(levels));
     Ok(installed.ok().map(|()| Levels { levels, apply }))
+}
+
+/// In `RUST_LOG` a target alone wants all its lines.
+fn with_levels(text: &str) -> String {
+    let parts = text.split(',').map(str::trim).map(|part| {
+        let is_level = LEVELS.contains(&&*part.to_lowercase());
+        match part.is_empty() || is_level || part.contains('=') {
+            true => part.to_owned(),
+            false => format!("{part}=trace"),
+        }
+    });
+    parts.collect::<Vec<String>>().join(",")
 }
 
 /// `info,shop=debug`.
@@ -117,6 +128,11 @@ impl Levels {
         if target.is_empty() || target.len() > 200 || !target.bytes().all(is_plain) {
             return Err("a target is a crate or module, such as shop::db".to_owned());
         }
+        // As Spring's.
+        let target = match target.eq_ignore_ascii_case(ROOT) {
+            true => ROOT,
+            false => target,
+        };
         let mut levels = self.lock();
         let mut changed = levels.clone();
         match level {

@@ -13,11 +13,14 @@ use diwan_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers
 use diwan_rpc::server::HealthCheck;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 use crate::actuator::{self, Facts, Phase};
-use crate::app::{App, Parts, Result};
+use crate::app::{App, Callback, Parts, Result};
 use crate::checks::Checks;
 use crate::log::{self, Levels};
 use crate::settings::{self, Framework};
@@ -25,6 +28,8 @@ use crate::settings::{self, Framework};
 /// Where operators ask, and how many ports behind it are tried.
 const ADMIN_PORT: u16 = 8780;
 const ADMIN_PORTS: u16 = 100;
+/// One that has left the registry looks so often whether it is the last: well within the notice of another that stops.
+const AWAY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs an application until it is told to stop: what `#[diwan::main]` makes of a function. The exit code is 0 if it was stopped, 1 if it could
 /// not start, 2 if its settings are wrong.
@@ -53,7 +58,7 @@ fn wrong(why: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// [`run`] on a Tokio runtime of the application's own.
+/// [`run`] on a Tokio runtime of the application's own. End that by `shutdown_background`: its drop waits for checks and callbacks that block.
 pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     name: &str,
     version: &str,
@@ -67,7 +72,7 @@ pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     version.clone_into(&mut framework.app.version);
     let levels = match log::init(&framework.log.level, framework.log.format) {
         Ok(levels) => levels,
-        Err(error) => return wrong(&format!("log.level: {error}")),
+        Err(error) => return wrong(&error),
     };
     match live(App::new(settings, framework), start, levels, began).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -81,6 +86,11 @@ pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
 struct Signals(Signal, Signal);
 
 impl Signals {
+    fn new() -> io::Result<Self> {
+        let terminate = signal(SignalKind::terminate())?;
+        Ok(Self(terminate, signal(SignalKind::interrupt())?))
+    }
+
     async fn next(&mut self) {
         tokio::select! {
             _ = self.0.recv() => {}
@@ -98,10 +108,8 @@ async fn live<S, F: Future<Output = Result<App>>>(
     levels: Option<Levels>,
     began: Instant,
 ) -> Result<()> {
-    let mut signals = Signals(
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::interrupt())?,
-    );
+    let mut signals = Signals::new()?;
+    let within = Duration::from_millis(app.framework.server.stop_ms);
     if let Some(node) = &app.framework.trace.node {
         let options = diwan_trace::Options {
             logs: app.framework.trace.logs.clone(),
@@ -112,12 +120,20 @@ async fn live<S, F: Future<Output = Result<App>>>(
         tracer
             .connect(options)
             .map_err(|error| format!("trace.node = {node:?}: {error}"))?;
+    } else if app.framework.trace.logs.is_some() {
+        tracing::warn!("trace.logs: none are written without trace.node");
     }
-    let App {
+    let watchdog = tokio::spawn(exit_after(Signals::new()?, within));
+    let app = tokio::select! {
+        app = start(app) => Some(app),
+        () = signals.next() => None,
+    };
+    watchdog.abort();
+    let Some(App {
         framework, parts, ..
-    } = tokio::select! {
-        app = start(app) => app?,
-        () = signals.next() => return Ok(()),
+    }) = app.transpose()?
+    else {
+        return Ok(());
     };
     let Parts {
         services,
@@ -157,7 +173,8 @@ async fn live<S, F: Future<Output = Result<App>>>(
         }
         builder = builder.register(&registry, announcement);
     }
-    let server = Arc::new(builder.start()?);
+    let server = builder.start();
+    let server = Arc::new(server.map_err(|error| format!("server.listen: {error}"))?);
 
     let checks = Checks::start(checks);
     if let Some(listener) = admin {
@@ -179,7 +196,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
     let started = async {
         checks.until(true).await;
         for (name, callback) in ready {
-            callback()
+            call(callback)
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
         }
@@ -189,8 +206,9 @@ async fn live<S, F: Future<Output = Result<App>>>(
         Ok::<(), String>(())
     };
     let was_started = tokio::select! {
-        started = started => started.map(|()| true),
+        biased;
         () = signals.next() => Ok(false),
+        started = started => started.map(|()| true),
     };
     if let Ok(true) = was_started {
         let (at, admin) = (
@@ -205,19 +223,21 @@ async fn live<S, F: Future<Output = Result<App>>>(
     }
     phase.send_replace(Phase::Stopping);
     tracing::info!(app = framework.app.name, "stopping");
-    let within = Duration::from_millis(framework.server.stop_ms);
     let stop = async {
-        // A call that does not end must leave the callbacks their time.
-        let share = if stopped.is_empty() { 4 } else { 3 };
-        stop_server(server, within * share / 4).await;
+        // A registry that is silent and a call that does not end must leave the callbacks their time.
+        let share = within * if stopped.is_empty() { 4 } else { 3 } / 4;
+        let stopping = tokio::spawn(stop_server(server, share));
+        if timeout(share, stopping).await.is_err() {
+            tracing::warn!(within = ?share, "the server has not stopped yet");
+        }
         for (name, callback) in stopped.into_iter().rev() {
-            if let Err(error) = callback().await {
+            if let Err(error) = call(callback).await {
                 tracing::warn!(name, %error, "failed while stopping");
             }
         }
     };
     tokio::select! {
-        ended = tokio::time::timeout(within, stop) => if ended.is_err() {
+        ended = timeout(within, stop) => if ended.is_err() {
             tracing::warn!(?within, "not everything that had begun was finished");
         },
         () = signals.next() => tracing::warn!("asked twice: stopped at once"),
@@ -225,6 +245,28 @@ async fn live<S, F: Future<Output = Result<App>>>(
     // Nothing else is left to be done by this thread.
     diwan_trace::Tracer::global().close(TRACES_WITHIN);
     was_started.map(drop).map_err(Into::into)
+}
+
+/// Ends the process if it is told to stop while the application's function blocks its thread.
+async fn exit_after(mut signals: Signals, within: Duration) {
+    signals.next().await;
+    sleep(within).await;
+    tracing::warn!(?within, "the start blocks: stopped without it");
+    std::process::exit(0);
+}
+
+/// On a thread of its own, so that one that blocks or panics holds up no stop. It is given up with its caller.
+async fn call(callback: Callback) -> Result<()> {
+    let (_waits, given_up) = oneshot::channel::<()>();
+    let work = async {
+        tokio::select! {
+            _ = given_up => Ok(()),
+            result = callback() => result,
+        }
+    };
+    let runtime = Handle::current();
+    let ended = spawn_blocking(move || runtime.block_on(work)).await;
+    ended.unwrap_or_else(|_| Err("it panicked".into()))
 }
 
 /// Leaves the registries while a check that is required fails, and comes back.
@@ -255,7 +297,7 @@ async fn stay_away(server: &Server) {
             );
         }
         before = only;
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(AWAY_PAUSE).await;
     }
 }
 
@@ -266,7 +308,7 @@ async fn stop_server(mut server: Arc<Server>, within: Duration) {
             Ok(server) => return server.stop(within).await,
             Err(held) => server = held,
         }
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -193,46 +193,91 @@ pub fn from<S: DeserializeOwned>(
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
     let mut all: Table = toml::from_str(text).map_err(in_file)?;
     let prefix = format!("{}__", name.to_uppercase().replace('-', "_"));
-    let mut set = Vec::new();
-    for (variable, value) in variables {
-        if let Some(key) = variable.strip_prefix(&prefix) {
-            put(&mut all, &key.to_lowercase(), &value)
-                .map_err(|why| SettingsError(format!("{variable}: {why}")))?;
-            set.push(variable);
-        }
+    let mut variables: Vec<Variable> = variables
+        .filter_map(|(name, text)| Variable::new(&prefix, name, &text))
+        .collect();
+    for variable in &mut variables {
+        variable.put_next(&mut all)?;
     }
-    let (own, rest): (Table, Table) = all
-        .into_iter()
-        .partition(|(key, _)| TABLES.contains(&key.as_str()));
-    let from_where = match set.is_empty() {
+    let names: Vec<&str> = variables.iter().map(|variable| &*variable.name).collect();
+    let from_where = match names.is_empty() {
         true => file.to_owned(),
-        false => format!("{file} with {}", set.join(", ")),
+        false => format!("{file} with {}", names.join(", ")),
     };
-    let wrong = |error: toml::de::Error| {
-        SettingsError(format!("{from_where}: {}", error.to_string().trim_end()))
+    // Only the application's types know whether `123456` is a number or a password.
+    let (settings, mut framework) = loop {
+        let why = match typed(all.clone()) {
+            Ok(read) => break read,
+            Err(error) => error.to_string().trim_end().to_owned(),
+        };
+        match variables.iter_mut().find(|it| it.may_mend(&why)) {
+            Some(variable) => variable.put_next(&mut all)?,
+            None => return Err(SettingsError(format!("{from_where}: {why}"))),
+        }
     };
-    let mut framework: Framework = own.try_into().map_err(wrong)?;
     if framework.app.name.is_empty() {
         name.clone_into(&mut framework.app.name);
     }
+    Ok((settings, framework))
+}
+
+fn typed<S: DeserializeOwned>(all: Table) -> Result<(S, Framework), toml::de::Error> {
+    let (own, rest): (Table, Table) = all
+        .into_iter()
+        .partition(|(key, _)| TABLES.contains(&key.as_str()));
+    let framework = own.try_into()?;
     // An application without settings of its own has `()`.
     let none =
         || S::deserialize(IntoDeserializer::<serde::de::value::Error>::into_deserializer(()));
     let settings = Value::Table(rest).try_into();
-    let settings = settings.or_else(|error| none().map_err(|_| wrong(error)))?;
-    Ok((settings, framework))
+    Ok((
+        settings.or_else(|error| none().map_err(|_| error))?,
+        framework,
+    ))
+}
+
+/// A setting out of the environment.
+struct Variable {
+    name: String,
+    /// `table__key`
+    key: String,
+    /// What its text may mean and has not been tried yet, the likeliest last.
+    readings: Vec<Value>,
+}
+
+impl Variable {
+    /// As it is written in a file, a text without its quotes, or a list without its brackets.
+    fn new(prefix: &str, name: String, text: &str) -> Option<Self> {
+        let key = name.strip_prefix(prefix)?.to_lowercase();
+        let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let mut readings = vec![items.collect::<Vec<_>>().into(), text.into()];
+        readings.extend(text.parse::<Value>().ok());
+        Some(Self {
+            name,
+            key,
+            readings,
+        })
+    }
+
+    /// Whether an error of `toml` is about it, and it can be read otherwise.
+    fn may_mend(&self, error: &str) -> bool {
+        let place = format!("in `{}`", self.key.replace("__", "."));
+        let is_type = error.starts_with("invalid type");
+        is_type && error.ends_with(&place) && !self.readings.is_empty()
+    }
+
+    fn put_next(&mut self, all: &mut Table) -> Result<(), SettingsError> {
+        let done = self.readings.pop().map(|value| put(all, &self.key, value));
+        done.unwrap_or(Ok(()))
+            .map_err(|why| SettingsError(format!("{}: {why}", self.name)))
+    }
 }
 
 /// Sets `table__key`, however deep.
-fn put(table: &mut Table, key: &str, value: &str) -> Result<(), String> {
+fn put(table: &mut Table, key: &str, value: Value) -> Result<(), String> {
     match key.split_once("__") {
         None if key.is_empty() => Err("it names no key".to_owned()),
         None => {
-            // As it is written in a file, or a text without its quotes.
-            let written = toml::from_str::<Table>(&format!("value = {value}"));
-            let written = written.ok().filter(|table| table.len() == 1);
-            let written = written.and_then(|mut table| table.remove("value"));
-            let value = written.unwrap_or_else(|| Value::String(value.to_owned()));
             table.insert(key.to_owned(), value);
             Ok(())
         }
@@ -292,6 +337,20 @@ mod tests {
             (&*framework.app.name, framework.admin.enabled),
             ("my-shop", false)
         );
+    }
+
+    #[test]
+    fn a_variable_has_the_type_of_its_setting() {
+        for text in ["123456", "true", "\"ab\" #c", "1979-05-27", "[a]", "a,b"] {
+            let variables = [
+                ("MY_SHOP__GREETING", text),
+                ("MY_SHOP__DB__URL", text),
+                ("MY_SHOP__REGISTRY__SERVERS", "a:1, b:1"),
+            ];
+            let (shop, framework) = read("", &variables).unwrap();
+            assert_eq!((&*shop.greeting, &*shop.db.url), (text, text));
+            assert_eq!(framework.registry.servers, ["a:1", "b:1"]);
+        }
     }
 
     #[test]

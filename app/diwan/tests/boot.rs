@@ -31,6 +31,19 @@ async fn start(app: App<Settings>) -> Result<App> {
         return Err("no such database".into());
     }
     let (db, mode) = (db.clone(), mode.clone());
+    let blocks_in = |place: &'static str| {
+        let blocks = mode == format!("blocks in {place}");
+        move || {
+            if blocks {
+                eprintln!("blocks");
+                std::thread::sleep(Duration::MAX);
+            }
+            async { Ok(()) }
+        }
+    };
+    blocks_in("main")().await?;
+    let app = app.on_ready("early", blocks_in("on_ready"));
+    let app = app.on_stop("late", blocks_in("on_stop"));
     let there = move || {
         let db = db.clone();
         async move {
@@ -70,7 +83,8 @@ async fn start(app: App<Settings>) -> Result<App> {
             drop(other);
             eprintln!("flushed");
             Ok(())
-        });
+        })
+        .on_stop("panics", async || panic!("a callback that panics"));
     Ok(app.serve(service("booted")))
 }
 
@@ -108,6 +122,10 @@ impl Shop {
             .current_dir(&root)
             .env("SHOP__DB", root.path().join("db"))
             .env("SHOP__MODE", mode)
+            .envs(
+                mode.starts_with("blocks")
+                    .then_some(("SHOP__SERVER__STOP_MS", "1000")),
+            )
             .env("SHOP__SERVER__LISTEN", &listen)
             .env("SHOP__ADMIN__LISTEN", &admin)
             .stdout(Stdio::null())
@@ -317,4 +335,26 @@ fn a_start_that_fails_says_why_and_one_that_waits_can_be_stopped() {
     waits.until("readiness", 500);
     waits.terminate();
     assert!(waits.wait(), "{}", waits.logged());
+}
+
+#[test]
+fn what_blocks_its_thread_holds_up_no_stop() {
+    for place in ["main", "on_ready", "on_stop"] {
+        let mut shop = Shop::start(&format!("blocks in {place}"));
+        shop.set_database(true);
+        let (began, sign) = (
+            Instant::now(),
+            if place == "on_stop" {
+                "ready"
+            } else {
+                "blocks\n"
+            },
+        );
+        while !shop.logged().contains(sign) {
+            assert!(began.elapsed() < PATIENCE, "{}", shop.logged());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        shop.terminate();
+        assert!(shop.wait(), "{place}: {}", shop.logged());
+    }
 }

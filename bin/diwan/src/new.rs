@@ -79,7 +79,7 @@ fn parse_name(text: &str) -> Result<String, String> {
             "a name is a lower-case letter, then up to 49 letters, digits and -".to_owned(),
         );
     }
-    if TAKEN.contains(&text) || WORDS.contains(&text) {
+    if TAKEN.contains(&text) || WORDS.contains(&text) || text.starts_with("diwan-") {
         return Err("a crate cannot have this name".to_owned());
     }
     Ok(text.to_owned())

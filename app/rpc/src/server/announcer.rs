@@ -177,11 +177,8 @@ async fn has_others(
             .map(|one| (one.host.clone(), one.addr.port()));
         places.filter(|place| Some(place) != own.as_ref()).min()
     };
-    let _ = timeout(
-        LIST_TIMEOUT,
-        list.wait_for(|all| first_other(all).is_some()),
-    )
-    .await;
+    // At once if a list has come before.
+    let _ = timeout(LIST_TIMEOUT, list.changed()).await;
     // Servers that lose one database leave at the same moment, and each sees the others. The first of them by its address waits for their news.
     if own.is_some() && own < first_other(&list.borrow()) {
         sleep(LIST_TIMEOUT).await;

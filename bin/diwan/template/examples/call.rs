@@ -2,6 +2,7 @@
 
 use diwan::rpc::client::block_on;
 use diwan::rpc::{ConsumerOptions, ServiceClient};
+
 use my_service::HelloClient;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,8 +1,9 @@
 //! Starts the service.
 
 use diwan::boot::{App, Result};
-use my_service::{HelloServer, Polite};
 use serde::Deserialize;
+
+use my_service::{HelloServer, Polite};
 
 /// What settings.toml says.
 #[derive(Deserialize)]

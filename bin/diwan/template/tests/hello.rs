@@ -2,6 +2,7 @@
 
 use diwan::rpc::client::block_on;
 use diwan::rpc::{ConsumerOptions, Server, ServiceClient};
+
 use my_service::{HelloClient, HelloServer, Polite};
 
 #[test]
