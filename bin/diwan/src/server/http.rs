@@ -14,7 +14,8 @@ use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
 use super::audit::Audit;
-use super::ports::listen;
+use super::config::Settings;
+use super::ports::{listen, of_roles};
 
 /// What is served at one port, each beginning of a path by one role.
 type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
@@ -24,13 +25,18 @@ type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
 pub(super) struct HttpPorts {
     all: Arc<Mutex<HashMap<SocketAddr, Sites>>>,
     audit: Option<Audit>,
+    /// Keys whose port is that of all addresses, whether they are served already or not.
+    everywhere: Vec<(String, SocketAddr)>,
 }
 
 impl HttpPorts {
-    /// What clients change there is written down.
-    pub(super) fn audited(audit: Audit) -> Self {
+    /// Those of a node. What clients change there is written down.
+    pub(super) fn new(settings: &Settings, audit: Audit) -> Self {
+        let all = of_roles(settings).into_iter();
+        let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
             audit: Some(audit),
+            everywhere: everywhere.map(|(key, addr, _)| (key, addr)).collect(),
             ..Self::default()
         }
     }
@@ -61,6 +67,13 @@ impl HttpPorts {
             }
             sites.extend(paths.iter().map(|path| (*path, router.clone())));
             return Ok(addr);
+        }
+        let covers = |wide: SocketAddr| {
+            wide != addr && wide.port() == addr.port() && wide.is_ipv4() == addr.is_ipv4()
+        };
+        if let Some((key, wide)) = self.everywhere.iter().find(|(_, wide)| covers(*wide)) {
+            let why = format!("{key} of this node has it: set both to {wide} to share it");
+            return Err(io::Error::new(ErrorKind::AddrInUse, why));
         }
         let listener = listen(addr)?;
         let addr = listener.local_addr()?;

@@ -217,6 +217,7 @@ fn start(arguments: &ServerArguments) -> Result<(), ServeError> {
     crate::logs::init(level, settings.log.format)
         .map_err(|error| ServeError::Config(ConfigError(format!("log.level: {error}"))))?;
     ports::allow_many_connections();
+    ports::check_own_address(&settings)?;
     if arguments.rename {
         let mut logs: Vec<&str> = all_logs().collect();
         logs.push(&settings.raft.group);
@@ -292,7 +293,7 @@ async fn serve(
             keep_ms: settings.archive.keep_hours * 3_600_000,
             entries_max: settings.archive.entries_max,
         },
-        http: http::HttpPorts::audited(audit.clone()),
+        http: http::HttpPorts::new(&settings, audit.clone()),
         registry: Default::default(),
         ports: Arc::new(ports::Ports::new(settings.given.clone())),
         archives: Default::default(),

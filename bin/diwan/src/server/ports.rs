@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
+use toml::Value;
 
 use super::ServeError;
 use super::config::Settings;
+use super::reference::meaning;
 
 /// Where to look for a free port behind the administration's default one.
 const NEXT_PORTS: u16 = 20;
@@ -27,6 +29,43 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
     tokio::net::TcpListener::from_std(diwan_net::listen(addr, false)?)
 }
 
+/// Where the roles that are on want to listen: each port with its key, and who connects there.
+pub(super) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
+    let mut all = Vec::new();
+    let on = settings.roles.iter().filter(|(_, config)| config.is_some());
+    for (role, _) in on {
+        let defaults = (role.keys.defaults)();
+        let set = settings.table.get(role.name).and_then(Value::as_table);
+        let value = |key: &str| set.and_then(|set| set.get(key)).or(defaults.get(key));
+        // An address to which clients are sent is none where this node listens.
+        let ports = role.keys.names.iter().filter(|key| **key != "advertise");
+        for key in ports {
+            let addr = value(key).and_then(Value::as_str).map(str::parse);
+            if let Some(Ok(addr)) = addr {
+                let full = format!("{}.{key}", role.name);
+                all.push((full, addr, meaning(role.name, key)));
+            }
+        }
+    }
+    all
+}
+
+/// A slip of the pen in `--host` is found before a new data directory belongs to that name.
+pub(super) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
+    let host = settings.node.host().trim_matches(['[', ']']);
+    let ip = host.parse::<IpAddr>().ok();
+    match ip
+        .filter(|_| settings.listen.is_none())
+        .map(|ip| TcpListener::bind((ip, 0)))
+    {
+        Some(Err(error)) if error.kind() == ErrorKind::AddrNotAvailable => {
+            let what = format!("{host} is no address of this machine (--host, --node)");
+            Err(super::io(what)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Listens for the administration: if another program has its default port, at the next free one.
 pub(super) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
     let wanted = settings.admin;
@@ -35,11 +74,15 @@ pub(super) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
         false => NEXT_PORTS,
     };
     let mut bound = TcpListener::bind(wanted);
-    for next in 1..=more {
+    let own = of_roles(settings).into_iter().map(|(_, addr, _)| addr);
+    let own = own.chain(settings.probe.as_ref().map(|(addr, _)| *addr));
+    let own: Vec<u16> = own.map(|addr| addr.port()).collect();
+    let next = (1..=more).map(|next| wanted.port().saturating_add(next));
+    for port in next.filter(|port| !own.contains(port)) {
         if !matches!(&bound, Err(error) if error.kind() == ErrorKind::AddrInUse) {
             break;
         }
-        settings.admin.set_port(wanted.port().saturating_add(next));
+        settings.admin.set_port(port);
         bound = TcpListener::bind(settings.admin);
     }
     let listener = bound.map_err(super::io(format!("administration at {wanted}")))?;
@@ -96,7 +139,7 @@ impl Ports {
         match result {
             // Many programs have these ports; one may have come since the start.
             Err(error) if error.kind() == ErrorKind::AddrInUse && !self.given.contains(key) => {
-                tracing::warn!(%addr, key, "its clients are not served, for its default port is taken; set another address, or stop who has it");
+                tracing::warn!(%addr, key, %error, "its clients are not served, for its default port is taken; set another address, or stop who has it");
                 self.taken().insert(key);
                 Ok(())
             }

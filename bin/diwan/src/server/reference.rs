@@ -464,6 +464,10 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
                     "--peers",
                     arguments.peers.join(","),
                 ),
+                "log.level" => {
+                    let set = std::env::var("DIWAN_LOG").unwrap_or_default();
+                    given(!set.is_empty(), "DIWAN_LOG", set)
+                }
                 "join" => given(arguments.join, "--join", true),
                 "admin" => given(arguments.admin.is_some(), "--admin", settings.admin),
                 "probe.listen" => {
@@ -486,10 +490,13 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
                 (Some((value, option)), _) => (value, option),
                 (None, Some(value)) => {
                     let variable = variable_of(table, key);
+                    let of_table = variable_of("", table);
                     let source = match () {
                         () if std::env::var_os(&variable).is_some() => variable,
+                        () if std::env::var_os(&of_table).is_some() => of_table,
                         () if of(&file).is_some() => file_name.clone().unwrap_or_default(),
-                        () => "--host".to_owned(),
+                        () if arguments.host.is_some() => "--host".to_owned(),
+                        () => "host".to_owned(),
                     };
                     (plain(&value), source)
                 }

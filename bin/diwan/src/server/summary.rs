@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use toml::Value;
-
 use super::config::Settings;
-use super::reference::meaning;
+use super::ports;
 
 /// Where everything is.
 pub(super) struct Summary {
@@ -38,21 +36,7 @@ impl Summary {
 
     /// The ports of the roles that the node is to have.
     pub(super) fn add_ports(&mut self, settings: &Settings) {
-        let on = settings.roles.iter().filter(|(_, config)| config.is_some());
-        for (role, _) in on {
-            let defaults = (role.keys.defaults)();
-            let set = settings.table.get(role.name).and_then(Value::as_table);
-            let value = |key: &str| set.and_then(|set| set.get(key)).or(defaults.get(key));
-            // An address to which clients are sent is none where this node listens.
-            let ports = role.keys.names.iter().filter(|key| **key != "advertise");
-            for key in ports {
-                let addr = value(key).and_then(Value::as_str).map(str::parse);
-                if let Some(Ok(addr)) = addr {
-                    let full = format!("{}.{key}", role.name);
-                    self.ports.push((full, addr, meaning(role.name, key)));
-                }
-            }
-        }
+        self.ports.extend(ports::of_roles(settings));
     }
 
     /// Prints it without the ports that were taken.
