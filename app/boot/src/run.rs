@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_rpc::Server;
 use diwan_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
 use diwan_rpc::server::HealthCheck;
+use diwan_rpc::{Server, SetupError};
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -173,8 +173,10 @@ async fn live<S, F: Future<Output = Result<App>>>(
         }
         builder = builder.register(&registry, announcement);
     }
-    let server = builder.start();
-    let server = Arc::new(server.map_err(|error| format!("server.listen: {error}"))?);
+    let server = Arc::new(builder.start().map_err(|error| match error {
+        SetupError::Duplicate(_) => error.to_string(),
+        _ => format!("server.listen: {error}"),
+    })?);
 
     let checks = Checks::start(checks);
     if let Some(listener) = admin {
