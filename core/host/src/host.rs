@@ -10,7 +10,6 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use crate::clock::Clock;
 use crate::replica::{Signal, State};
 use crate::service::Service;
 
@@ -300,7 +299,6 @@ impl<S: Service> Host<S> {
         events: impl Fn(S::Event) + Send,
     ) {
         let mut leads = false;
-        let mut clock = Clock::default();
         let mut timer = interval(TICK);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tick: Option<tokio::task::JoinHandle<()>> = None;
@@ -317,7 +315,7 @@ impl<S: Service> Host<S> {
                     Some(Signal::Events(all)) => all.into_iter().for_each(&events),
                 },
                 _ = timer.tick() => {
-                    clock.update(self.state.now());
+                    let clock = self.state.clock();
                     let is_due = |state: &S| state.due().is_some_and(|due| clock.is_due(due));
                     if leads
                         && tick.as_ref().is_none_or(tokio::task::JoinHandle::is_finished)

@@ -93,9 +93,11 @@ impl<S: Service> State<S> {
         LogTime(self.0.now_us.load(Relaxed))
     }
 
-    /// The log's time, which goes on while nothing is written.
-    pub fn clock(&self) -> MutexGuard<'_, Clock> {
-        self.0.clock.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The log's time, which goes on while nothing is written. It learns of entries here, off the log's thread: a timer has to ask often.
+    pub fn clock(&self) -> Clock {
+        let mut clock = self.0.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        clock.update(self.now());
+        *clock
     }
 
     /// Waits for the next entry.
@@ -159,7 +161,6 @@ impl<S: Service> StateMachine for Replica<S> {
         }
         drop(state);
         self.state.0.now_us.store(entry.time.0, Relaxed);
-        self.state.clock().update(entry.time);
         self.state.0.changed.notify_waiters();
         if self.leads && !output.effects.is_empty() {
             self.state.signal(Signal::Effects(output.effects));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_host::{Clock, Service as _};
+use diwan_host::Service as _;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Messages;
@@ -20,11 +20,10 @@ const JUMP_MS: u64 = 1_000;
 pub(super) async fn run(messages: Messages) {
     let mut timer = interval(EVERY);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut clock = Clock::default();
     let mut told = None::<Instant>;
     loop {
         timer.tick().await;
-        clock.update(messages.state().now());
+        let clock = messages.state().clock();
         if messages.leader().as_ref() != Some(&messages.settings().node) {
             continue;
         }

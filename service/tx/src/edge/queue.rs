@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::{Clock, Leader, Service as _, SubmitError};
+use diwan_host::{Leader, Service as _, SubmitError};
 use diwan_seata::{BranchEnd, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
 use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};
@@ -84,7 +84,6 @@ pub(super) struct RequestQueue {
     /// Requests that have no answer yet.
     unanswered: Cell<usize>,
     ticking: Cell<bool>,
-    clock: Cell<Clock>,
     malformed: Cell<u64>,
 }
 
@@ -120,7 +119,6 @@ impl RequestQueue {
             settled: RefCell::default(),
             unanswered: Cell::new(0),
             ticking: Cell::new(false),
-            clock: Cell::default(),
             malformed: Cell::new(0),
         });
         (queue, options.signals)
@@ -498,7 +496,8 @@ impl RequestQueue {
     }
 
     fn on_signal(self: &Rc<Self>, signal: Signal) {
-        self.update_clock();
+        // So that the clock runs from the entry on, not from the next tick.
+        self.shared.clock();
         match signal {
             Signal::Leads { epoch } => {
                 self.leads.set(true);
@@ -653,20 +652,14 @@ impl RequestQueue {
         self.resources.went(channel);
     }
 
-    fn update_clock(&self) {
-        let mut clock = self.clock.get();
-        clock.update(self.shared.now());
-        self.clock.set(clock);
-    }
-
     /// Says to the log that time has passed, if that makes a difference.
     fn tick(self: &Rc<Self>) {
+        let clock = self.shared.clock();
         if !self.leads.get() || self.ticking.get() {
             return;
         }
-        self.update_clock();
         let due = self.shared.lock().due();
-        if due.is_some_and(|due| self.clock.get().is_due(due)) {
+        if due.is_some_and(|due| clock.is_due(due)) {
             self.ticking.set(true);
             self.submit(Coordinator::tick(), ReplyTo::Own);
         }
