@@ -8,8 +8,9 @@ use crate::entry::{Entry, LogId, Payload};
 use crate::message::{AppendResponse, Body, InstallRequest, SnapshotMeta, Token};
 use crate::peer::{PeerId, Priority};
 use crate::progress::{Progress, State, View};
-use crate::raft::{PeerStatus, Raft, Role};
+use crate::raft::{Raft, Role};
 use crate::ready::{ChangeError, Event, ProposeError, StepError};
+use crate::status::PeerStatus;
 use crate::time::Time;
 use crate::{bug, invariant};
 

@@ -29,6 +29,7 @@ mod quiesce;
 mod raft;
 mod read;
 mod ready;
+mod status;
 mod time;
 
 pub use config::Config;
@@ -40,11 +41,12 @@ pub use message::{
     VoteRequest,
 };
 pub use peer::{PeerId, PeerParseError, Priority};
-pub use raft::{Counters, PeerStatus, Raft, Role, Start, Status};
+pub use raft::{Raft, Role, Start};
 pub use ready::{
     ChangeError, Event, Fetch, HardState, ProposeError, Purpose, ReadBack, ReadError, ReadReady,
     Ready, StepError, Write,
 };
+pub use status::{Counters, PeerStatus, Status};
 pub use time::Time;
 
 /// Checks an invariant of Raft. On in every build but the museum's, where the simulator itself must find the damage.

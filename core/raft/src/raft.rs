@@ -1,7 +1,5 @@
 //! One member of one group: its state, and the way in and out.
 
-use std::time::Duration;
-
 use crate::config::Config;
 use crate::configuration::Configuration;
 use crate::durable::Disk;
@@ -14,6 +12,7 @@ use crate::peer::PeerId;
 use crate::quiesce::Quiescence;
 use crate::read::Reads;
 use crate::ready::{Event, Fetch, HardState, Purpose, ReadBack, ReadReady, Ready, StepError};
+use crate::status::Counters;
 use crate::time::{Random, Time};
 use crate::{bug, invariant};
 
@@ -50,80 +49,6 @@ impl Start {
             .as_ref()
             .map(|snapshot| &snapshot.configuration))
     }
-}
-
-/// What was refused or unusual, by kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names of StepError and Event say it")]
-pub struct Counters {
-    pub elections: u64,
-    pub pre_votes: u64,
-    pub step_downs_without_majority: u64,
-    pub answers_without_request: u64,
-    pub not_members: u64,
-    pub malformed: u64,
-    pub two_leaders: u64,
-    pub committed_conflicts: u64,
-    pub other_groups: u64,
-    pub abstentions: u64,
-    pub stale_terms: u64,
-    pub rejected_appends: u64,
-    pub followers_lost_log: u64,
-    pub snapshots_offered: u64,
-    pub snapshots_installed: u64,
-    pub commit_messages: u64,
-    pub changes: u64,
-    pub transfers: u64,
-}
-
-/// Where a member stands, for people and metrics.
-#[derive(Clone, Debug)]
-pub struct Status {
-    /// What it is doing.
-    pub role: Role,
-    /// The newest term it has seen.
-    pub term: u64,
-    /// The leader it knows.
-    pub leader: Option<PeerId>,
-    /// The last committed index it knows.
-    pub committed: u64,
-    /// The last index it has applied.
-    pub applied: u64,
-    /// The entry before its first one.
-    pub compacted: LogId,
-    /// Its last entry.
-    pub last: LogId,
-    /// Its last durable index.
-    pub stable: u64,
-    /// The members.
-    pub configuration: Configuration,
-    /// Of a leader: the others.
-    pub peers: Vec<PeerStatus>,
-    /// Whether it has fallen silent because there is nothing to do.
-    pub quiesced: bool,
-    /// Bytes of entries in memory.
-    pub cache_bytes: usize,
-    /// The first entry that is committed here and that the group's leader contradicts: nothing that this member says counts.
-    pub contradicted_at: Option<u64>,
-    /// Since its start it has not held all that is committed, which reaches at least so far.
-    pub catching_up_to: Option<u64>,
-    /// Counters.
-    pub counters: Counters,
-}
-
-/// Where a leader's follower stands.
-#[derive(Clone, Debug)]
-pub struct PeerStatus {
-    /// Its name.
-    pub peer: PeerId,
-    /// The last index it is known to hold.
-    pub matched: u64,
-    /// `probe`, `replicate` or `snapshot`.
-    pub state: &'static str,
-    /// Requests on their way.
-    pub inflight: usize,
-    /// Since its last answer. Zero while the group is silent, which it is only while all nodes answer.
-    pub silent: Duration,
 }
 
 /// One member of one group.
@@ -561,31 +486,6 @@ impl Raft {
             }
         }
         entries
-    }
-
-    /// Where this member stands.
-    pub fn status(&self) -> Status {
-        Status {
-            role: self.role,
-            term: self.hard_state.term,
-            leader: self.leader_id.clone(),
-            committed: self.commit,
-            applied: self.apply.applied,
-            compacted: self.log.compacted(),
-            last: self.log.last_id(),
-            stable: self.disk.stable,
-            configuration: Configuration::clone(self.log.configuration()),
-            peers: self
-                .leader
-                .as_ref()
-                .map(|leader| leader.status(self.now, self.is_quiesced()))
-                .unwrap_or_default(),
-            quiesced: self.is_quiesced(),
-            cache_bytes: self.log.cache_bytes(),
-            contradicted_at: self.contradicted_at,
-            catching_up_to: self.catching_up.map(|committed| committed.index),
-            counters: self.counters,
-        }
     }
 
     /// Entries in its log, wherever they lie.
