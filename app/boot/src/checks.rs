@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_rpc::server::HealthCheck;
-use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
+
+use crate::thread;
 
 /// Between two tries before the first one that passes.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -194,24 +195,19 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
 /// On a thread of its own: a check that panics, hangs or blocks is one that has failed. While a try blocks there is no other.
 async fn ask(
     check: &Check,
-    unfinished: &mut Option<JoinHandle<Result<(), String>>>,
+    unfinished: &mut Option<JoinHandle<Option<Result<(), String>>>>,
 ) -> Result<(), String> {
     let timeout = check.options.timeout;
+    let late = || format!("no answer within {timeout:?}");
     let (_waits, given_up) = oneshot::channel::<()>();
     unfinished.take_if(|task| task.is_finished());
     let task = unfinished.get_or_insert_with(|| {
-        let (asked, runtime) = (check.check.clone(), Handle::current());
-        let answer = async move {
-            tokio::select! {
-                biased;
-                _ = given_up => Err(format!("no answer within {timeout:?}")),
-                answer = asked.check() => answer,
-            }
-        };
-        spawn_blocking(move || runtime.block_on(answer))
+        let asked = check.check.clone();
+        thread::spawn(given_up, async move { asked.check().await })
     });
     let ended = tokio::time::timeout(timeout, task).await;
-    let ended = ended.map_err(|_| format!("no answer within {timeout:?}"))?;
+    let ended = ended.map_err(|_| late())?;
     *unfinished = None;
-    ended.unwrap_or_else(|_| Err("the check panicked".to_owned()))
+    let answer = ended.map_err(|_| "the check panicked")?;
+    answer.ok_or_else(late)?
 }

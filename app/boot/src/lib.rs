@@ -15,6 +15,7 @@ pub mod log;
 mod metrics;
 mod run;
 pub mod settings;
+mod thread;
 
 pub use app::{App, Result};
 pub use checks::{Check, CheckOptions, CheckState, Checks, check};

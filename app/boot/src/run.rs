@@ -13,10 +13,8 @@ use diwan_rpc::server::HealthCheck;
 use diwan_rpc::{Server, SetupError};
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::actuator::{self, Facts, Phase};
@@ -24,6 +22,7 @@ use crate::app::{App, Callback, Parts, Result};
 use crate::checks::Checks;
 use crate::log::{self, Levels};
 use crate::settings::{self, Framework};
+use crate::thread;
 
 /// Where operators ask, and how many ports behind it are tried.
 const ADMIN_PORT: u16 = 8780;
@@ -260,15 +259,10 @@ async fn exit_after(mut signals: Signals, within: Duration) {
 /// On a thread of its own, so that one that blocks or panics holds up no stop. It is given up with its caller.
 async fn call(callback: Callback) -> Result<()> {
     let (_waits, given_up) = oneshot::channel::<()>();
-    let work = async {
-        tokio::select! {
-            _ = given_up => Ok(()),
-            result = callback() => result,
-        }
-    };
-    let runtime = Handle::current();
-    let ended = spawn_blocking(move || runtime.block_on(work)).await;
-    ended.unwrap_or_else(|_| Err("it panicked".into()))
+    match thread::spawn(given_up, async { callback().await }).await {
+        Ok(result) => result.unwrap_or(Ok(())),
+        Err(_) => Err("it panicked".into()),
+    }
 }
 
 /// Leaves the registries while a check that is required fails, and comes back.

@@ -262,8 +262,10 @@ impl Variable {
     /// Whether an error of `toml` is about it, and it can be read otherwise.
     fn may_mend(&self, error: &str) -> bool {
         let place = format!("in `{}`", self.key.replace("__", "."));
+        // A list where none is wanted would only be what the error then speaks of.
+        let fits = |next: &Value| !next.is_array() || error.contains("expected a sequence");
         let is_type = error.starts_with("invalid type");
-        is_type && error.ends_with(&place) && !self.readings.is_empty()
+        is_type && error.ends_with(&place) && self.readings.last().is_some_and(fits)
     }
 
     fn put_next(&mut self, all: &mut Table) -> Result<(), SettingsError> {
@@ -368,6 +370,11 @@ mod tests {
                 "",
                 &[("MY_SHOP__DB__CONNECTIONS_MAX", "x")],
                 "MY_SHOP__DB__CONNECTIONS_MAX",
+            ),
+            (
+                "db.url = 'a'",
+                &[("MY_SHOP__DB__CONNECTIONS_MAX", "x")],
+                "invalid type: string \"x\", expected u32",
             ),
             (
                 "db = 1",
