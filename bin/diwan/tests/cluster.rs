@@ -162,6 +162,15 @@ fn a_node_that_has_lost_its_disk_elects_nobody_who_lacks_a_write() {
     }
 }
 
+/// Waits until a node has asked five times whether it would be elected: one that is, or that follows, asks no more.
+fn until_it_stands_in_vain(node: &Server) {
+    let stands = "diwan_raft_pre_votes_total{group=\"config\"} ";
+    let times = |metrics: &str| metrics.split(stands).nth(1)?.lines().next()?.parse().ok();
+    node.until_answer("GET /metrics", "", |_, metrics| {
+        times(metrics) >= Some(5_u32)
+    });
+}
+
 #[test]
 fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
     let root = tempfile::tempdir().unwrap();
@@ -192,13 +201,7 @@ fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
     // It forgets what it has heard, and stands again and again.
     behind.kill();
     let behind = start(&behind.data, &behind.host);
-    let began = Instant::now();
-    let stands = "diwan_raft_pre_votes_total{group=\"config\"} ";
-    let times = |metrics: &str| metrics.split(stands).nth(1)?.lines().next()?.parse().ok();
-    while times(&behind.until("GET /metrics", "")) < Some(5_u32) {
-        assert!(began.elapsed() < PATIENCE, "{}", behind.logged());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until_it_stands_in_vain(&behind);
     let _keeper = start(&keeper.data, &keeper.host);
     for node in [&behind, &empty] {
         node.until_says(&format!("GET {ITEM}"), "precious");
@@ -227,8 +230,7 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
     assert_eq!(said(restore.output().unwrap()).0, 0);
     let others = [start(&hosts[1]), start(&hosts[2])];
     others[0].until_logged("no connection to a member", 1);
-    // Several election timeouts.
-    std::thread::sleep(Duration::from_secs(2));
+    others.iter().for_each(until_it_stands_in_vain);
     let first = start(&hosts[0]);
     first.until_ready();
     for other in &others {

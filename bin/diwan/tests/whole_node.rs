@@ -75,10 +75,19 @@ impl Server {
     }
 
     pub(crate) fn until(&self, request: &str, body: &str) -> String {
+        self.until_answer(request, body, |code, _| code == 200)
+    }
+
+    pub(crate) fn until_answer(
+        &self,
+        request: &str,
+        body: &str,
+        is_wanted: impl Fn(u16, &str) -> bool,
+    ) -> String {
         let began = Instant::now();
         loop {
             match self.ask(request, body) {
-                Some((200, body)) => return body,
+                Some((code, answer)) if is_wanted(code, &answer) => return answer,
                 other => assert!(
                     began.elapsed() < PATIENCE,
                     "{request}: {other:?}\n{}",
@@ -91,14 +100,7 @@ impl Server {
 
     /// Asks until the answer, whatever its code, has this text in it.
     pub(crate) fn until_says(&self, request: &str, text: &str) -> String {
-        let began = Instant::now();
-        loop {
-            match self.ask(request, "") {
-                Some((_, body)) if body.contains(text) => return body,
-                other => assert!(began.elapsed() < PATIENCE, "{text}: {other:?}"),
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        self.until_answer(request, "", |_, answer| answer.contains(text))
     }
 
     /// All roles answer.
