@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::IsTerminal as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -355,10 +354,7 @@ impl Settings {
         let wrong = |what: &dyn fmt::Display| ConfigError(what.to_string());
         // systemd names the directory of a service.
         let of_service = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
-        let given_data = arguments.data.clone().or(file.data);
-        // Releases end with exit code 2 where a new directory is given and no name, and programs may count on that. People do not.
-        let has_usual_name = given_data.is_none() || std::io::stdout().is_terminal();
-        let data = given_data.or_else(of_service);
+        let data = arguments.data.clone().or(file.data).or_else(of_service);
         let data = data.unwrap_or_else(|| "diwan-data".into());
         let node = match (&arguments.node, &file.node) {
             (Some(node), _) => node.clone(),
@@ -366,12 +362,7 @@ impl Settings {
             (None, None) => match (host, diwan_runtime::node_of(&data)) {
                 (Some(host), _) => host::node(host),
                 (None, Some(node)) => node.parse().map_err(|error| wrong(&error))?,
-                (None, None) if has_usual_name => PeerId::new("127.0.0.1", host::NODE_PORT),
-                (None, None) => {
-                    return Err(wrong(
-                        &"a new node that a program starts needs its name: --host 127.0.0.1 for this machine alone, --host IP, --node IP:PORT, or `node` in the file",
-                    ));
-                }
+                (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
             },
         };
         let join = arguments.join || file.join && arguments.peers.is_empty();

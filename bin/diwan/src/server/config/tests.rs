@@ -101,8 +101,7 @@ fn a_node_that_is_told_nothing_is_the_one_of_its_directory() {
         let settings = Settings::from(&arguments, "");
         settings.map(|settings| settings.node.to_string())
     };
-    let nameless = named(root.path()).unwrap_err().to_string();
-    assert!(nameless.contains("--node"), "{nameless}");
+    assert_eq!(named(root.path()).unwrap(), "127.0.0.1:8701");
     let own = Settings::from(&ServerArguments::default(), "").unwrap();
     assert_eq!(own.node.to_string(), "127.0.0.1:8701");
     std::fs::write(root.path().join("node"), "diwan 1\n10.0.0.1:9\n").unwrap();
