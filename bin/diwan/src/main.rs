@@ -64,8 +64,8 @@ const ABOUT: &str = "\
 Diwan: the SOFAStack in Rust, in one binary, speaking the wire protocols of the clients you already run.
 
 Start here:
-  diwan demo                       a node, three bank services, 10,000 transfers as sagas, two kills, no money lost
-  diwan demo --keep                the same, and the services stay for you to talk to
+  diwan demo                       run bank transfers, kill a service and the node, and verify that no money is lost
+  diwan demo --keep                run the demo and keep its services running
   diwan server                     a node for this machine; it says where everything is
   diwan cluster status             how many nodes may fail; add, remove and replace them
   diwan backup FILE                everything that a node keeps, while it works; `diwan restore` brings it back
@@ -137,7 +137,7 @@ enum Command {
     /// Put the production code to the test in simulated worlds
     #[command(subcommand)]
     Sim(sim::Sim),
-    /// Move money between Rust services by sagas or by TCC, kill one of them and the node, and count the money
+    /// Run bank transfers, kill a service and the node, and verify that no money is lost
     #[command(after_help = DEMO_HELP)]
     Demo(demo::DemoOptions),
     /// Make the project of a service that runs at once
@@ -165,13 +165,17 @@ enum BankService {
 }
 
 const DEMO_HELP: &str = "\
-The exit code is 0 only if, after a restart from disk, every account equals its opening balance plus and minus
-its transfers in the result file, each transfer was booked once on each side, at least 97% of the valid transfers
-were done, every line of the file is accounted for, and transfers were under way when a service and the node were killed;
-with --tcc only if no money is held and no transaction is open any more, too.
+The exit code is 0 only if all of these checks pass after a restart from disk:
+  - Every balance equals its opening balance plus the transfers in the result file.
+  - Each transfer was booked exactly once on each side, and every input line is accounted for.
+  - With the built-in file, at least 97% of the valid transfers completed, and transfers were in
+    flight when the service and the node were killed.
+  - With --tcc, no money is held and no transaction is open.
 
-A file of your own has the heading id,from,to,amount,currency,memo and accounts A0000 to A0999, each with
-100,000.00 CNY. Bad lines are reported with their number and reason.";
+The built-in file has 10,000 transfers. An unoptimised build runs the first 2,000.
+
+Your own file needs the header id,from,to,amount,currency,memo. The accounts are A0000 to A0999,
+each with 100,000.00 CNY. Invalid lines are reported with their line number and the reason.";
 
 fn main() -> ExitCode {
     match run(command_line().get_matches()) {
@@ -205,7 +209,9 @@ fn run(matches: ArgMatches) -> Result<ExitCode, Box<dyn std::error::Error>> {
             let program = std::env::current_exe()?.to_string_lossy().into_owned();
             let log = options.log.iter();
             let log = log.flat_map(|url| ["--log".to_owned(), url.clone()]);
+            let invoked_as = std::env::args_os().next().unwrap_or_else(|| "diwan".into());
             let programs = Programs {
+                invoked_as: invoked_as.to_string_lossy().into_owned(),
                 node: [program.clone(), "server".into()]
                     .into_iter()
                     .chain(log)

@@ -1,17 +1,17 @@
-use std::io::{self, IsTerminal};
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::overload::Overload;
 use super::processes::Bank;
+use super::progress::Progress;
 use super::{Mode, PATIENCE, limit};
 use crate::gateway::{TransferAnswer, TransferRequest};
 use crate::http::Http;
@@ -44,8 +44,9 @@ pub(super) struct LineOutcome {
 
 /// What driving the file gave.
 pub(super) struct Driven {
-    /// What the node does about transfers.
-    pub(super) node_does: &'static str,
+    pub(super) mode: Mode,
+    /// The number of nodes in the cluster.
+    pub(super) nodes: usize,
     /// In the order of the file.
     pub(super) outcomes: Vec<LineOutcome>,
     pub(super) took: Duration,
@@ -85,16 +86,16 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
     }
     drop(report);
 
-    let bar = progress(queue.1.len());
+    let progress = Progress::new(queue.1.len());
     let mut ended = Vec::new();
     let (mut service, mut node) = (Outage::default(), Outage::default());
     let (overload_at, mut overload) = (queue.1.len() / 2, None);
     let (limit_at, mut limit_lowered) = (queue.1.len() * 2 / 5, false);
     while let Some(outcome) = reported.recv().await {
         ended.push(outcome);
-        bar.inc(1);
+        progress.advance(ended.len());
         if ended.len() == kill_service_at {
-            service = replace_service(bank, &bar).await?;
+            service = replace_service(bank, &progress).await?;
         }
         if ended.len() == overload_at {
             overload = Some(Overload::inject(bank)?);
@@ -104,10 +105,10 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
             limit_lowered = true;
         }
         if ended.len() == kill_node_at {
-            node = restart_node(bank, &bar).await?;
+            node = restart_node(bank, &progress).await?;
         }
     }
-    bar.finish_and_clear();
+    progress.finish();
     let took = began.elapsed();
     let overload = match overload {
         Some(overload) => Some(overload.await.map_err(io::Error::other)??),
@@ -126,7 +127,8 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
     ended.extend(bad);
     ended.sort_by_key(|outcome| outcome.number);
     Ok(Driven {
-        node_does: bank.node_does(),
+        mode: bank.mode(),
+        nodes: bank.node_count(),
         outcomes: ended,
         took,
         service,
@@ -174,33 +176,30 @@ pub(super) async fn until_settled(bank: &Bank) -> io::Result<usize> {
     }
 }
 
-async fn replace_service(bank: &mut Bank, bar: &ProgressBar) -> io::Result<Outage> {
+async fn replace_service(bank: &mut Bank, progress: &Progress) -> io::Result<Outage> {
     let under_way = under_way(bank).await?;
     let killed = Instant::now();
     bank.kill_account(0).await?;
-    bar.println("killed account service 0 (SIGKILL) with transfers under way");
+    progress.event("Killed an account service with SIGKILL.");
     // Long enough for calls to run into the gap.
     sleep(Duration::from_millis(300)).await;
-    let addr = bank.replace_account(0).await?;
+    bank.replace_account(0).await?;
     let away = killed.elapsed();
-    bar.println(format!(
-        "started another on its store after {} ms, at {addr}",
-        away.as_millis()
-    ));
+    progress.event("Started a replacement on the same data.");
     Ok(Outage { under_way, away })
 }
 
-async fn restart_node(bank: &mut Bank, bar: &ProgressBar) -> io::Result<Outage> {
+async fn restart_node(bank: &mut Bank, progress: &Progress) -> io::Result<Outage> {
     let under_way = under_way(bank).await?;
     let killed = Instant::now();
     bank.kill_node().await?;
-    bar.println(format!(
-        "killed the node that {} (SIGKILL) with transfers under way",
-        bank.node_does()
+    progress.event(&format!(
+        "Killed {} with SIGKILL.",
+        super::killed_node(bank.node_count())
     ));
     bank.start_node_again().await?;
     let away = killed.elapsed();
-    bar.println(format!("it answers again after {} ms", away.as_millis()));
+    progress.event("Restarted the node from its disk.");
     Ok(Outage { under_way, away })
 }
 
@@ -248,19 +247,6 @@ async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
         }
         sleep(Duration::from_millis(50)).await;
     }
-}
-
-fn progress(transfers: usize) -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let bar = ProgressBar::new(transfers as u64);
-    if let Ok(style) =
-        ProgressStyle::with_template("{bar:40} {pos}/{len} transfers, {per_sec}, {eta} left")
-    {
-        bar.set_style(style);
-    }
-    bar
 }
 
 /// One line for each line of the file: number, transfer, accounts, cents, outcome, reason.

@@ -1,5 +1,6 @@
-//! The demonstration: starts a node and the services as processes, drives a file of transfers through them, kills one of
-//! them on the way, starts another in its place, and proves from disk that every cent is where the result file says.
+//! `diwan demo` starts a node and the bank's services as processes and runs a file of transfers
+//! through them. It kills a service and the node under load, and then verifies from disk that every
+//! balance matches the result file.
 
 mod drive;
 mod limit;
@@ -7,7 +8,9 @@ mod mesh;
 mod notices;
 mod overload;
 mod processes;
+mod progress;
 mod report;
+mod summary;
 mod verify;
 
 use std::path::PathBuf;
@@ -21,34 +24,43 @@ use drive::Outcome;
 use processes::Bank;
 pub use processes::Programs;
 use report::Report;
+use summary::Summary;
+
+/// Whether this binary was built without optimisation, as `cargo run` does by default.
+const UNOPTIMISED: bool = cfg!(debug_assertions);
+/// The number of lines of the built-in file that an unoptimised build runs.
+const UNOPTIMISED_LINES: usize = 2_000;
 
 /// Options of `diwan demo`.
 #[derive(Args, Clone, Debug)]
 pub struct DemoOptions {
-    /// A CSV file of transfers with the heading id,from,to,amount,currency,memo; the built-in one if it is not given.
+    /// CSV file of transfers with the header id,from,to,amount,currency,memo [default: built-in file]
     #[arg(long)]
     file: Option<PathBuf>,
-    /// Keep the services running at the end, and print how to talk to them.
+    /// Keep the services running at the end, and print commands to try on them
     #[arg(long)]
     keep: bool,
-    /// Where balances and the result file go; a fresh temporary folder if it is not given.
+    /// Directory for the balances and the result file [default: a new temporary directory]
     #[arg(long)]
     data: Option<PathBuf>,
-    /// Transfers under way at a time.
+    /// Number of concurrent transfers
     #[arg(long, default_value_t = 64)]
     in_flight: usize,
-    /// The gateway makes transfers as transactions of two branches (TCC) that the node coordinates, not as sagas.
+    /// Run each transfer as a TCC transaction with two branches instead of a saga
     #[arg(long)]
     tcc: bool,
-    /// Services call each other directly, not through the network proxy: to compare.
+    /// Call the services directly instead of through the network proxy
     #[arg(long)]
     no_mesh: bool,
-    /// So many nodes share the work; the one that leads is killed.
+    /// Number of nodes in the cluster; the leader is the one that is killed
     #[arg(long, default_value_t = 1, conflicts_with = "log", value_parser = 1..=7)]
     nodes: i64,
-    /// The node keeps its logs in an engine that runs already, in a place of their own: etcd://... or postgres://...
+    /// Store the node's logs in a running external log store: etcd://... or postgres://...
     #[arg(long, value_name = "URL")]
     pub log: Option<String>,
+    /// Also print addresses, timings, rejected transfers and the result of every check
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 /// How transfers are made.
@@ -56,6 +68,23 @@ pub struct DemoOptions {
 enum Mode {
     Sagas,
     Tcc,
+}
+
+impl Mode {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Sagas => "sagas",
+            Self::Tcc => "TCC transactions",
+        }
+    }
+}
+
+/// Names the node that the demo kills in a cluster of `nodes` nodes.
+fn killed_node(nodes: usize) -> String {
+    match nodes {
+        1 => "the Diwan node".to_owned(),
+        _ => format!("the leader of the {nodes} Diwan nodes"),
+    }
 }
 
 /// Whether no money was lost.
@@ -89,33 +118,46 @@ async fn demonstrate(
         }
         None => TRANSFERS_CSV.to_vec(),
     };
-    let lines = read_lines(&file);
+    let mut lines = read_lines(&file);
+    println!("Diwan demo: a small bank moves money while its processes are killed.");
+    if UNOPTIMISED {
+        println!("This build is unoptimised, so its timings are not representative.");
+        if options.file.is_none() {
+            println!(
+                "It runs {UNOPTIMISED_LINES} of the {} built-in transfers.",
+                lines.len()
+            );
+            lines.truncate(UNOPTIMISED_LINES);
+        }
+    }
     let folder = match &options.data {
         Some(folder) => folder.clone(),
         None => std::env::temp_dir().join(format!("diwan-demo-{}", std::process::id())),
     };
     std::fs::create_dir_all(&folder)?;
-    println!(
-        "{} lines of transfers, balances in {}",
-        lines.len(),
-        folder.display()
-    );
 
     let mode = if options.tcc { Mode::Tcc } else { Mode::Sagas };
     // Where logs stand in an engine there are no messages.
     let has_notices = options.log.is_none();
     let parts = (!options.no_mesh, has_notices);
     let nodes = usize::try_from(options.nodes)?;
+    let diwan = programs.invoked_as.clone();
+    println!("\n[1/3] Starting Diwan, two account services and a gateway.");
     let mut bank = Bank::start(programs, mode, parts, (&folder, nodes)).await?;
-    println!("started {}", bank.describe());
+    if options.verbose {
+        println!("      Started {}.", bank.describe());
+        println!("      The data is in {}.", folder.display());
+    }
     let reader = match has_notices {
         true => Some(notices::Reader::start(bank.names_addr()).await?),
         false => None,
     };
     let before = verify::read_books(&bank).await?;
+    println!("[2/3] Running the transfers as {}.", mode.name());
     let driven = drive::drive(&mut bank, &lines, options.in_flight.max(1)).await?;
     let result_file = folder.join("result.csv");
     drive::write_result(&result_file, &driven.outcomes)?;
+    println!("[3/3] Restarting both account services and checking every balance on disk.");
     let open = match mode {
         Mode::Sagas => None,
         Mode::Tcc => Some(drive::until_settled(&bank).await?),
@@ -138,16 +180,28 @@ async fn demonstrate(
         began.elapsed(),
         options.file.is_some(),
     );
-    print!("{report}");
-    println!("result file     {}", result_file.display());
+    let passed = report.verdict() == Verdict::Passed;
+    if options.verbose || !passed {
+        print!("{report}");
+    } else if options.file.is_some() {
+        print!("\n{}", report.rejections());
+    }
+    print!(
+        "{}",
+        Summary {
+            report: &report,
+            result_file: &result_file
+        }
+    );
 
     if options.keep {
         print!("{}", bank.how_to_talk_to());
-        println!("Ctrl-C stops them.");
         crate::stop_signal().await;
+    } else if passed {
+        print!("{}", summary::next_steps(&diwan));
     }
     bank.stop().await;
-    if options.data.is_none() && report.verdict() == Verdict::Passed {
+    if options.data.is_none() && passed {
         // The result file stays to be looked at.
         bank.remove_stores(&folder)?;
     }

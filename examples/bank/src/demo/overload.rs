@@ -79,7 +79,7 @@ impl Overload {
         let most = (self.took.as_secs_f64() + 2.0) * VIEWS_A_SECOND as f64;
         let holds = self.limited > 0 && self.failed == 0 && self.answered as f64 <= most;
         let text = format!(
-            "an overload of {} reads in {:.1} s: {} were answered, {} refused by the limit of {VIEWS_A_SECOND} a second",
+            "an overload of {} reads in {:.1} s: {} were served, {} were rejected by the limit of {VIEWS_A_SECOND} per second",
             self.answered + self.limited + self.failed,
             self.took.as_secs_f64(),
             self.answered,

@@ -27,6 +27,8 @@ const NODE_START: Duration = Duration::from_secs(30);
 /// The commands that start the parts of the demonstration; their arguments come behind.
 #[derive(Clone, Debug)]
 pub struct Programs {
+    /// The name by which the user started `diwan`. Suggested commands begin with it.
+    pub invoked_as: String,
     /// A node: `diwan server`.
     pub node: Vec<String>,
     /// A service of the bank, before `account` and `gateway`.
@@ -174,12 +176,8 @@ impl Bank {
         self.nodes[0].names
     }
 
-    /// What the node does about transfers.
-    pub(super) fn node_does(&self) -> &'static str {
-        match self.mode {
-            Mode::Sagas => "runs the sagas",
-            Mode::Tcc => "coordinates the transactions",
-        }
+    pub(super) fn node_count(&self) -> usize {
+        self.nodes.len()
     }
 
     /// Kills the node that leads with SIGKILL.
@@ -243,7 +241,7 @@ impl Bank {
     }
 
     /// Starts another account service in the place of a killed one: on its store, at an address that only the registry knows.
-    pub(super) async fn replace_account(&mut self, index: usize) -> io::Result<SocketAddr> {
+    pub(super) async fn replace_account(&mut self, index: usize) -> io::Result<()> {
         let account = &mut self.accounts[index];
         (account.child, account.addr) = start_account(
             &self.programs.bank,
@@ -253,7 +251,7 @@ impl Bank {
             &self.nodes[0],
         )
         .await?;
-        Ok(account.addr)
+        Ok(())
     }
 
     /// Kills both account services and starts others in their places.
@@ -283,18 +281,20 @@ impl Bank {
             Mode::Sagas => "saga",
             Mode::Tcc => "tx",
         };
+        let diwan = &self.programs.invoked_as;
+        let (admin, gateway) = (self.admin_addr(), self.gateway_addr);
+        let (account, shard) = (self.accounts[0].addr, self.accounts[0].shard.unique_id());
         format!(
-            "\nThe services go on. Try:\n  diwan call bolt://{} com.diwan.bank.Accounts:1.0:{} view '[\"A0042\"]'\n  \
-             diwan registry services --admin {}\n  diwan {list} list --admin {}\n  diwan guard top --admin {}\n  \
-             curl http://{}/accounts/A0042\n  curl http://{}/transfers -H 'content-type: application/json' \
-             -d '{{\"id\": \"mine-1\", \"from\": \"A0042\", \"to\": \"A0700\", \"amount\": \"1.50\"}}'\n",
-            self.accounts[0].addr,
-            self.accounts[0].shard.unique_id(),
-            self.nodes[0].admin,
-            self.nodes[0].admin,
-            self.nodes[0].admin,
-            self.gateway_addr,
-            self.gateway_addr
+            r#"
+The services are still running. Open the console at http://{admin}/, or try:
+  {diwan} call bolt://{account} com.diwan.bank.Accounts:1.0:{shard} view '["A0042"]'
+  {diwan} registry services --admin {admin}
+  {diwan} {list} list --admin {admin}
+  {diwan} guard top --admin {admin}
+  curl http://{gateway}/accounts/A0042
+  curl http://{gateway}/transfers -H 'content-type: application/json' -d '{{"id": "mine-1", "from": "A0042", "to": "A0700", "amount": "1.50"}}'
+Press Ctrl-C to stop them.
+"#
         )
     }
 

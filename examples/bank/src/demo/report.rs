@@ -1,14 +1,15 @@
+//! The checks that decide the verdict, and the detailed report that `--verbose` prints.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::Verdict;
 use super::drive::{Driven, LineOutcome, Outage, Outcome};
 use super::limit::LOWERED;
 use super::notices::Count;
 use super::overload::Overload;
 use super::verify::{Books, differences};
-use crate::money::Cents;
+use super::{Mode, Verdict};
 use crate::transfers_file::Line;
 
 /// At least this share of the valid transfers must be done.
@@ -18,33 +19,34 @@ const REFUSED_SHOWN: usize = 20;
 /// Differences printed; the rest is counted.
 const DIFFERENCES_SHOWN: usize = 10;
 
-/// What the demonstration prints at its end.
+/// The measurements of one run.
 pub(super) struct Report {
     lines: usize,
     valid: usize,
-    done: usize,
+    pub(super) done: usize,
     rejected: BTreeMap<String, (usize, usize)>,
     unknown: usize,
     accounted: usize,
     latencies: Vec<Duration>,
     driving: Duration,
-    service: Outage,
-    node: Outage,
-    node_does: &'static str,
+    pub(super) service: Outage,
+    pub(super) node: Outage,
+    pub(super) mode: Mode,
+    pub(super) nodes: usize,
     overload: Option<Overload>,
     /// Transfers that a lowered limit has refused, if one was rolled out.
     over_limit: Option<usize>,
     /// Transactions that have not ended.
     open: Option<usize>,
     notices: Option<Count>,
-    before: i64,
-    after: i64,
+    pub(super) before: i64,
+    pub(super) after: i64,
     differences: Vec<String>,
-    took: Duration,
+    pub(super) took: Duration,
     /// Each line that was refused, where they are few.
     refused: Vec<(usize, String)>,
     /// Whether the file is the user's: how many of its transfers can be done is then nobody's promise.
-    own_file: bool,
+    pub(super) own_file: bool,
 }
 
 impl Report {
@@ -92,7 +94,8 @@ impl Report {
             driving: driven.took,
             service: driven.service,
             node: driven.node,
-            node_does: driven.node_does,
+            mode: driven.mode,
+            nodes: driven.nodes,
             overload: driven.overload,
             over_limit: driven.limit_lowered.then(|| {
                 let refused = outcomes.iter().filter(|line| match &line.outcome {
@@ -117,16 +120,19 @@ impl Report {
         let mut conditions = vec![
             (
                 self.before == self.after,
-                "the sum of all balances is what it was".into(),
+                "the sum of all balances is unchanged".into(),
             ),
             (
                 self.differences.is_empty(),
-                "after a restart from disk every account and every booking is what the result file says"
+                "after a restart from disk, every balance and booking matches the result file"
                     .into(),
             ),
             (
                 self.accounted == self.lines,
-                format!("{} of {} lines are accounted for", self.accounted, self.lines),
+                format!(
+                    "{} of {} lines are accounted for",
+                    self.accounted, self.lines
+                ),
             ),
         ];
         conditions.extend(self.overload.iter().flat_map(Overload::conditions));
@@ -142,8 +148,9 @@ impl Report {
             let Count {
                 notices, transfers, ..
             } = count;
-            let text =
-                format!("{notices} notices have come of {transfers} transfers that are done");
+            let text = format!(
+                "the message queue delivered {notices} notifications for {transfers} completed transfers"
+            );
             conditions.push((holds, text));
         }
         if self.own_file {
@@ -153,17 +160,17 @@ impl Report {
         }
         if let Some(refused) = self.over_limit {
             let text = format!(
-                "a rollout lowered the limit for one transfer to {LOWERED} under load: {refused} were refused by it"
+                "a rollout lowered the limit for one transfer to {LOWERED} under load: it rejected {refused} transfers"
             );
             conditions.push((refused > 0, text));
         }
         let share = (self.done * 100).checked_div(self.valid).unwrap_or(100);
         let enough =
-            format!("{share}% of the valid transfers are done, at least {DONE_PERCENT_MIN}%");
+            format!("{share}% of the valid transfers completed (minimum {DONE_PERCENT_MIN}%)");
         conditions.push((share >= DONE_PERCENT_MIN, enough));
         for (what, outage) in [("service", self.service), ("node", self.node)] {
             let count = outage.under_way;
-            let under_way = format!("{count} transfers were under way when the {what} was killed");
+            let under_way = format!("{count} transfers were in flight when the {what} was killed");
             conditions.push((count > 0, under_way));
         }
         conditions
@@ -176,6 +183,25 @@ impl Report {
         } else {
             Verdict::Failed
         }
+    }
+
+    pub(super) fn rejected_count(&self) -> usize {
+        self.rejected.values().map(|(count, _)| count).sum()
+    }
+
+    /// Lists the rejected lines, or counts them by reason if there are many.
+    pub(super) fn rejections(&self) -> String {
+        let mut text = format!("rejected        {}\n", self.rejected_count());
+        if self.refused.len() <= REFUSED_SHOWN {
+            for (line, reason) in &self.refused {
+                text += &format!("  line {line}: {reason}\n");
+            }
+        } else {
+            for (reason, (count, line)) in &self.rejected {
+                text += &format!("  {count:>5}  {reason} (first in line {line})\n");
+            }
+        }
+        text
     }
 
     fn percentile(&self, percent: usize) -> f64 {
@@ -207,7 +233,6 @@ fn kind(reason: &str) -> String {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rejected: usize = self.rejected.values().map(|(count, _)| count).sum();
         let per_second = self.done as f64 / self.driving.as_secs_f64().max(0.001);
         writeln!(f)?;
         writeln!(
@@ -215,40 +240,29 @@ impl fmt::Display for Report {
             "transfers done  {} of {} lines, {per_second:.0}/s",
             self.done, self.lines
         )?;
-        writeln!(f, "rejected        {rejected}")?;
-        if self.refused.len() <= REFUSED_SHOWN {
-            for (line, reason) in &self.refused {
-                writeln!(f, "  line {line}: {reason}")?;
-            }
-        }
-        let many = self
-            .rejected
-            .iter()
-            .filter(|_| self.refused.len() > REFUSED_SHOWN);
-        for (reason, (count, line)) in many {
-            writeln!(f, "  {count:>5}  {reason} (first in line {line})")?;
-        }
+        f.write_str(&self.rejections())?;
         if self.unknown > 0 {
             writeln!(f, "unknown         {}", self.unknown)?;
         }
         writeln!(
             f,
-            "killed          an account service, away for {} ms; the node that {}, away for {} ms",
+            "downtime        account service {} ms, node {} ms",
             self.service.away.as_millis(),
-            self.node_does,
             self.node.away.as_millis()
         )?;
         writeln!(
             f,
-            "latency         p50 {:.1} ms, p99 {:.1} ms; each answer means fsynced",
+            "latency         p50 {:.1} ms, p99 {:.1} ms; every response follows an fsync",
             self.percentile(50),
             self.percentile(99)
         )?;
-        writeln!(f, "money before    {:>16}", Cents(self.before).to_string())?;
-        writeln!(f, "money after     {:>16}", Cents(self.after).to_string())?;
         writeln!(f)?;
         for (holds, condition) in self.conditions() {
-            writeln!(f, "{}  {condition}", if holds { " ok  " } else { "WRONG" })?;
+            writeln!(
+                f,
+                "{}  {condition}",
+                if holds { "ok    " } else { "FAILED" }
+            )?;
         }
         for difference in self.differences.iter().take(DIFFERENCES_SHOWN) {
             writeln!(f, "         {difference}")?;
@@ -260,10 +274,6 @@ impl fmt::Display for Report {
                 self.differences.len() - DIFFERENCES_SHOWN
             )?;
         }
-        let verdict = match self.verdict() {
-            Verdict::Passed => "No money was lost.",
-            Verdict::Failed => "THE DEMONSTRATION FAILED.",
-        };
-        writeln!(f, "\n{verdict} {:.1} s in all.", self.took.as_secs_f64())
+        Ok(())
     }
 }
