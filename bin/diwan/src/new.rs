@@ -14,7 +14,9 @@ Examples:
   diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'
   cargo test              its test, over a real connection
 
-The project depends on the sources from which this program was built, with the same versions of other crates; --diwan DIR names others.
+The project depends on the Diwan SDK by path and uses the crate versions that the SDK was tested with.
+An installed binary uses the SDK in ../share/diwan/sdk, relative to its own directory. A binary that
+was built from source uses its checkout. --diwan DIR selects another SDK or checkout.
 
 Exit codes: 0 done, 1 not done, 2 command line.";
 
@@ -23,7 +25,7 @@ pub(crate) struct NewArguments {
     /// Name of the service, and of its directory: lower-case letters, digits and -
     #[arg(value_parser = parse_name)]
     name: String,
-    /// Diwan's sources
+    /// Directory of the Diwan SDK or of a source checkout
     #[arg(long, value_name = "DIR")]
     diwan: Option<PathBuf>,
 }
@@ -87,14 +89,7 @@ fn parse_name(text: &str) -> Result<String, String> {
 
 pub(crate) fn run(arguments: &NewArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let NewArguments { name, diwan } = arguments;
-    let built_from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let sources = diwan.as_ref().unwrap_or(&built_from);
-    let sources = sources.canonicalize().ok();
-    let sources = sources.filter(|sources| sources.join("app/diwan/Cargo.toml").is_file());
-    let sources = sources.ok_or_else(|| {
-        let sources = diwan.as_ref().unwrap_or(&built_from).display();
-        format!("Diwan's sources are not at {sources}: name a checkout with --diwan DIR")
-    })?;
+    let sources = find_sdk(diwan.as_deref())?;
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
         return Err(match error.kind() {
@@ -123,6 +118,35 @@ pub(crate) fn run(arguments: &NewArguments) -> Result<ExitCode, Box<dyn std::err
         "{name} is there. Run it:\n\n  cd {name} && cargo run\n\nand call it from elsewhere:\n\n  diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'"
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the absolute path of the SDK: the directory that the user named, the copy that is
+/// installed with this binary, or the checkout that the binary was built from.
+fn find_sdk(named: Option<&Path>) -> Result<PathBuf, String> {
+    let candidates: Vec<PathBuf> = if let Some(named) = named {
+        vec![named.to_owned()]
+    } else {
+        // The link is resolved first, so that a symbolic link on PATH leads to the unpacked tarball.
+        let binary = std::env::current_exe().and_then(fs::canonicalize).ok();
+        let prefix = binary.as_deref().and_then(|path| path.ancestors().nth(2));
+        let installed = prefix.map(|prefix| prefix.join("share/diwan/sdk"));
+        let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+        installed
+            .into_iter()
+            .chain(checkout.map(Path::to_owned))
+            .collect()
+    };
+    let found = candidates
+        .iter()
+        .filter(|directory| directory.join("app/diwan/Cargo.toml").is_file())
+        .find_map(|directory| directory.canonicalize().ok());
+    found.ok_or_else(|| {
+        let searched: Vec<_> = candidates.iter().map(|path| path.to_string_lossy()).collect();
+        format!(
+            "the Diwan SDK was not found in {}. Use --diwan DIR to name the share/diwan/sdk directory of a release, or a source checkout",
+            searched.join(" or ")
+        )
+    })
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
