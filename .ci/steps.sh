@@ -1,8 +1,9 @@
 # shellcheck shell=bash
-# Steps of a test: what runs, how long it takes, what fails, what is skipped. To be sourced.
+# Runs test steps and reports their results. Source this file.
 #
-# Scripts that call each other share one list of results, STEPS_DIR/results: lines of "passed|failed|unsteady|skipped, tab,
-# name, tab, reason, tab, seconds, tab, script". The outermost one makes it, prints the summary and removes it.
+# Scripts that call each other append to one file, $STEPS_DIR/results. Each line has five tab-separated
+# fields: passed|failed|skipped|retried, name, reason, seconds, and the number of tests that the line counts.
+# The outermost script creates the file, prints the summary and removes the directory.
 
 if [ -z "${STEPS_DIR:-}" ]; then
     STEPS_DIR=$(mktemp -d)
@@ -10,10 +11,29 @@ if [ -z "${STEPS_DIR:-}" ]; then
     steps_outermost=yes
     : >"$STEPS_DIR/results"
 fi
+repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+steps_command=$(basename "$PWD")/${0##*/}
+[ "$PWD" != "$repository" ] || steps_command=$0
+steps_command+=${*:+ $*}
 steps_phase_began=
 steps_children=()
 
-# phase NAME: says what comes now, and how long took what was before it.
+# Backtraces slow down the tests that panic on purpose. Incremental builds cost time and disk.
+export RUST_BACKTRACE=${TEST_BACKTRACE:-0} CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+
+# is_long: succeeds in the long tier, where a script runs its full matrix and its long kill tests.
+is_long() {
+    [ "${TEST_TIER:-}" = long ]
+}
+
+# All randomised steps derive their seeds from TEST_SEED. Only the long tier draws a fresh one.
+if is_long; then
+    export TEST_SEED=${TEST_SEED:-$((RANDOM * 32768 + RANDOM + 1))}
+else
+    export TEST_SEED=${TEST_SEED:-1}
+fi
+
+# phase NAME: prints a heading, and the duration of the previous phase.
 phase() {
     steps_end_phase
     steps_phase=$1 steps_phase_began=$SECONDS
@@ -25,28 +45,43 @@ steps_end_phase() {
     steps_phase_began=
 }
 
-# steps_note passed|failed|skipped NAME [REASON [SECONDS]]
+# steps_note KIND NAME [REASON [SECONDS [COUNT]]]
 steps_note() {
-    printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "${3:-}" "${4:-0}" "${0##*/}" >>"$STEPS_DIR/results"
+    printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "${3:-}" "${4:-0}" "${5:-1}" >>"$STEPS_DIR/results"
 }
 
-# steps_failed NAME SECONDS LOG: what the log says of a failure is shown once more at the end, which may be all that is seen of a long run.
+# steps_failed NAME SECONDS LOG [COUNT]: records a failure. An excerpt of the log and the command that
+# replays the step are repeated in the summary, because only the end of a long run may be visible.
 steps_failed() {
-    steps_note failed "$1" "" "$2"
-    printf 'FAILED %s (%s s)\n' "$1" "$2"
-    (echo "$1:" && (grep -aE 'FAIL|WRONG|panicked' "$3" | head -n 5 && echo ... && tail -n 5 "$3") | cut -c1-400 | sed 's/^/    /') >>"$STEPS_DIR/why"
+    local replay="TEST_SEED=$TEST_SEED $steps_command"
+    ! is_long || replay="TEST_TIER=long $replay"
+    steps_note failed "$1" "" "$2" "${4:-1}"
+    printf 'FAILED %s (%s s)\nreplay: %s\n' "$1" "$2" "$replay"
+    {
+        echo "$1:"
+        { grep -aE 'FAIL|WRONG|BROKEN|panicked' "$3" | head -n 5; echo ...; tail -n 5 "$3"; } | cut -c1-400 | sed 's/^/    /'
+        echo "    replay: $replay"
+    } >>"$STEPS_DIR/why"
 }
 
-# step NAME COMMAND...: runs it; its output is shown only if it fails, its last line in any case.
+# step NAME COMMAND...: runs the command. Prints its last line on success and more of its output on failure.
+# A failed step is run a second time only if .ci/retries lists its name.
 step() {
     local name=$1 began=$SECONDS log status=0
     log=$(mktemp -p "$STEPS_DIR")
     shift
-    if "$@" </dev/null >"$log" 2>&1; then
+    "$@" </dev/null >"$log" 2>&1 || status=1
+    if [ $status != 0 ] && grep -qxF -- "$name" "$repository/.ci/retries"; then
+        steps_note retried "$name"
+        printf 'retrying %s, which failed with:\n' "$name"
+        tail -n 20 "$log" | sed 's/^/    /'
+        status=0
+        "$@" </dev/null >"$log" 2>&1 || status=1
+    fi
+    if [ $status = 0 ]; then
         steps_note passed "$name" "" $((SECONDS - began))
         printf 'ok %s (%s s) %s\n' "$name" $((SECONDS - began)) "$(tail -n 1 "$log" | sed 's/\x1b\[[0-9;]*m//g' | cut -c1-150)"
     else
-        status=1
         steps_failed "$name" $((SECONDS - began)) "$log"
         tail -n 60 "$log" | sed 's/^/    /'
     fi
@@ -54,7 +89,7 @@ step() {
     return $status
 }
 
-# long_step NAME COMMAND...: the same with its output shown as it comes.
+# long_step NAME COMMAND...: like step, but streams the output and never retries.
 long_step() {
     local name=$1 began=$SECONDS log status=0
     log=$(mktemp -p "$STEPS_DIR")
@@ -72,66 +107,58 @@ long_step() {
     return $status
 }
 
-# skip NAME WHY
+# skip NAME REASON [COUNT]
 skip() {
-    steps_note skipped "$1" "$2"
+    steps_note skipped "$1" "$2" 0 "${3:-1}"
     printf 'skipped: %s: %s\n' "$1" "$2"
 }
 
-# background COMMAND...: starts it; it is killed at the end. Its process id is then in $!.
+# background COMMAND...: starts a process that is killed when the script exits. Its ID is in $!.
 background() {
     "$@" &
     steps_children+=($!)
 }
 
-# side_by_side "SCRIPT..."...: each argument names scripts that run one after the other, beside those of the other arguments.
-# They get ports of their own, and their lines begin with their names.
-side_by_side() {
-    local lane script number=0 lanes=()
-    for lane in "$@"; do
-        number=$((number + 1))
-        for script in $lane; do
-            DIWAN_PORTS=$((21900 + 200 * number)) "$script" 2>&1 </dev/null | sed -u "s/^./[${script##*/}] &/"
-        done &
-        lanes+=($!)
-    done
-    wait "${lanes[@]}"
+# run_script SCRIPT [ARGUMENT...]: runs a script that consists of steps, and prefixes its output with its name.
+# A script that exits with an error counts as a failure even if none of its steps has failed, for example
+# because a server did not start or the script was killed.
+run_script() {
+    local log began=$SECONDS
+    log=$(mktemp -p "$STEPS_DIR")
+    "$@" </dev/null 2>&1 | tee "$log" | sed -u "s/^./[${1##*/}] &/"
+    local status=${PIPESTATUS[0]}
+    if [ "$status" != 0 ] && ! grep -aq '^FAILED ' "$log"; then
+        steps_command=$* steps_failed "$* exited with status $status" $((SECONDS - began)) "$log"
+    fi
+    printf '== %s: %s took %s s\n' "$(date +%T)" "$*" $((SECONDS - began))
+    rm -f "$log"
 }
 
-# once_more FOLDER: its scripts that failed run again, with the machine for themselves, for foreign clients have time limits
-# of their own. What passes then is listed as unsteady. If many fail, it is not for want of time.
-once_more() {
-    local script scripts
-    mapfile -t scripts < <(sed -n 's/^failed\t.*\t//p' "$STEPS_DIR/results" | sort -u)
-    [ ${#scripts[@]} -le 4 ] || return
-    for script in "${scripts[@]}"; do
-        [ -x "$1/$script" ] || continue
-        phase "$script once more"
-        sed -i "/^\(passed\|skipped\)\t.*\t$script\$/d; s/^failed\(\t.*\t$script\)\$/unsteady\1/" "$STEPS_DIR/results"
-        "$1/$script"
-    done
-}
-
+# steps_count KIND
 steps_count() {
-    grep -c "^$1" "$STEPS_DIR/results"
+    awk -F '\t' -v kind="$1" '$1 == kind { sum += $5 } END { print sum + 0 }' "$STEPS_DIR/results"
 }
 
-# The end, whatever the reason: no process and no file is left. Exits 1 if something failed.
+# Stops the background processes. The outermost script also prints the summary, and exits with 1 if a step
+# has failed.
 steps_finish() {
-    local status=$?
+    local status=$? retried=
     [ ${#steps_children[@]} = 0 ] || kill "${steps_children[@]}" 2>/dev/null
     wait 2>/dev/null
     steps_end_phase
     [ -n "${steps_outermost:-}" ] || exit "$status"
-    printf '\nlongest:\n'
-    sort -t $'\t' -k 4,4nr "$STEPS_DIR/results" | head -n 10 | awk -F '\t' '{ printf "%6d s  %s\n", $4, $2 }'
-    head -n 80 "$STEPS_DIR/why" 2>/dev/null
-    sed -n 's/^failed\t\([^\t]*\).*/FAILED: \1/p; s/^unsteady\t\([^\t]*\).*/unsteady: \1/p; s/^skipped\t\([^\t]*\)\t\([^\t]*\).*/skipped: \1: \2/p' "$STEPS_DIR/results"
-    local failed
-    failed=$(steps_count failed)
-    printf '%s passed, %s failed, %s skipped\n' "$(steps_count passed)" "$failed" "$(steps_count skipped)"
+    if [ "$status" != 0 ] && [ "$(steps_count failed)" = 0 ]; then
+        steps_note failed "$steps_command exited with status $status"
+    fi
+    printf '\nslowest steps of %s s in total:\n' $SECONDS
+    sort -t $'\t' -k 4,4nr "$STEPS_DIR/results" | awk -F '\t' '$4 > 0 && NR <= 10 { printf "%6d s  %s\n", $4, $2 }'
+    cat "$STEPS_DIR/why" 2>/dev/null
+    awk -F '\t' '$1 == "failed" { print "FAILED: " $2 } $1 == "retried" { print "retried: " $2 }
+        $1 == "skipped" { print "skipped: " $2 ": " $3 }' "$STEPS_DIR/results"
+    [ "${TEST_TIER:-}" = rust ] || retried=", $(steps_count retried) retried"
+    printf '%s passed, %s failed, %s skipped%s\n' "$(steps_count passed)" "$(steps_count failed)" "$(steps_count skipped)" "$retried"
+    [ "$status" != 0 ] || [ "$(steps_count failed)" = 0 ] || status=1
     rm -rf "$STEPS_DIR"
-    [ "$status" != 0 ] || [ "$failed" = 0 ] || status=1
     exit "$status"
 }
 trap steps_finish EXIT

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2034
+# shellcheck shell=bash disable=SC2034,SC2154
 # Servers, and clients that are set against them. To be sourced in interop/ by a script that has sourced ../.ci/steps.sh.
 
 logs=$(mktemp -d -p "$STEPS_DIR")
@@ -11,11 +11,35 @@ node_server_lacks+=,exception,exception-cause,exception-undeclared,unknown-servi
 # And where the Java client puts such values into.
 node_server_lacks_java=$node_server_lacks,rotation
 
-# build_programs: Diwan's, of the whole workspace, so that what was built for its tests serves here, too.
+# Third-party test data that is not part of the repository. CONTRIBUTING.md names its sources.
+conformance=$repository/../shared/conformance
+export HESSIAN_CONFORMANCE=${HESSIAN_CONFORMANCE:-$conformance/hessian-final}
+export SEATA_SAGA_CONFORMANCE=${SEATA_SAGA_CONFORMANCE:-$conformance/seata-saga}
+
+# build_programs: builds all binaries and examples with the profile of the tests, which reuses their libraries.
 build_programs() {
     [ -z "${DIWAN_BUILT:-}" ] || return 0
-    long_step "build programs and examples" cargo build --workspace --bins --examples --locked &&
-        long_step "build what has a database" cargo build --workspace --features diwan-tx-client/mysql --example fence_races --locked || exit 1
+    long_step "build programs and examples" cargo build --profile test --workspace --bins --examples --locked || exit 1
+}
+
+# has NAME PART...: installs parts of interop/setup. If the system lacks a package that cannot be installed,
+# reports NAME as skipped. Any other installation error is a failure.
+has() {
+    local name=$1 log status=0
+    log=$(mktemp -p "$logs")
+    shift
+    "$repository/interop/setup" "$@" >"$log" 2>&1 || status=$?
+    case $status in
+        0) ;;
+        77) skip "$name" "$(tail -n 1 "$log")" ;;
+        *) steps_failed "interop/setup $*" 0 "$log" && tail -n 40 "$log" ;;
+    esac
+    return $status
+}
+
+# need PART...: like has, but for the whole script, which exits if a part is missing.
+need() {
+    has "$steps_command" "$@" || exit 0
 }
 
 # free_ports COUNT: the first of so many ports in a row that nobody listens on; DIWAN_PORTS is where to look first.

@@ -90,7 +90,7 @@ async fn start(app: App<Settings>) -> Result<App> {
 
 /// The application itself: the tests below start this process again, with this test alone.
 #[test]
-#[ignore = "started by others"]
+#[ignore = "child process of another test"]
 fn the_application() {
     let code = diwan::boot::run("shop", "1.2.3", start);
     assert_eq!(code, std::process::ExitCode::SUCCESS);
@@ -215,8 +215,10 @@ impl Shop {
     }
 
     fn terminate(&self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").arg(pid).status().unwrap().success());
+        // The shell's built-in, because minimal systems have no `kill` program.
+        let script = format!("kill {}", self.child.id());
+        let sent = Command::new("sh").args(["-c", &script]).status();
+        assert!(sent.unwrap().success());
     }
 }
 

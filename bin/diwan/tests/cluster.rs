@@ -246,6 +246,7 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
 
 /// As a pod does.
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_member_comes_back_at_another_address() {
     let root = tempfile::tempdir().unwrap();
     let (hosts, stays) = (root.path().join("hosts"), free_host());
@@ -259,10 +260,6 @@ fn a_member_comes_back_at_another_address() {
     let move_to = |host: &str| fs::write(&hosts, format!("{host} pod.test\n")).unwrap();
     let before = free_host();
     move_to(&before);
-    let version = with_names().arg("--version").output();
-    if !version.is_ok_and(|it| it.status.success()) {
-        return println!("skipped: no names of one's own here");
-    }
     let peers = format!("{stays}:8701,pod.test:8701");
     let data = root.path().join("stays");
     let first = Server::start_by(with_names(), &data, &stays, &["--peers", &peers]);

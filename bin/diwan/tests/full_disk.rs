@@ -21,8 +21,7 @@ struct Disk {
 }
 
 impl Disk {
-    /// None where nobody may mount one.
-    fn mount(folder: &Path) -> Option<Self> {
+    fn mount(folder: &Path) -> Self {
         fs::create_dir(folder).unwrap();
         let script = format!("mount -t tmpfs -o {DISK} none \"$0\" && echo && exec cat");
         let mut keeper = Command::new("unshare")
@@ -31,14 +30,15 @@ impl Disk {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .ok()?;
+            .unwrap();
         let mut ready = String::new();
-        let output = BufReader::new(keeper.stdout.as_mut()?).read_line(&mut ready);
+        let output = BufReader::new(keeper.stdout.as_mut().unwrap()).read_line(&mut ready);
         let disk = Self {
             keeper,
             folder: folder.to_owned(),
         };
-        (output.unwrap() > 0).then_some(disk)
+        assert!(output.unwrap() > 0, "cannot mount a tmpfs");
+        disk
     }
 
     /// A file on it, as this process sees it.
@@ -76,12 +76,10 @@ impl Drop for Disk {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_full_disk_refuses_changes_until_there_is_room() {
     let root = tempfile::tempdir().unwrap();
-    let Some(disk) = Disk::mount(&root.path().join("disk")) else {
-        println!("skipped: no disk can be mounted here");
-        return;
-    };
+    let disk = Disk::mount(&root.path().join("disk"));
     let host = free_host();
     let mut node = disk.node(&host);
     node.until("GET /readyz", "");
@@ -120,12 +118,10 @@ fn a_full_disk_refuses_changes_until_there_is_room() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_restore_without_room_leaves_no_empty_cluster_and_can_be_repeated() {
     let root = tempfile::tempdir().unwrap();
-    let Some(disk) = Disk::mount(&root.path().join("disk")) else {
-        println!("skipped: no disk can be mounted here");
-        return;
-    };
+    let disk = Disk::mount(&root.path().join("disk"));
     let (host, backup) = (
         free_host(),
         root.path().join("backup").display().to_string(),

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::engines::{Etcd, Postgres, wanted};
+use crate::engines::{Etcd, Postgres};
 use crate::support::{Node, diwan, free_address, http, said};
 
 /// Three nodes with a lease of a second and nothing but their own store.
@@ -202,10 +202,8 @@ fn no_money_is_lost(url: &str, more: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn on_etcd() {
-    if !wanted("etcd") {
-        return;
-    }
     let etcd = std::cell::RefCell::new(Etcd::start(&[]));
     let url = etcd.borrow().url();
     no_money_is_lost(&format!("{url}-bank"), &[]);
@@ -214,10 +212,8 @@ fn on_etcd() {
 }
 
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn on_postgres() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     let url = postgres.url();
     no_money_is_lost(&format!("{url}&schema=bank"), &["--tcc"]);
@@ -226,10 +222,8 @@ fn on_postgres() {
 
 /// Nodes are stopped, their logs are copied to the other engine, and they go on from there.
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_from_etcd_to_postgres() {
-    if !wanted("etcd") || !wanted("postgres") {
-        return;
-    }
     let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
@@ -378,33 +372,29 @@ fn a_cluster_moves(url: &str) {
 }
 
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_between_disks_and_etcd() {
-    if wanted("etcd") {
-        let etcd = Etcd::start(&[]);
-        let [one, two, three] = ["one", "two", "three"].map(|it| format!("{}-{it}", etcd.url()));
-        a_log_moves_there_and_back([&one, &two]);
-        a_cluster_moves(&three);
-    }
+    let etcd = Etcd::start(&[]);
+    let [one, two, three] = ["one", "two", "three"].map(|it| format!("{}-{it}", etcd.url()));
+    a_log_moves_there_and_back([&one, &two]);
+    a_cluster_moves(&three);
 }
 
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_between_disks_and_postgres() {
-    if wanted("postgres") {
-        let postgres = Postgres::start("");
-        let [one, two, three] =
-            ["one", "two", "three"].map(|it| format!("{}&schema={it}", postgres.url()));
-        a_log_moves_there_and_back([&one, &two]);
-        a_cluster_moves(&three);
-    }
+    let postgres = Postgres::start("");
+    let [one, two, three] =
+        ["one", "two", "three"].map(|it| format!("{}&schema={it}", postgres.url()));
+    a_log_moves_there_and_back([&one, &two]);
+    a_cluster_moves(&three);
 }
 
 /// etcd runs out of its quota under three nodes: writes are refused as such, reads go on, and nothing acknowledged is missing when
 /// there is space again.
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn a_full_etcd_loses_nothing() {
-    if !wanted("etcd") {
-        return;
-    }
     let mut etcd = Etcd::start(&["--quota-backend-bytes", "6000000"]);
     let root = tempfile::tempdir().unwrap();
     let nodes = nodes(root.path(), &etcd.url());
@@ -468,10 +458,8 @@ fn a_full_etcd_loses_nothing() {
 
 /// Many logs have many owners, and have them again after nodes have started anew.
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn logs_are_spread_over_nodes() {
-    if !wanted("etcd") {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
@@ -538,10 +526,8 @@ fn logs_are_spread_over_nodes() {
 
 /// Somebody edits a block, or deletes one: a node that comes to it says which, ends, and appends nothing.
 #[test]
+#[ignore = "needs etcd and PostgreSQL"]
 fn blocks_that_were_edited_or_deleted_end_a_node() {
-    if !wanted("postgres") || !wanted("etcd") {
-        return;
-    }
     let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
     let sql =
         |what: &str| postgres.sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"));

@@ -244,6 +244,7 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
 
 /// In Kubernetes a node starts before its name is known.
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_node_waits_for_its_own_name() {
     let root = tempfile::tempdir().unwrap();
     let hosts = root.path().join("hosts");
@@ -256,10 +257,6 @@ fn a_node_waits_for_its_own_name() {
         command.args(unshare).arg(inside).arg(&hosts).args(rest);
         command
     };
-    if !command(&["true"]).status().is_ok_and(|it| it.success()) {
-        println!("skipped: no names of one's own here");
-        return;
-    }
     let program = diwan().get_program().to_str().unwrap().to_owned();
     let data = root.path().join("data");
     let more = ["--node", "late.test:8701"];
@@ -271,6 +268,7 @@ fn a_node_waits_for_its_own_name() {
 
 /// Somebody types `diwan server` and sees where everything is. `script` gives it a terminal.
 #[test]
+#[ignore = "needs script(1)"]
 fn a_terminal_shows_where_everything_is() {
     let root = tempfile::tempdir().unwrap();
     let host = free_host();
@@ -297,9 +295,7 @@ fn a_terminal_shows_where_everything_is() {
         assert!(began.elapsed() < PATIENCE, "{said}");
         std::thread::sleep(Duration::from_millis(20));
     };
-    let _ = std::process::Command::new("kill")
-        .arg(child.id().to_string())
-        .status();
+    crate::support::send_signal(child.id(), "-TERM");
     let _ = child.wait();
     for line in [
         &format!("Diwan {host}:8701 is ready."),
@@ -313,6 +309,7 @@ fn a_terminal_shows_where_everything_is() {
 }
 
 #[test]
+#[ignore = "needs script(1)"]
 fn ctrl_c_at_the_question_for_a_password_leaves_the_terminal_as_it_was() {
     let command = format!("{} user add ann; stty -a", env!("CARGO_BIN_EXE_diwan"));
     let mut script = Command::new("script");

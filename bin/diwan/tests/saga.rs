@@ -544,10 +544,7 @@ fn sagas_go_on_after_two_nodes_froze_at_once() {
         move || {
             std::thread::sleep(Duration::from_secs(2));
             for id in ids {
-                let thawed = std::process::Command::new("kill")
-                    .args(["-CONT", &id.to_string()])
-                    .status();
-                assert!(thawed.unwrap().success());
+                crate::support::send_signal(id, "-CONT");
             }
         }
     });

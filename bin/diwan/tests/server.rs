@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -567,8 +567,7 @@ fn a_node_outlives_whoever_reads_its_log() {
         std::thread::sleep(Duration::from_millis(20));
     }
     // It says that it stops, to nobody.
-    let stopped = Command::new("kill").arg(child.id().to_string()).status();
-    assert!(stopped.unwrap().success());
+    crate::support::send_signal(child.id(), "-TERM");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert!(root.path().join("diwan-data/node").exists());
 }

@@ -141,9 +141,7 @@ impl Server {
     }
 
     pub(crate) fn stop(&mut self) -> Option<i32> {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").arg(pid).status();
-        assert!(sent.unwrap().success());
+        crate::support::send_signal(self.child.id(), "-TERM");
         self.child.wait().unwrap().code()
     }
 

@@ -31,7 +31,7 @@ const HAPPENS: [&str; 24] = [
     "times the engine was full",
 ];
 
-fn seeds() -> std::ops::Range<u64> {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     let range = std::env::var("SEEDS").unwrap_or_else(|_| "1..60".to_owned());
     let (first, end) = range.split_once("..").expect("SEEDS=FIRST..END");
     first.parse().expect("a number")..end.parse().expect("a number")

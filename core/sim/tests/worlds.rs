@@ -87,14 +87,9 @@ fn fixed_worlds_hold_and_everything_happens_in_them() {
 }
 
 #[test]
+#[ignore = "needs SEEDS"]
 fn fresh_worlds_hold() {
-    // The only thing in these tests that is not the same every time; a failure prints its seed.
-    let now = std::time::UNIX_EPOCH
-        .elapsed()
-        .map_or(1, |elapsed| elapsed.as_nanos() as u64);
-    let first = now % 1_000_000_000;
-    println!("fresh worlds from seed {first}");
-    live_through(first..first + 24);
+    live_through(crate::engine::seeds());
 }
 
 #[test]

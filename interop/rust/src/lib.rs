@@ -17,6 +17,8 @@ mod protobuf;
 pub mod samples;
 mod server;
 mod service;
+#[cfg(test)]
+mod tests;
 
 pub use everything::{Everything, Times};
 pub use greeting::{Greeter, Greeting, GreetingCalls};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use diwan_mysql::auth::{NATIVE, SALT_BYTES};
 use diwan_mysql::{Capabilities, Greeting, write_packet};
 
-use crate::support::{Client, Running, Server, servers, wanted};
+use crate::support::{Client, Running, Server, servers};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -34,10 +34,8 @@ fn transfer(client: &mut Client) {
 const BALANCES: &str = "SELECT balance FROM account ORDER BY id";
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn databases_of_other_versions_work_together() {
-    if !wanted() {
-        return;
-    }
     for (name, version) in [("five", "5.7.44-log"), ("eight", "8.0.36")] {
         let own = Server::with(&format!("--version={version}"));
         assert_eq!(own.client("").text("SELECT VERSION()"), version);
@@ -91,10 +89,8 @@ fn greeter(version: &'static str, capabilities: u32) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
-    if !wanted() {
-        return;
-    }
     const OLD: u32 = Capabilities::MYSQL
         | Capabilities::PROTOCOL_41
         | Capabilities::SECURE_CONNECTION
@@ -129,10 +125,8 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_server_that_becomes_read_only_tears_no_transaction() {
-    if !wanted() {
-        return;
-    }
     let own = Server::with("");
     // `read_only` means nobody who may do everything.
     let mut root = own.client("");
@@ -180,10 +174,8 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_server_that_is_started_again_is_used_again() {
-    if !wanted() {
-        return;
-    }
     let mut own = Server::with("");
     let running = bank("again", &own, |text| text);
     let mut client = running.client();

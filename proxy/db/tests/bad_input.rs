@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use diwan_mysql::{Command, Kind, PAYLOAD_BYTES_MAX, Parameter, write_packet};
 
-use crate::support::{Client, Running, Server, servers, wanted};
+use crate::support::{Client, Running, Server, servers};
 
 /// Pieces of statements, which seldom make sense together.
 const WORDS: [&str; 40] = [
@@ -91,10 +91,8 @@ fn nonsense(seed: &mut u64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn nonsense_ends_no_other_session() {
-    if !wanted() {
-        return;
-    }
     let running = Running::start("nonsense");
     let mut witness = running.client();
     witness.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20))");
@@ -134,10 +132,8 @@ fn nonsense_ends_no_other_session() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn what_is_too_long_is_refused() {
-    if !wanted() {
-        return;
-    }
     let running = Running::start("long");
     let mut client = running.client();
     client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
@@ -163,10 +159,8 @@ fn what_is_too_long_is_refused() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn what_is_wrong_costs_one_statement() {
-    if !wanted() {
-        return;
-    }
     let running = Running::start("wrong");
     let mut client = running.client();
     client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20), price DECIMAL(10,2))");
@@ -255,10 +249,8 @@ fn what_is_wrong_costs_one_statement() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_database_that_takes_no_changes_undoes_them_on_others() {
-    if !wanted() {
-        return;
-    }
     let own = Server::with("");
     let addresses = [servers()[0].address(), own.address()];
     for (at, address) in addresses.iter().enumerate() {

@@ -15,7 +15,7 @@ use diwan_db::{Proxy, StartOptions, load};
 use diwan_mysql::Command as Query;
 use tokio::net::TcpListener;
 
-use crate::support::{Client, Relay, Running, Watch, configuration, servers, wanted, write};
+use crate::support::{Client, Relay, Running, Watch, configuration, servers, write};
 
 const ACCOUNTS: u64 = 30;
 const CLIENTS: u64 = 4;
@@ -25,12 +25,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Says that this program is to be a proxy: its configuration.
 const BE_A_PROXY: &str = "DIWAN_TEST_PROXY";
 
-/// Not a test: what `start` runs.
+/// The proxy process that `start` spawns.
 #[test]
+#[ignore = "child process of another test"]
 fn be_a_proxy() {
-    let Ok(path) = std::env::var(BE_A_PROXY) else {
-        return;
-    };
+    let path = std::env::var(BE_A_PROXY).expect("the parent test sets the configuration's path");
     let path = Path::new(&path);
     let (settings, _) = load(path).unwrap();
     let options = StartOptions {
@@ -48,7 +47,7 @@ fn be_a_proxy() {
 
 fn start(configuration: &Path) -> (Child, SocketAddr) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kills::be_a_proxy", "--nocapture"])
+        .args(["--exact", "kills::be_a_proxy", "--ignored", "--nocapture"])
         .env(BE_A_PROXY, configuration)
         .stdout(Stdio::piped())
         .spawn()
@@ -228,10 +227,8 @@ fn relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn money_survives_kills_between_prepare_and_commit() {
-    if !wanted() {
-        return;
-    }
     let (relays, addresses) = relays("kills");
     let folder = tempfile::tempdir().unwrap();
     let path = write(folder.path(), &configuration(&addresses, "kills"));
@@ -265,10 +262,8 @@ fn money_survives_kills_between_prepare_and_commit() {
 
 /// A client that reads slowly slows its databases down: nothing piles up in between.
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_client_that_does_not_read_costs_no_memory() {
-    if !wanted() {
-        return;
-    }
     let (_relays, addresses) = relays("slow");
     let folder = tempfile::tempdir().unwrap();
     let path = write(folder.path(), &configuration(&addresses, "slow"));
@@ -301,10 +296,8 @@ fn a_client_that_does_not_read_costs_no_memory() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn money_survives_lost_lines_at_any_word() {
-    if !wanted() {
-        return;
-    }
     let (relays, addresses) = relays("lines");
     let running = Running::with(&addresses, "lines", |text| text, None);
     let movers = Movers::start(running.address);

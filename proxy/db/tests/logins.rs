@@ -3,13 +3,11 @@
 use diwan_mysql::Command;
 use diwan_mysql::auth::{CACHING_SHA2, NATIVE};
 
-use crate::support::{Client, both, wanted};
+use crate::support::{Client, both};
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn every_way_of_a_client_leads_in() {
-    if !wanted() {
-        return;
-    }
     for running in both("ways") {
         for plugin in [
             None,
@@ -29,10 +27,8 @@ fn every_way_of_a_client_leads_in() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_client_becomes_another_user_with_a_new_session() {
-    if !wanted() {
-        return;
-    }
     for running in both("others") {
         let mut client = running.client();
         for plugin in [NATIVE, CACHING_SHA2] {

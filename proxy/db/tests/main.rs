@@ -1,5 +1,5 @@
-//! All integration tests of this crate are one program: it links once. They need MariaDB, and run if ENGINES names it (see
-//! interop/check-db).
+//! All integration tests of this crate are one program: it links once. Those that need MariaDB are ignored by default;
+//! `./test interop db` runs them.
 #![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
 
 mod backends;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Relay, Running, Server, Watch, servers, wanted};
+use crate::support::{Client, Relay, Running, Server, Watch, servers};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -41,10 +41,8 @@ fn transfer(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_database_that_leaves_before_it_is_prepared_takes_all_back() {
-    if !wanted() {
-        return;
-    }
     let (running, relays, mut client) = bank("sooner");
     transfer(&mut client);
     let cut = relays[1].watch(Watch {
@@ -72,10 +70,8 @@ fn a_database_that_leaves_before_it_is_prepared_takes_all_back() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_database_that_leaves_after_the_decision_commits_later() {
-    if !wanted() {
-        return;
-    }
     let (running, relays, mut client) = bank("after");
     transfer(&mut client);
     let cut = relays[1].watch(Watch {
@@ -104,10 +100,8 @@ fn a_database_that_leaves_after_the_decision_commits_later() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_lost_connection_ends_the_transaction_and_the_session() {
-    if !wanted() {
-        return;
-    }
     let (running, relays, mut client) = bank("lost");
     transfer(&mut client);
     let cut = relays[2].watch(Watch {
@@ -126,10 +120,8 @@ fn a_lost_connection_ends_the_transaction_and_the_session() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn what_a_lost_connection_had_done_is_not_forgotten() {
-    if !wanted() {
-        return;
-    }
     let (_running, relays, mut client) = bank("shaken");
     transfer(&mut client);
     relays[1].shake();
@@ -154,10 +146,8 @@ fn what_a_lost_connection_had_done_is_not_forgotten() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_deadlock_on_one_database_undoes_the_transaction_on_all() {
-    if !wanted() {
-        return;
-    }
     let (running, _relays, mut one) = bank("deadlock");
     let mut other = running.client();
     one.ok("INSERT INTO account VALUES (3, 100)");
@@ -194,10 +184,8 @@ fn a_deadlock_on_one_database_undoes_the_transaction_on_all() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_deadlock_over_two_databases_is_found() {
-    if !wanted() {
-        return;
-    }
     let (running, _relays, mut one) = bank("circle");
     let mut other = running.client();
     transfer(&mut other);
@@ -227,10 +215,8 @@ fn a_deadlock_over_two_databases_is_found() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_lock_that_is_waited_for_too_long_costs_one_statement() {
-    if !wanted() {
-        return;
-    }
     let (running, _relays, mut one) = bank("locks");
     let mut other = running.client();
     other.ok("BEGIN");
@@ -251,10 +237,8 @@ fn a_lock_that_is_waited_for_too_long_costs_one_statement() {
 
 /// On one database it ends the transaction, as other statements do that define something.
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_table_is_analyzed_in_the_middle_of_a_transaction() {
-    if !wanted() {
-        return;
-    }
     let (running, _relays, mut client) = bank("analyze");
     transfer(&mut client);
     assert!(client.text("ANALYZE TABLE account").contains("OK"));
@@ -268,10 +252,8 @@ fn a_table_is_analyzed_in_the_middle_of_a_transaction() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn branches_of_others_are_left_alone_until_an_operator_ends_them() {
-    if !wanted() {
-        return;
-    }
     let (running, _relays, _client) = bank("strangers");
     let mut own = servers()[0].client("strangers");
     let branch = format!("'diwan-00000000000000aa-1-7','{}',1146572337", own.id);
@@ -294,10 +276,8 @@ fn branches_of_others_are_left_alone_until_an_operator_ends_them() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_database_that_dies_between_promise_and_commit_keeps_its_promise() {
-    if !wanted() {
-        return;
-    }
     let mut mortal = Server::with("--log-bin --server-id=9");
     mortal.client("").ok("CREATE DATABASE mortal");
     let relays = [servers()[0].address(), mortal.address()].map(Relay::to);

@@ -3,14 +3,11 @@
 use diwan_mysql::{Command, Execute, Kind, Status};
 
 use crate::sessions::number;
-use crate::support::{Client, Running, Server, servers, wanted};
+use crate::support::{Client, Running, Server, servers};
 
 const CURSOR: u16 = Status::CURSOR_EXISTS | Status::LAST_ROW_SENT;
 
 fn as_one_database(name: &str, test: impl Fn(&mut Client)) {
-    if !wanted() {
-        return;
-    }
     let running = Running::start(name);
     for mut client in [servers()[0].client(name), running.client()] {
         client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20))");
@@ -31,6 +28,7 @@ fn bulk(statement: u32, ids: impl IntoIterator<Item = i64>) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_cursor_has_the_rows_of_the_moment_when_it_was_opened() {
     as_one_database("cursors", |client| {
         let rows: Vec<String> = (0..100).map(|id| format!("({id}, 'n{id}')")).collect();
@@ -69,6 +67,7 @@ fn a_cursor_has_the_rows_of_the_moment_when_it_was_opened() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn all_rows_of_a_bulk_are_written_or_none() {
     as_one_database("bulk", |client| {
         let insert = client.prepare("INSERT INTO item VALUES (?, ?)");
@@ -98,6 +97,7 @@ fn all_rows_of_a_bulk_are_written_or_none() {
 
 /// MariaDB's clients send parameters for "the last statement" without waiting for what becomes of it.
 #[test]
+#[ignore = "needs MariaDB"]
 fn parameters_of_a_refused_statement_do_not_run_the_one_before() {
     as_one_database("last_statement", |client| {
         client.ok("INSERT INTO item VALUES (1, 'a')");
@@ -114,10 +114,8 @@ fn parameters_of_a_refused_statement_do_not_run_the_one_before() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn bulks_in_opposite_orders_do_not_wait_for_each_others_connections() {
-    if !wanted() {
-        return;
-    }
     let name = "bulk_orders";
     Running::start(name)
         .client()

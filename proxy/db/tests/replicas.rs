@@ -2,15 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Running, Server, wanted};
+use crate::support::{Running, Server};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn replicas_answer_reads_and_nothing_else() {
-    if !wanted() {
-        return;
-    }
     let primary = Server::with("--server-id=1 --log-bin");
     let mut replica = Server::with("--server-id=2 --read-only=0");
     let mut on_replica = replica.client("");

@@ -2,7 +2,7 @@
 
 use diwan_mysql::{Change, Command, Kind, Parameter, ServerError, Status};
 
-use crate::support::{Client, Running, Server, both, configuration, servers, wanted, write};
+use crate::support::{Client, Running, Server, both, configuration, servers, write};
 
 fn with_items(name: &str) -> (Running, Client) {
     let running = Running::start(name);
@@ -20,10 +20,8 @@ pub fn number(value: i64) -> Parameter {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn statements_are_answered_as_by_one_database() {
-    if !wanted() {
-        return;
-    }
     let (_running, mut client) = with_items("statements");
     let inserted = client
         .ok("INSERT INTO item VALUES (1, 'a', 1.5), (2, 'b', 2.5), (3, 'c', NULL), (4, 'd', 4)");
@@ -60,10 +58,8 @@ fn statements_are_answered_as_by_one_database() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn prepared_statements_find_their_database() {
-    if !wanted() {
-        return;
-    }
     let (_running, mut client) = with_items("prepared");
     let insert = client
         .prepare("INSERT INTO item (id, name) VALUES (?, ?)")
@@ -111,10 +107,8 @@ fn prepared_statements_find_their_database() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn transactions_and_savepoints_span_databases() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("savepoints");
     client.ok("INSERT INTO item (id, price) VALUES (0, 0), (1, 0), (2, 0)");
     let begun = client.ok("BEGIN").done.status;
@@ -155,10 +149,8 @@ fn transactions_and_savepoints_span_databases() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_text_is_one_statement_however_a_transaction_begins() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("semicolons");
     client.ok("INSERT INTO item VALUES (0, 'a;b', 0), (1, 'c', 0), (2, 'd', 0)");
     let price = client
@@ -182,10 +174,8 @@ fn a_text_is_one_statement_however_a_transaction_begins() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn what_a_session_has_set_is_set_everywhere() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("settings");
     client.ok("INSERT INTO item (id, name) VALUES (0, 'a'), (1, 'b'), (2, 'c')");
     client.ok("SET @x = 'it''s', @n = 41, SESSION sql_mode = 'ANSI_QUOTES', time_zone = '+03:00'");
@@ -210,10 +200,8 @@ fn what_a_session_has_set_is_set_everywhere() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn sessions_are_the_proxys() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("ids");
     let id = client.id;
     assert_eq!(client.text("SELECT CONNECTION_ID()"), id.to_string());
@@ -235,10 +223,8 @@ fn sessions_are_the_proxys() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn kill_query_ends_a_statement_that_no_database_has_yet() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("interrupted");
     let mut other = running.client();
     // KILL races with the statement, which needs a new connection each time.
@@ -264,10 +250,8 @@ fn kill_query_ends_a_statement_that_no_database_has_yet() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_session_that_is_killed_commits_nothing() {
-    if !wanted() {
-        return;
-    }
     let (running, mut other) = with_items("killed");
     // COMMIT races with the end of the session.
     for id in 0..100 {
@@ -281,10 +265,8 @@ fn a_session_that_is_killed_commits_nothing() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn commands_that_are_not_served_leave_the_connection() {
-    if !wanted() {
-        return;
-    }
     let (_running, mut client) = with_items("commands");
     let refused = |reply: Vec<u8>| ServerError::read(&reply).unwrap().number;
     assert_eq!(refused(client.command(&[0x55]).unwrap()), 1047);
@@ -319,10 +301,8 @@ fn commands_that_are_not_served_leave_the_connection() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn warnings_are_told_until_the_next_statement() {
-    if !wanted() {
-        return;
-    }
     let (_running, mut client) = with_items("warnings");
     client.ok("SET sql_mode = ''");
     let inserted = client.ok("INSERT INTO item (id, price) VALUES (1, 'x'), (2, 'y'), (3, 1)");
@@ -338,10 +318,8 @@ fn warnings_are_told_until_the_next_statement() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_temporary_table_keeps_its_connection() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("pins");
     client.ok("CREATE TEMPORARY TABLE mine (a INT)");
     client.ok("INSERT INTO mine VALUES (1), (2)");
@@ -365,10 +343,8 @@ fn a_temporary_table_keeps_its_connection() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_proxy_that_ends_waits_for_queries_and_transactions() {
-    if !wanted() {
-        return;
-    }
     for running in both("drain") {
         let mut client = running.client();
         client.ok("CREATE OR REPLACE TABLE item (id BIGINT PRIMARY KEY)");
@@ -397,10 +373,8 @@ fn a_proxy_that_ends_waits_for_queries_and_transactions() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn many_sessions_share_few_connections() {
-    if !wanted() {
-        return;
-    }
     let (running, mut client) = with_items("many");
     client.ok("INSERT INTO item (id, name) VALUES (1, 'a')");
     // The configuration allows 20 for each database.
@@ -419,10 +393,8 @@ fn many_sessions_share_few_connections() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn a_reload_loses_no_transaction_and_moves_no_data_source() {
-    if !wanted() {
-        return;
-    }
     let (running, mut before) = with_items("reload");
     let reload = |text: String| {
         let (settings, _) = diwan_db::load(&write(running.folder.path(), &text)).unwrap();
@@ -441,10 +413,8 @@ fn a_reload_loses_no_transaction_and_moves_no_data_source() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn clients_on_all_cores_share_one_connection_with_local_transactions() {
-    if !wanted() {
-        return;
-    }
     drop(with_items("one_connection"));
     let one =
         |text: String| text.replace("Size: 20", "Size: 1") + "transaction: {defaultType: LOCAL}\n";

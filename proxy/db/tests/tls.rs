@@ -7,7 +7,7 @@ use diwan_net::ServerTls;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
-use crate::support::{Running, Server, alone, wanted};
+use crate::support::{Running, Server, alone};
 
 /// An authority's certificate, and one for 127.0.0.1 with its key, as files.
 struct Certificates {
@@ -64,10 +64,8 @@ fn told(running: &Running, certificates: &Certificates, sql: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn both_sides_have_tls() {
-    if !wanted() {
-        return;
-    }
     let certificates = Certificates::new();
     let (own, key, ca) = (
         certificates.file("own.pem"),

@@ -391,7 +391,7 @@ fn scenario(name: &str, rules: &str, tables: &str) {
 }
 
 #[test]
-#[ignore = "needs a server: interop/check-sharding"]
+#[ignore = "needs MARIADB_PORT"]
 fn shardingspheres_queries_over_databases() {
     scenario(
         "db",
@@ -401,7 +401,7 @@ fn shardingspheres_queries_over_databases() {
 }
 
 #[test]
-#[ignore = "needs a server: interop/check-sharding"]
+#[ignore = "needs MARIADB_PORT"]
 fn shardingspheres_queries_over_tables() {
     scenario(
         "tbl",
@@ -412,7 +412,7 @@ fn shardingspheres_queries_over_tables() {
 
 /// A hundred tables for each one.
 #[test]
-#[ignore = "needs a server: interop/check-sharding"]
+#[ignore = "needs MARIADB_PORT"]
 fn shardingspheres_queries_over_databases_and_tables() {
     scenario(
         "dbtbl",
@@ -578,7 +578,7 @@ fn world(seed: u64, name: &str) -> Count {
 const STATEMENTS: usize = 1000;
 
 #[test]
-#[ignore = "needs a server: interop/check-sharding"]
+#[ignore = "needs MARIADB_PORT"]
 fn random_statements_over_a_bank() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..13".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();

@@ -1,7 +1,7 @@
 //! What `check` finds, one rule at a time; and that it refuses none of Seata's machines for what is not an error by name.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use diwan_saga::check::{Finding, Rule, Severity, Source, check};
 use diwan_saga::lang::load;
@@ -304,41 +304,48 @@ const ANY: &[Rule] = &[
 ];
 
 #[test]
+#[ignore = "needs SEATA_SAGA_CONFORMANCE"]
 fn no_machine_of_seatas_is_refused_for_less() {
-    let beside =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/seata-saga");
-    let root = std::env::var_os("SEATA_SAGA_CONFORMANCE").map_or(beside, PathBuf::from);
+    assert_only_fundamental_errors(&crate::histories::conformance_directory());
+}
+
+#[test]
+fn no_machine_of_ours_is_refused_for_less() {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
-    for folder in [root, own] {
-        let Ok(files) = std::fs::read_dir(&folder) else {
-            println!("skipped: no machines of Seata's in {}", folder.display());
-            continue;
-        };
-        let files = files.map(|file| file.unwrap().path());
-        let mut texts: Vec<(String, String)> = files
-            .map(|file| {
-                (
-                    file.display().to_string(),
-                    std::fs::read_to_string(file).unwrap(),
-                )
-            })
-            .filter(|(_, text)| load(text).is_ok())
-            .collect();
-        texts.sort();
-        let sources: Vec<Source<'_>> = texts
-            .iter()
-            .map(|(file, text)| Source { file, text })
-            .collect();
-        let found = check(&sources, false);
-        let errors = found
-            .iter()
-            .filter(|finding| finding.severity == Severity::Error);
-        for finding in errors {
-            assert!(ANY.contains(&finding.rule), "{finding}");
-            println!("{finding}");
-        }
-        println!("{} machines", texts.len());
+    assert_only_fundamental_errors(&own);
+}
+
+/// Checks the definitions in a directory: only rules from `ANY` may report an error.
+fn assert_only_fundamental_errors(directory: &Path) {
+    let files = std::fs::read_dir(directory).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let mut texts: Vec<(String, String)> = files
+        .map(|file| {
+            (
+                file.display().to_string(),
+                std::fs::read_to_string(file).unwrap(),
+            )
+        })
+        .filter(|(_, text)| load(text).is_ok())
+        .collect();
+    texts.sort();
+    let sources: Vec<Source<'_>> = texts
+        .iter()
+        .map(|(file, text)| Source { file, text })
+        .collect();
+    let found = check(&sources, false);
+    let errors = found
+        .iter()
+        .filter(|finding| finding.severity == Severity::Error);
+    for finding in errors {
+        assert!(ANY.contains(&finding.rule), "{finding}");
+        println!("{finding}");
     }
+    assert!(
+        !texts.is_empty(),
+        "no definitions in {}",
+        directory.display()
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The machines that Seata's own engine was run on give the histories here that they gave there: states, statuses, order, and
 //! calls with their input. The machines are not part of this repository: they are read from
-//! `../shared/conformance/seata-saga` beside it, or from where `SEATA_SAGA_CONFORMANCE` says. `data/saga-histories.jsonl` is
+//! the directory in `SEATA_SAGA_CONFORMANCE`. `data/saga-histories.jsonl` is
 //! what Seata 2.6.0 did. Our own machines are in `data/machines`; what Seata did with them (`data/own-histories.jsonl`) was
 //! recorded with a service that takes 3 ms a call: Seata sorts states by the millisecond in which they started, so quicker
 //! ones are compensated in any order.
@@ -71,10 +71,9 @@ impl World {
 }
 
 #[test]
+#[ignore = "needs SEATA_SAGA_CONFORMANCE"]
 fn histories_agree_with_seatas() {
-    let Some(files) = conformance() else {
-        return;
-    };
+    let files = files(&conformance_directory()).unwrap();
     let (agreed, differing) = compare(
         &files,
         include_str!("data/saga-scenarios.json"),
@@ -87,10 +86,9 @@ fn histories_agree_with_seatas() {
 /// The same machines with a service in Java over SOFARPC, as `diwan server` ran them (`interop/seata/saga_machines.py`, which compared them with
 /// Seata's engine): from the same answers come the same sagas.
 #[test]
+#[ignore = "needs SEATA_SAGA_CONFORMANCE"]
 fn what_a_service_in_java_answered_comes_to_the_same() {
-    let Some(files) = conformance() else {
-        return;
-    };
+    let files = files(&conformance_directory()).unwrap();
     let config = Config {
         recovers: false,
         retention_ms: u64::MAX / 2,
@@ -533,16 +531,10 @@ fn same_words(text: &str) -> &str {
     text
 }
 
-/// Seata's machines, `None` (and a line about it) if they are not there.
-fn conformance() -> Option<Vec<(String, String)>> {
-    let beside =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/seata-saga");
-    let root = env::var_os("SEATA_SAGA_CONFORMANCE").map_or(beside, PathBuf::from);
-    let found = files(&root);
-    if found.is_none() {
-        println!("skipped: no machines of Seata's in {}", root.display());
-    }
-    found
+/// The directory with the saga definitions of Seata's tests.
+pub(crate) fn conformance_directory() -> PathBuf {
+    let directory = env::var_os("SEATA_SAGA_CONFORMANCE");
+    directory.expect("SEATA_SAGA_CONFORMANCE is set").into()
 }
 
 /// Names and texts in the order of their names.

@@ -2,13 +2,13 @@
 //! `data/seata-tests.jsonl` has a line for each, called as the Java test is: the machine, and cases of operations, each with
 //! what the Java test asserts after it. What is expected is what Java expects, not what this engine does. Those that Seata
 //! itself has switched off (`disabled`, with its reason) run here. Seata's `db` tests have a coordinator that recovers sagas;
-//! here the engine does. The machines are not part of this repository: they are read from `../shared/conformance/seata-saga`
-//! beside it, or from where `SEATA_SAGA_CONFORMANCE` says.
+//! here the engine does. The machines are not part of this repository: they are read from the directory in
+//! `SEATA_SAGA_CONFORMANCE`.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::fs;
+use std::path::PathBuf;
 
 use diwan_saga::engine::{
     Call, CallId, Command, Config, Effect, Outcome, Refused, Saga, Sagas, Status,
@@ -365,10 +365,9 @@ fn check(world: &World, row: &Row, step: &Step) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs SEATA_SAGA_CONFORMANCE"]
 fn seatas_own_tests_hold() {
-    let Some(machines) = conformance() else {
-        return;
-    };
+    let machines = conformance();
     let rows: Vec<Row> = include_str!("data/seata-tests.jsonl")
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -419,15 +418,9 @@ fn seatas_own_tests_hold() {
     assert_eq!(held, 91);
 }
 
-/// Seata's machines, `None` (and a line about it) if they are not there.
-fn conformance() -> Option<Vec<String>> {
-    let beside =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/seata-saga");
-    let root = env::var_os("SEATA_SAGA_CONFORMANCE").map_or(beside, PathBuf::from);
-    let Ok(entries) = fs::read_dir(&root) else {
-        println!("skipped: no machines of Seata's in {}", root.display());
-        return None;
-    };
+/// The saga definitions that the tests of Seata's engine use.
+fn conformance() -> Vec<String> {
+    let entries = fs::read_dir(crate::histories::conformance_directory()).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     // The others are those of Seata's parser, which take some names again.
     let is_of_engine = |path: &PathBuf| {
@@ -436,10 +429,8 @@ fn conformance() -> Option<Vec<String>> {
     };
     paths.retain(is_of_engine);
     paths.sort();
-    Some(
-        paths
-            .iter()
-            .map(|path| fs::read_to_string(path).unwrap())
-            .collect(),
-    )
+    paths
+        .iter()
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect()
 }

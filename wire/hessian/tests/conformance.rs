@@ -1,10 +1,9 @@
 //! Every file of a public conformance collection (bodies that Java writers made, used by `node-modules/hessian.js`,
 //! `test/fixtures/v2`) decodes and is written again byte for byte.
 //!
-//! The files are not part of this repository: they are read from `../shared/conformance/hessian-final` beside it, or
-//! from where `HESSIAN_CONFORMANCE` points.
+//! The files are not part of this repository: they are read from the directory in
+//! `HESSIAN_CONFORMANCE`.
 
-use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
@@ -31,8 +30,9 @@ enum Written {
 }
 
 #[test]
+#[ignore = "needs HESSIAN_CONFORMANCE"]
 fn every_file_decodes_and_encodes_to_the_same_bytes() {
-    let Some(files) = files() else { return };
+    let files = files();
     assert!(files.len() > 100, "only {} files", files.len());
     let mut failures = Vec::new();
     for (name, bytes) in &files {
@@ -79,8 +79,9 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
 
 /// Skipping ends where reading does, and a reader that was not told the dialect finds it out where the first tag tells.
 #[test]
+#[ignore = "needs HESSIAN_CONFORMANCE"]
 fn every_file_can_be_skipped() {
-    for (name, bytes) in files().unwrap_or_default() {
+    for (name, bytes) in files() {
         let draft = EXCEPTIONS
             .iter()
             .any(|(file, how)| *file == name && *how == Written::InDraft);
@@ -95,15 +96,10 @@ fn every_file_can_be_skipped() {
     }
 }
 
-/// Relative names and bytes, `None` (and a line about it) if the collection is not there.
-fn files() -> Option<Vec<(String, Vec<u8>)>> {
-    let beside =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/hessian-final");
-    let root = env::var_os("HESSIAN_CONFORMANCE").map_or(beside, PathBuf::from);
-    let Ok(folders) = fs::read_dir(&root) else {
-        println!("skipped: no conformance files in {}", root.display());
-        return None;
-    };
+/// The relative name and the content of every file in the collection.
+fn files() -> Vec<(String, Vec<u8>)> {
+    let root = env::var_os("HESSIAN_CONFORMANCE").expect("HESSIAN_CONFORMANCE is set");
+    let folders = fs::read_dir(&root).expect("a readable directory");
     let mut files = Vec::new();
     for folder in folders.map(|entry| entry.expect("a readable folder").path()) {
         for file in fs::read_dir(&folder)
@@ -122,5 +118,5 @@ fn files() -> Option<Vec<(String, Vec<u8>)>> {
         }
     }
     files.sort();
-    Some(files)
+    files
 }

@@ -32,6 +32,14 @@ pub fn free_address() -> String {
     }
 }
 
+/// Sends a signal such as `-TERM`. Uses the shell's built-in, because minimal systems have no
+/// `kill` program.
+pub fn send_signal(pid: u32, signal: &str) {
+    let script = format!("kill {signal} {pid}");
+    let sent = Command::new("sh").args(["-c", &script]).status();
+    assert!(sent.unwrap().success(), "{script}");
+}
+
 /// Exit code, standard output and standard error.
 pub fn said(output: Output) -> (i32, String, String) {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -121,9 +129,7 @@ impl Node {
 
     /// Sends a signal.
     pub fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status();
-        assert!(sent.unwrap().success());
+        send_signal(self.child.id(), signal);
     }
 
     /// The number of its process.

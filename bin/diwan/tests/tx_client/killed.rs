@@ -123,10 +123,6 @@ async fn every_node_says_what_is_so_or_that_it_may_not_be() {
 /// Seata's clients look at the status of the answer alone, and take a failure for a success.
 #[tokio::test]
 async fn a_commit_without_a_majority_is_answered_when_it_is_decided() {
-    if std::env::var_os("LOG_URL").is_some() {
-        // An engine lets the node go on that is left.
-        return;
-    }
     let mut world = start_many(3);
     let mut client = Client::connect(&world.listen[0]);
     let committed = client.begin("a");
@@ -310,11 +306,10 @@ impl Participant for Killed {
 
 /// Not a test of its own: the participant that the next one kills.
 #[test]
+#[ignore = "child process of another test"]
 fn participant_process() {
-    let (Some(steps), Ok(coordinator)) = (std::env::var_os(STEPS), std::env::var(COORDINATOR))
-    else {
-        return;
-    };
+    let steps = std::env::var_os(STEPS).expect("the parent test sets the file of steps");
+    let coordinator = std::env::var(COORDINATOR).expect("the parent test sets the coordinator");
     // Without any runtime.
     let client = TxClient::start(TxOptions::new("killed", [coordinator])).unwrap();
     let tcc = client.tcc(InFile(steps.into())).unwrap();
@@ -337,6 +332,7 @@ impl Process {
             .args([
                 "--exact",
                 "tx_client::killed::participant_process",
+                "--ignored",
                 "--nocapture",
             ])
             .env(STEPS, steps)

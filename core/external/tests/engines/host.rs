@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 
 use super::connect;
 use super::slow::Slow;
-use super::support::{Etcd, Postgres, wanted};
+use super::support::{Etcd, Postgres};
 
 const LEASE: Duration = Duration::from_millis(600);
 
@@ -108,19 +108,17 @@ async fn a_node_goes_on_while_a_state_machine_loads(url: String) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn a_node_on_etcd_goes_on_while_a_state_machine_loads() {
-    if wanted("etcd") {
-        let etcd = Etcd::start(&[]);
-        let test = a_node_goes_on_while_a_state_machine_loads(etcd.url());
-        LocalSet::new().run_until(test).await;
-    }
+    let etcd = Etcd::start(&[]);
+    let test = a_node_goes_on_while_a_state_machine_loads(etcd.url());
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn a_node_on_postgres_goes_on_while_a_state_machine_loads() {
-    if wanted("postgres") {
-        let postgres = Postgres::start("");
-        let test = a_node_goes_on_while_a_state_machine_loads(postgres.url());
-        LocalSet::new().run_until(test).await;
-    }
+    let postgres = Postgres::start("");
+    let test = a_node_goes_on_while_a_state_machine_loads(postgres.url());
+    LocalSet::new().run_until(test).await;
 }

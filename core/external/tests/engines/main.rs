@@ -16,7 +16,7 @@ use diwan_engine::{Block, Failure, Position, Reply, Request, Seen, Snapshot, con
 use diwan_external::{Address, Client, CopyError, copy};
 use proxy::Proxy;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use support::{Etcd, PgBouncer, Postgres, wanted};
+use support::{Etcd, PgBouncer, Postgres};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -189,10 +189,8 @@ async fn what_was_acknowledged_outlives(client: &Client, log: &str, term: u64, b
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_keeps_the_contract() {
-    if !wanted("etcd") {
-        return;
-    }
     let etcd = Etcd::start(&[]);
     keeps_the_contract(&etcd.url()).await;
     changes_are_told(&etcd.url()).await;
@@ -200,10 +198,8 @@ async fn etcd_keeps_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_keeps_the_contract() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     keeps_the_contract(&postgres.url()).await;
     changes_are_told(&postgres.url()).await;
@@ -211,10 +207,8 @@ async fn postgres_keeps_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_is_killed() {
-    if !wanted("etcd") {
-        return;
-    }
     let mut etcd = Etcd::start(&[]);
     let client = opened(&etcd.url(), "killed").await;
     let term = take(&client, "killed").await;
@@ -232,10 +226,8 @@ async fn etcd_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_is_killed() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     let client = opened(&postgres.url(), "killed").await;
     let term = take(&client, "killed").await;
@@ -253,10 +245,8 @@ async fn postgres_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_without_space_says_so_and_is_read() {
-    if !wanted("etcd") {
-        return;
-    }
     let etcd = Etcd::start(&["--quota-backend-bytes", "4000000"]);
     let client = opened(&etcd.url(), "full").await;
     let term = take(&client, "full").await;
@@ -291,10 +281,8 @@ async fn etcd_without_space_says_so_and_is_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_refuses_what_is_too_large_and_who_may_not() {
-    if !wanted("etcd") {
-        return;
-    }
     let etcd = Etcd::start(&["--max-request-bytes", "100000"]);
     let client = opened(&etcd.url(), "large").await;
     let term = take(&client, "large").await;
@@ -338,10 +326,8 @@ async fn etcd_refuses_what_is_too_large_and_who_may_not() {
 
 /// A token that is over is no refusal: the client logs in again, and the log goes on.
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
-    if !wanted("etcd") {
-        return;
-    }
     let directory = tempfile::tempdir().unwrap();
     let (private, public) = (
         directory.path().join("private.pem"),
@@ -377,10 +363,8 @@ async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
 
 /// CockroachDB has 64 bits for `integer`, and a decimal for a sum of them.
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_may_have_other_types_of_numbers() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     for (schema, number) in [("wide", "bigint"), ("decimal", "numeric")] {
         postgres.sql(&format!(
@@ -399,10 +383,8 @@ async fn postgres_may_have_other_types_of_numbers() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn what_an_administrator_is_asked_to_run_is_enough() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     postgres.sql("CREATE ROLE \"node-1\" LOGIN");
     let url = postgres.url().replace("postgres@", "node-1@");
@@ -413,10 +395,8 @@ async fn what_an_administrator_is_asked_to_run_is_enough() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn a_pooler_that_shares_connections_is_refused() {
-    if !wanted("postgres") || !wanted("pgbouncer") {
-        return;
-    }
     let postgres = Postgres::start("");
     let transaction = PgBouncer::start(&postgres, "transaction");
     let failure = connect(&transaction.url()).await.map(drop).unwrap_err();
@@ -429,10 +409,8 @@ async fn a_pooler_that_shares_connections_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_that_would_lose_writes_is_refused() {
-    if !wanted("postgres") {
-        return;
-    }
     let unsafe_one = Postgres::start("fsync = off\n");
     let failure = connect(&unsafe_one.url()).await.map(drop).unwrap_err();
     assert!(failure.to_string().contains("fsync = off"), "{failure}");
@@ -516,10 +494,8 @@ fn certificates(directory: &std::path::Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_over_tls() {
-    if !wanted("etcd") {
-        return;
-    }
     let files = tempfile::tempdir().unwrap();
     certificates(files.path());
     let file = |name: &str| files.path().join(name).to_string_lossy().into_owned();
@@ -538,10 +514,8 @@ async fn etcd_over_tls() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_over_tls() {
-    if !wanted("postgres") {
-        return;
-    }
     let postgres = Postgres::start("");
     let files = postgres.data();
     certificates(&files);
@@ -599,10 +573,8 @@ async fn postgres_over_tls() {
 
 /// A log that goes to the other engine and back is what it was, and goes on in higher terms.
 #[tokio::test]
+#[ignore = "needs etcd and PostgreSQL"]
 async fn a_log_is_copied_there_and_back() {
-    if !wanted("etcd") || !wanted("postgres") {
-        return;
-    }
     let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
     let (one, other) = (
         connect(&etcd.url()).await.unwrap(),

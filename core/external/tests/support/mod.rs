@@ -9,16 +9,6 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// Whether tests with engines are wanted; interop/check-engines says so, which knows what is installed.
-pub fn wanted(engine: &str) -> bool {
-    let wanted = std::env::var("ENGINES").unwrap_or_default();
-    let wanted = wanted.split(' ').any(|it| it == engine);
-    if !wanted {
-        println!("skipped: {engine} is not among ENGINES (see interop/check-engines)");
-    }
-    wanted
-}
-
 /// A port that is free now, that no other test of this program was given, and that is not one that connections are given.
 fn port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);

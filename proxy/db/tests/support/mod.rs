@@ -17,16 +17,6 @@ pub use client::Client;
 pub use relay::{Relay, Watch};
 pub use servers::{Server, servers};
 
-/// Whether tests with MariaDB are wanted; interop/check-db says so, which knows what is installed.
-pub fn wanted() -> bool {
-    let wanted = std::env::var("ENGINES").unwrap_or_default();
-    let wanted = wanted.split(' ').any(|it| it == "mariadb");
-    if !wanted {
-        println!("skipped: mariadb is not among ENGINES (see interop/check-db)");
-    }
-    wanted
-}
-
 /// ShardingSphere's configuration: `account`, `transfer` and `item` lie on all databases by their ids, `rate` is on each, others are on one.
 pub fn configuration(addresses: &[SocketAddr], database: &str) -> String {
     let mut text = "databaseName: bank\ndataSources:\n".to_owned();

@@ -28,6 +28,7 @@ fn install(folder: &Path) {
     let status = Command::new("mariadb-install-db")
         .arg("--no-defaults")
         .arg(format!("--datadir={}", folder.join("data").display()))
+        .arg(format!("--tmpdir={}", folder.display()))
         .arg(format!("--user={}", user.trim()))
         .args(["--auth-root-authentication-method=normal", "--skip-test-db"])
         .stdout(log)
@@ -67,7 +68,7 @@ impl Server {
             String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
         // The server does not see that its parent ends; `cat` does.
         let script = format!(
-            "mariadbd --no-defaults --datadir={folder}/data --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
+            "mariadbd --no-defaults --datadir={folder}/data --tmpdir={folder} --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
              --pid-file={folder}/pid --innodb-buffer-pool-size=32M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
              >{folder}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; [ \"$word\" = keep ] || rm -rf {folder}",
             user.trim(),

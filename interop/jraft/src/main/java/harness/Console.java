@@ -87,8 +87,11 @@ final class Console {
                 KvResponse response = (KvResponse) result;
                 if (error != null) {
                     wrong.compareAndSet(null, name + ": " + error);
-                } else if (response.status() != KvResponse.OK || !Arrays.equals(response.payload(), key)) {
+                } else if (response.status() == KvResponse.NOT_LEADER || response.status() == KvResponse.ERROR) {
                     wrong.compareAndSet(null, name + ": " + response);
+                } else if (response.status() != KvResponse.OK || !Arrays.equals(response.payload(), key)) {
+                    // A lost or wrong value takes precedence over errors, which the caller may retry.
+                    wrong.set("WRONG " + name + ": " + response);
                 }
                 window.release();
             }, 5000);

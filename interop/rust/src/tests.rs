@@ -1,7 +1,7 @@
 //! Every case of the interop tests without foreign peers.
 
-use diwan_interop::cases::{Remote, Run, kitchen};
-use diwan_interop::server;
+use crate::cases::{Remote, Run, kitchen};
+use crate::server;
 
 #[tokio::test]
 async fn every_case_holds_between_client_and_server() {

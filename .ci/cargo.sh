@@ -1,0 +1,56 @@
+# shellcheck shell=bash disable=SC2154
+# Steps that run `cargo test`. Source this file after steps.sh.
+#
+# Every command selects the whole workspace. Selecting single packages would change the features of their
+# dependencies, and Cargo would compile those again.
+
+# cargo_test NAME ARGUMENT...: runs `cargo test` and counts each test in the summary. Fails if no test has run.
+# ONLY and EXCEPT select packages by directory (see .ci/test-runner). EXPECT is the number of tests that must run.
+# Ignored tests count as skipped, unless COUNT_IGNORED is "no".
+cargo_test() {
+    local name=$1 began=$SECONDS log status passed failed count reason
+    log=$(mktemp -p "$STEPS_DIR")
+    shift
+    cargo test --workspace --locked --no-fail-fast --color never \
+        --config "target.'cfg(all())'.runner = ['$repository/.ci/test-runner']" "$@" </dev/null >"$log" 2>&1
+    status=$?
+    read -r passed failed < <(awk '/^test result: / { p += $4; f += $6 } END { print p + 0, f + 0 }' "$log")
+    if [ $status = 0 ] && { [ "$passed" = 0 ] || [ "$passed" != "${EXPECT:-$passed}" ]; }; then
+        echo "FAILED: $passed tests ran, expected ${EXPECT:-at least one}" >>"$log"
+        status=1
+    fi
+    steps_note passed "$name" "" $((SECONDS - began)) "$passed"
+    [ "${COUNT_IGNORED:-}" = no ] || while read -r count reason; do
+        skip "$count of the $name" "$reason" "$count"
+    done < <(sed -nE 's/^test .* \.\.\. ignored$/ignored/p; s/^test .* \.\.\. ignored, //p' "$log" | sort | uniq -c)
+    if [ $status = 0 ]; then
+        printf 'ok %s (%s s) %s tests\n' "$name" $((SECONDS - began)) "$passed"
+    else
+        grep -avE '^(test .* \.\.\. (ok|ignored.*)|test result: ok.*|running [0-9]+ tests?| +(Running|Doc-tests) .*|)$' "$log" | tail -n 300
+        steps_failed "$name" 0 "$log" $((failed > 0 ? failed : 1))
+    fi
+    [ -z "${TEST_LOGS:-}" ] || cp "$log" "$TEST_LOGS/$name.log"
+    rm -f "$log"
+    return $status
+}
+
+# ignored_names REASON: prints the names of the test functions that are marked #[ignore = "REASON"].
+ignored_names() {
+    grep -rhF -A 1 --include '*.rs' --exclude-dir target --exclude-dir node_modules "#[ignore = \"$1\"]" "$repository" |
+        sed -nE 's/^ *(async )?fn ([a-z0-9_]+).*/\2/p'
+}
+
+# ignored_tests REASON [ARGUMENT...]: runs exactly the tests that are marked #[ignore = "REASON"].
+# The caller provides what they need. .ci/lint verifies that some script calls this for every reason.
+ignored_tests() {
+    local functions tests
+    functions=$(ignored_names "$1")
+    mapfile -t tests < <(cargo test --workspace --locked --tests -- --ignored --list 2>/dev/null |
+        sed -n 's/: test$//p' | grep -E "(^|::)(${functions//$'\n'/|})$")
+    EXPECT=$(wc -l <<<"$functions") cargo_test "Rust tests marked '$1'" --tests -- --ignored --exact "${tests[@]:-none}" "${@:2}"
+}
+
+# skip_ignored_tests REASON WHY: reports the tests that are marked #[ignore = "REASON"] as skipped.
+skip_ignored_tests() {
+    skip "Rust tests marked '$1'" "$2" "$(ignored_names "$1" | wc -l)"
+}
