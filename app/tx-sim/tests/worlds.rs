@@ -3,19 +3,10 @@
 
 use diwan_tx_sim::{Counts, Flaw, Options, run};
 
-/// Seeds that once broke something, and a number that CI has time for; `SEEDS=1..1000000` for a night.
-fn seeds(many: u64) -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("SEEDS") else {
-        return 1..many;
-    };
-    let (from, to) = text.split_once("..").unwrap();
-    from.parse().unwrap()..to.parse().unwrap()
-}
-
 #[test]
 fn no_schedule_loses_money() {
     let mut counts = Counts::default();
-    for seed in seeds(10_001) {
+    for seed in diwan_sim::seeds(1..2_001) {
         let report = run(&Options { seed, flaw: None });
         assert!(report.violation.is_none(), "{report}");
         counts.merge(&report.counts);

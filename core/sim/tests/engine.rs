@@ -31,16 +31,10 @@ const HAPPENS: [&str; 24] = [
     "times the engine was full",
 ];
 
-pub(crate) fn seeds() -> std::ops::Range<u64> {
-    let range = std::env::var("SEEDS").unwrap_or_else(|_| "1..60".to_owned());
-    let (first, end) = range.split_once("..").expect("SEEDS=FIRST..END");
-    first.parse().expect("a number")..end.parse().expect("a number")
-}
-
 #[test]
 fn no_command_is_lost_or_doubled_and_reads_are_linearizable() {
     let mut counts = Counts::default();
-    for seed in seeds() {
+    for seed in diwan_sim::seeds(1..60) {
         let report = run(&Options { seed, flaw: None });
         assert!(report.violation.is_none(), "{report}");
         counts.merge(&report.counts);

@@ -89,7 +89,7 @@ fn fixed_worlds_hold_and_everything_happens_in_them() {
 #[test]
 #[ignore = "needs SEEDS"]
 fn fresh_worlds_hold() {
-    live_through(crate::engine::seeds());
+    live_through(diwan_sim::seeds(1_000..1_024));
 }
 
 #[test]

@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(1, os.path.join(os.path.dirname(HERE), "65a1255"))
 import released
-from released import NAME, Seata, free
+from released import free
 
 NEW_PORTS = ("apollo", "job", "tokens", "sentinel", "names", "broker", "mq_grpc", "otlp_grpc", "otlp", "zipkin", "jaeger", "lookout", "probe")
 # A hundred years: nothing in data.tar.gz is to expire, whenever it is opened.
@@ -44,7 +44,7 @@ class Node(released.Node):
         while True:
             *ports, nacos = free(len(NEW_PORTS) + 1)
             # Nacos' clients find the port for gRPC 1000 above that for HTTP.
-            new = {**dict(zip(NEW_PORTS, ports)), "nacos": nacos, "nacos_grpc": nacos + 1000}
+            new = {**dict(zip(NEW_PORTS, ports, strict=True)), "nacos": nacos, "nacos_grpc": nacos + 1000}
             at = {name: f'"127.0.0.1:{port}"' for name, port in new.items()}
             super().__init__(binary, data, f"""saga = {{ listen = SAGA }}
 archive = {{ keep_hours = {HOURS} }}
@@ -158,7 +158,7 @@ def differences(expected, got, place=""):
             else:
                 yield from differences(value, got[key], f"{place}.{key}")
     elif isinstance(expected, list) and isinstance(got, list) and len(expected) == len(got):
-        for number, pair in enumerate(zip(expected, got)):
+        for number, pair in enumerate(zip(expected, got, strict=True)):
             yield from differences(*pair, f"{place}[{number}]")
     elif expected != got:
         yield f"{place}: {json.dumps(expected, ensure_ascii=False)[:300]} has become {json.dumps(got, ensure_ascii=False)[:300]}"

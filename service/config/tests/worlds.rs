@@ -68,7 +68,7 @@ impl Script for Publishers {
 #[test]
 fn no_acknowledged_release_is_lost() {
     let mut deaths = 0;
-    for seed in 0..200 {
+    for seed in diwan_sim::seeds(0..200) {
         let report = live(seed, Publishers::default());
         assert!(report.violation.is_none(), "{report}");
         deaths += report.counts.get("leaders dead");

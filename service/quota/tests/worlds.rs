@@ -443,17 +443,9 @@ fn most(times: &mut [u64], span: u64) -> usize {
     most
 }
 
-/// Some, or those of `SEEDS=1..100000`.
-fn seeds() -> std::ops::Range<u64> {
-    let wanted = std::env::var("SEEDS").ok();
-    let wanted = wanted.as_deref().and_then(|text| text.split_once(".."));
-    let wanted = wanted.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    wanted.unwrap_or(0..100)
-}
-
 #[test]
 fn nobody_gets_more_than_the_limit_whatever_happens() {
-    for seed in seeds() {
+    for seed in diwan_sim::seeds(0..100) {
         let limit = if seed % 10 == 0 { 2_000.0 } else { 20.0 };
         let mut world = World::new(seed, limit);
         world.run();

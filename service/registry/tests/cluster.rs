@@ -27,19 +27,9 @@ fn live(seed: u64, nodes: usize, services: usize, faults: Faults) -> Counts {
     world.counts
 }
 
-/// The first ones, or those that SEEDS names: `17`, or `1000..2000`.
-fn seeds(count: u64) -> std::ops::Range<u64> {
-    let Ok(seeds) = std::env::var("SEEDS") else {
-        return 1..count + 1;
-    };
-    let (from, to) = seeds.split_once("..").unwrap_or((&seeds, ""));
-    let from = from.parse().unwrap();
-    from..to.parse().unwrap_or(from + 1)
-}
-
 #[test]
 fn without_faults() {
-    for seed in seeds(5) {
+    for seed in diwan_sim::seeds(1..6) {
         let counts = live(seed, 3, 3, NONE);
         assert!(
             counts.established > 10 && counts.withdrawn > 5,
@@ -50,7 +40,7 @@ fn without_faults() {
 
 #[test]
 fn with_cut_connections() {
-    for seed in seeds(10) {
+    for seed in diwan_sim::seeds(1..11) {
         let faults = Faults {
             cuts: true,
             clocks: true,
@@ -63,7 +53,7 @@ fn with_cut_connections() {
 
 #[test]
 fn with_crashes() {
-    for seed in seeds(10) {
+    for seed in diwan_sim::seeds(1..11) {
         let faults = Faults {
             crashes: true,
             cuts: true,
@@ -76,7 +66,7 @@ fn with_crashes() {
 
 #[test]
 fn with_partitions() {
-    for seed in seeds(10) {
+    for seed in diwan_sim::seeds(1..11) {
         let faults = Faults {
             partitions: true,
             cuts: true,
@@ -89,7 +79,7 @@ fn with_partitions() {
 
 #[test]
 fn with_power_failures() {
-    for seed in seeds(10) {
+    for seed in diwan_sim::seeds(1..11) {
         let faults = Faults {
             power: true,
             ..NONE
@@ -100,7 +90,7 @@ fn with_power_failures() {
 
 #[test]
 fn one_node_that_crashes() {
-    for seed in seeds(10) {
+    for seed in diwan_sim::seeds(1..11) {
         let faults = Faults {
             crashes: true,
             cuts: true,
@@ -112,7 +102,7 @@ fn one_node_that_crashes() {
 
 #[test]
 fn with_everything() {
-    for seed in seeds(20) {
+    for seed in diwan_sim::seeds(1..21) {
         let faults = Faults {
             crashes: true,
             partitions: true,
@@ -126,7 +116,7 @@ fn with_everything() {
 
 #[test]
 fn rolling_restarts() {
-    for seed in seeds(5) {
+    for seed in diwan_sim::seeds(1..6) {
         let mut world = World::new(seed, 3, 20, 2, NONE);
         world.run(10_000, false).unwrap();
         assert!(world.established() > 10);

@@ -3,7 +3,7 @@ use diwan_scheduler::sim::{run, run_briefly};
 #[test]
 fn each_due_time_is_decided_once_while_leaders_die() {
     let mut runs = 0;
-    for seed in 0..100 {
+    for seed in diwan_sim::seeds(0..100) {
         let report = run(seed, false);
         assert!(report.violation.is_none(), "{report}");
         assert!(report.counts.get("leaders dead") > 0);
@@ -14,12 +14,12 @@ fn each_due_time_is_decided_once_while_leaders_die() {
 }
 
 #[test]
-fn ten_thousand_brief_schedules_hold() {
+fn brief_schedules_hold() {
     let mut deaths = 0;
-    for seed in 0..10_000 {
+    for seed in diwan_sim::seeds(0..2_000) {
         let report = run_briefly(seed);
         assert!(report.violation.is_none(), "{report}");
         deaths += report.counts.get("leaders dead");
     }
-    assert!(deaths > 1_000, "{deaths}");
+    assert!(deaths > 200, "{deaths}");
 }

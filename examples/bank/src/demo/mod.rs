@@ -34,13 +34,13 @@ const UNOPTIMISED_LINES: usize = 2_000;
 /// Options of `diwan demo`.
 #[derive(Args, Clone, Debug)]
 pub struct DemoOptions {
-    /// CSV file of transfers with the header id,from,to,amount,currency,memo [default: built-in file]
+    /// CSV file of transfers with the header id,from,to,amount,currency,memo, instead of the built-in file
     #[arg(long)]
     file: Option<PathBuf>,
     /// Keep the services running at the end, and print commands to try on them
     #[arg(long)]
     keep: bool,
-    /// Directory for the balances and the result file [default: a new temporary directory]
+    /// Directory for the balances and the result file, instead of a new temporary directory
     #[arg(long)]
     data: Option<PathBuf>,
     /// Number of concurrent transfers

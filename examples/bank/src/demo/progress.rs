@@ -14,7 +14,7 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(total: usize) -> Self {
-        let style = ProgressStyle::with_template("      {bar:40} {pos}/{len} transfers");
+        let style = ProgressStyle::with_template("      {bar:40} {percent}% finished");
         let bar = match style {
             Ok(style) if io::stderr().is_terminal() => {
                 ProgressBar::new(total as u64).with_style(style)
@@ -29,7 +29,7 @@ impl Progress {
         self.bar.inc(1);
         let section = |count: usize| count * LINES / self.total;
         if self.bar.is_hidden() && section(finished) > section(finished - 1) {
-            self.event(&format!("{finished} of {} transfers finished.", self.total));
+            self.event(&format!("{}% finished.", section(finished) * 100 / LINES));
         }
     }
 

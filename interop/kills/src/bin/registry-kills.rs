@@ -192,9 +192,18 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
             truth.living.len() >= arguments.clients
         })?;
         let mut said = BTreeMap::<&str, u32>::new();
-        for _ in 0..arguments.faults {
+        for number in 0..arguments.faults {
             establish(&shared)?;
-            let what = fault(&mut nodes, &mut network, &arguments.diwan, &mut random)?;
+            // The first fault is always a kill, so that even a short run has one.
+            let kinds = if network.can_cut() { 6 } else { 4 };
+            let kind = if number == 0 { 0 } else { random.below(kinds) };
+            let what = fault(
+                kind,
+                &mut nodes,
+                &mut network,
+                &arguments.diwan,
+                &mut random,
+            )?;
             *said.entry(what).or_default() += 1;
             println!("{:.1} s {what}", began.elapsed().as_secs_f64());
             for node in &mut nodes {
@@ -299,6 +308,7 @@ fn establish(shared: &Shared) -> Result<(), String> {
 
 /// Something goes wrong, and is mended.
 fn fault(
+    kind: u64,
     nodes: &mut [Node],
     network: &mut Network,
     program: &PathBuf,
@@ -308,7 +318,7 @@ fn fault(
     let rest = |random: &mut Random, low, high| {
         thread::sleep(Duration::from_millis(random.between(low, high)));
     };
-    match random.below(if network.can_cut() { 6 } else { 4 }) {
+    match kind {
         0 => {
             nodes[one].end(Signal::KILL);
             rest(random, 0, 4_000);

@@ -9,21 +9,10 @@ mod world;
 
 use world::World;
 
-/// Seeds that are lived through if nobody wants others.
-const SEEDS: std::ops::Range<u64> = 1..11;
-
-fn seeds() -> std::ops::Range<u64> {
-    let Ok(wanted) = std::env::var("SEEDS") else {
-        return SEEDS;
-    };
-    let (from, to) = wanted.split_once("..").unwrap();
-    from.parse().unwrap()..to.parse().unwrap()
-}
-
 #[test]
 fn money_is_conserved_whatever_dies() {
     let (mut committed, mut late) = (0, 0);
-    for seed in seeds() {
+    for seed in diwan_sim::seeds(1..11) {
         let report = World::live(seed, false)
             .unwrap_or_else(|what| panic!("SEEDS={seed}..{}: {what}", seed + 1));
         committed += report.committed;
