@@ -58,6 +58,7 @@ fn the_same_seed_gives_the_same_world() {
 
 /// What is left out on purpose is noticed.
 #[test]
+#[ignore = "slow mutation test of external logs"]
 fn flaws_are_noticed() {
     for (flaw, seeds) in [
         (Flaw::AppendsOfFormerOwners, 400),

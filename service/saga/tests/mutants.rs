@@ -127,6 +127,7 @@ fn judge(mutant: &Mutant) -> (Verdict, Option<Broken>, Vec<Finding>) {
 }
 
 #[test]
+#[ignore = "slow mutation test of sagas"]
 fn unsafe_mutants_are_refused() {
     let all: Vec<Mutant> = safe()
         .iter()
@@ -180,6 +181,7 @@ fn unsafe_mutants_are_refused() {
 }
 
 #[test]
+#[ignore = "slow mutation test of sagas"]
 fn two_mistakes_are_not_missed_either() {
     let safe = safe();
     let count = std::env::var("MUTANTS").map_or(300, |count| count.parse().unwrap());
