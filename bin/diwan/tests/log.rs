@@ -42,6 +42,26 @@ fn owner(nodes: &[Node], but: Option<usize>) -> usize {
     }
 }
 
+/// Requests a snapshot from a node, and checks that its status and its metrics show it as the owner.
+fn inspect_owner(node: &Node) -> Result<(), String> {
+    let run = |arguments: &[&str]| {
+        let output = diwan()
+            .args(arguments)
+            .args(["--admin", &node.admin])
+            .output();
+        let (code, out, err) = said(output.unwrap());
+        if code == 0 { Ok(out) } else { Err(out + &err) }
+    };
+    let status = run(&["log", "status"])?;
+    run(&["log", "snapshot", "system"])?;
+    let metrics = node.until("GET /metrics", |(code, _)| *code == 200);
+    if status.contains(&node.id) && metrics.contains("diwan_log_leading{log=\"system\"} 1") {
+        Ok(())
+    } else {
+        Err(status + &metrics)
+    }
+}
+
 /// Writes registers one after the other until it is told to stop; returns those whose writes were acknowledged.
 fn write(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
     let mut done = Vec::new();
@@ -135,22 +155,16 @@ fn nothing_acknowledged_is_lost(
         }
     }
 
-    let leads = owner(&nodes, None);
-    let status = diwan()
-        .args(["log", "status", "--admin", &nodes[leads].admin])
-        .output();
-    let (code, out, err) = said(status.unwrap());
-    assert!(code == 0 && out.contains(&nodes[leads].id), "{out}{err}");
-    let asked = diwan()
-        .args(["log", "snapshot", "system", "--admin", &nodes[leads].admin])
-        .output();
-    assert_eq!(said(asked.unwrap()).0, 0);
+    // A lease of one second can expire on a busy host, so the owner may change between two requests.
+    let began = Instant::now();
+    let leads = loop {
+        let leads = owner(&nodes, None);
+        match inspect_owner(&nodes[leads]) {
+            Ok(()) => break leads,
+            Err(output) => assert!(began.elapsed() < Duration::from_secs(30), "{output}"),
+        }
+    };
     nodes[leads].until("GET /log", |(_, body)| !body.contains("\"snapshot\":null"));
-    let metrics = nodes[leads].until("GET /metrics", |(code, _)| *code == 200);
-    assert!(
-        metrics.contains("diwan_log_leading{log=\"system\"} 1"),
-        "{metrics}"
-    );
 
     // Asked to stop, it leaves its log, and another node takes it without waiting for the lease.
     let left = nodes.remove(leads);
@@ -198,7 +212,6 @@ fn no_money_is_lost(url: &str, more: &[&str]) {
         .output();
     let (code, out, err) = said(demo.unwrap());
     assert_eq!(code, 0, "{out}{err}");
-    println!("{}", out.lines().rev().take(2).last().unwrap());
 }
 
 #[test]
@@ -404,14 +417,16 @@ fn a_full_etcd_loses_nothing() {
         let request = format!("PUT /meta/key-{number}");
         nodes[leads].http(&request, &value(number))
     };
-    let leads = owner(&nodes, None);
-    let mut stored = 0;
-    let refused = loop {
+    let (mut stored, mut redirected) = (0, 0);
+    let (leads, refused) = loop {
+        let leads = owner(&nodes, None);
         match put(leads, stored) {
             (200, _) => stored += 1,
-            other => break other,
+            // The lease has expired on a busy host, and the write was not applied.
+            (421, _) => redirected += 1,
+            other => break (leads, other),
         }
-        assert!(stored < 900);
+        assert!(stored < 900 && redirected < 20);
     };
     println!("{stored} writes, then {refused:?}");
     assert!(
