@@ -25,7 +25,7 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           grep -Fx "version = \"$version\"" Cargo.toml
-          grep -F "## [$version] - " CHANGELOG.md
+          grep -E "^## \[$version\] - [0-9]{4}-" CHANGELOG.md
       - run: deploy/release --out artifacts
       - run: ARTIFACTS=artifacts interop/check-install
       - uses: actions/upload-artifact@v4
