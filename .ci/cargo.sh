@@ -19,15 +19,16 @@ cargo_test() {
         echo "FAILED: $passed tests ran, expected ${EXPECT:-at least one}" >>"$log"
         status=1
     fi
-    steps_note passed "$name" "" $((SECONDS - began)) "$passed"
+    steps_note passed "$name" "" $((status == 0 ? SECONDS - began : 0)) "$passed"
     [ "${COUNT_IGNORED:-}" = no ] || while read -r count reason; do
         skip "$count of the $name" "$reason" "$count"
     done < <(sed -nE 's/^test .* \.\.\. ignored$/ignored/p; s/^test .* \.\.\. ignored, //p' "$log" | sort | uniq -c)
     if [ $status = 0 ]; then
         printf 'ok %s (%s s) %s tests\n' "$name" $((SECONDS - began)) "$passed"
     else
-        grep -avE '^(test .* \.\.\. (ok|ignored.*)|test result: ok.*|running [0-9]+ tests?| +(Running|Doc-tests) .*|)$' "$log" | tail -n 300
-        steps_failed "$name" 0 "$log" $((failed > 0 ? failed : 1))
+        grep -avE '^(test .* \.\.\. (ok|ignored.*)|test result: ok.*|running [0-9]+ tests?| +(Running|Doc-tests) .*|)$' "$log" >"$log.errors"
+        tail -n 300 "$log.errors"
+        steps_failed "$name" $((SECONDS - began)) "$log.errors" $((failed > 0 ? failed : 1))
     fi
     [ -z "${TEST_LOGS:-}" ] || cp "$log" "$TEST_LOGS/$name.log"
     rm -f "$log"

@@ -135,6 +135,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("token");
         let read = |content: &str, mode: u32| {
+            // The previous case may have left a read-only file, which only root can overwrite.
+            let _ = fs::remove_file(&path);
             fs::write(&path, content).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
             token(&path).map(drop).map_err(|error| error.0)
