@@ -6,6 +6,7 @@ mod backup;
 mod call;
 mod cluster;
 mod config;
+mod demo;
 #[allow(dead_code, reason = "other tests use more of it")]
 #[path = "../../../core/external/tests/support/mod.rs"]
 mod engines;

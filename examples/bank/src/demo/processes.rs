@@ -429,6 +429,8 @@ fn spawn_node(command: &[String]) -> io::Result<Child> {
     Command::new(&command[0])
         .args(&command[1..])
         .stdin(Stdio::piped())
+        // On a terminal the node would print its list of ports into the demo's output.
+        .stdout(Stdio::null())
         .kill_on_drop(true)
         .spawn()
 }
