@@ -41,14 +41,14 @@ ignored_names() {
         sed -nE 's/^ *(async )?fn ([a-z0-9_]+).*/\2/p'
 }
 
-# ignored_tests REASON [ARGUMENT...]: runs exactly the tests that are marked #[ignore = "REASON"].
+# ignored_tests REASON: runs exactly the tests that are marked #[ignore = "REASON"].
 # The caller provides what they need. .ci/lint verifies that some script calls this for every reason.
 ignored_tests() {
     local functions tests
     functions=$(ignored_names "$1")
     mapfile -t tests < <(cargo test --workspace --locked --tests -- --ignored --list 2>/dev/null |
         sed -n 's/: test$//p' | grep -E "(^|::)(${functions//$'\n'/|})$")
-    EXPECT=$(wc -l <<<"$functions") cargo_test "Rust tests marked '$1'" --tests -- --ignored --exact "${tests[@]:-none}" "${@:2}"
+    EXPECT=$(wc -l <<<"$functions") cargo_test "Rust tests marked '$1'" --tests -- --ignored --exact "${tests[@]:-none}"
 }
 
 # skip_ignored_tests REASON WHY: reports the tests that are marked #[ignore = "REASON"] as skipped.
