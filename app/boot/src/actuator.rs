@@ -1,7 +1,6 @@
 //! `/actuator`: what operators and their tools ask an application, in the JSON of SOFABoot and Spring.
 //! (sofastack/sofa-boot:sofa-boot-project/sofa-boot-actuator; spring-projects/spring-boot:spring-boot-project/spring-boot-actuator)
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -11,6 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use diwan_auth::BrowserPolicy;
 use diwan_meter::Format;
 use diwan_rpc::{Consumer, Server};
 use serde::Deserialize;
@@ -78,27 +78,20 @@ pub fn router(facts: Facts) -> Router {
         .with_state(facts)
 }
 
-/// Refuses pages in a browser of this machine, which reach loopback, too: they say where they come from, or under which name they looked.
+/// Rejects requests from web pages, which can reach loopback through the user's browser.
 pub(crate) fn refuse_browsers(router: Router) -> Router {
+    let policy = BrowserPolicy {
+        serves_pages: true,
+        loopback_only: true,
+    };
     router.layer(middleware::from_fn(
-        async |headers: HeaderMap, request: Request, next: Next| {
-            let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-            match host.is_some_and(is_local) && !headers.contains_key(header::ORIGIN) {
-                true => next.run(request).await,
-                false => answer(
-                    StatusCode::FORBIDDEN,
-                    json!({ "error": "this is for programs on this machine: ask 127.0.0.1 or localhost, without an Origin" }),
-                ),
+        move |request: Request, next: Next| async move {
+            match policy.check(&request) {
+                Ok(()) => next.run(request).await,
+                Err(error) => answer(StatusCode::FORBIDDEN, json!({ "error": error.to_string() })),
             }
         },
     ))
-}
-
-fn is_local(host: &str) -> bool {
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let ip = host.parse::<SocketAddr>().map(|addr| addr.ip());
-    let ip = ip.or_else(|_| host.trim_matches(['[', ']']).parse::<IpAddr>());
-    name == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
 fn status(is_up: bool) -> &'static str {

@@ -2,15 +2,16 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
-use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use diwan_call::{Outcome, now_ns};
 use diwan_meter::{CallMeter, Counter, Named, Side};
 use diwan_otlp::to_hex;
+use percent_encoding::percent_decode_str;
 use prost::Message as _;
 
 use crate::keep::Keeper;
@@ -204,6 +205,33 @@ fn show_beside_metrics(ended: &Ended) {
     }
 }
 
+/// The `Authorization` line of every request to a node, or an empty string.
+static AUTHORIZATION: OnceLock<String> = OnceLock::new();
+
+/// Sets the token with which this process sends spans to a node that has `observe.write_token_file`.
+///
+/// Call it before [`Tracer::connect`](crate::Tracer::connect). Without it, the token comes from
+/// `OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer%20TOKEN`. Returns false if it is too late.
+pub fn set_token(token: &str) -> bool {
+    AUTHORIZATION
+        .set(authorization_line(&format!("Bearer {token}")))
+        .is_ok()
+}
+
+fn authorization_line(value: &str) -> String {
+    let value: String = value.chars().filter(|it| !it.is_control()).collect();
+    format!("Authorization: {value}\r\n")
+}
+
+/// Finds the header `Authorization` in OpenTelemetry's list of `name=value` pairs.
+fn authorization_in(headers: &str) -> Option<String> {
+    let mut pairs = headers.split(',').filter_map(|pair| pair.split_once('='));
+    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case("authorization"))?;
+    Some(authorization_line(
+        &percent_decode_str(value.trim()).decode_utf8_lossy(),
+    ))
+}
+
 /// The body of a successful answer.
 pub(crate) fn post(node: &str, path: &str, kind: &str, body: &[u8]) -> io::Result<Vec<u8>> {
     let addr = node.to_socket_addrs()?.next();
@@ -211,8 +239,12 @@ pub(crate) fn post(node: &str, path: &str, kind: &str, body: &[u8]) -> io::Resul
     let mut stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
+    let authorization = AUTHORIZATION.get_or_init(|| {
+        let headers = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
+        authorization_in(&headers).unwrap_or_default()
+    });
     let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {node}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n",
+        "POST {path} HTTP/1.0\r\nHost: {node}\r\n{authorization}Content-Type: {kind}\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
@@ -249,6 +281,13 @@ mod tests {
 
     /// Long enough for anything that happens at all.
     const WITHIN: Duration = Duration::from_secs(120);
+
+    #[test]
+    fn the_token_is_read_from_opentelemetrys_header_list() {
+        let line = authorization_in("tenant=a, authorization = Bearer%20x=%0D%0A");
+        assert_eq!(line.as_deref(), Some("Authorization: Bearer x=\r\n"));
+        assert_eq!(authorization_in("tenant=a"), None);
+    }
 
     /// A collector of OTLP that knows nothing of kept traces. While it stalls it takes connections and reads nothing.
     struct Collector {

@@ -38,6 +38,7 @@ pub use context::{ERROR_MESSAGE, SpanContext};
 pub use current::{current, entered, in_span, requests_are_found_by, set, within};
 pub use details::CallDetails;
 pub use digest::Digest;
+pub use export::set_token;
 pub use follow::{Followed, Follower};
 pub use keep::Keeper;
 pub use layer::TracingLayer;

@@ -16,6 +16,7 @@ pub(crate) const HELP: &str = "\
 Examples:
   diwan user add ann --role admin < password     the first one is made on the machine itself: there is no default password
   diwan user add bob --role viewer < password    sees everything that is no secret; an operator changes it, too
+  diwan user add cat --namespace dev < password  a viewer who reads only the namespace dev
   diwan user list
   diwan user remove bob                          is out at once
   diwan user key shop 'send:orders-*' group:billing
@@ -46,6 +47,9 @@ enum UserCommand {
         /// What this user may do; without it a new user is a viewer, and another keeps the role
         #[arg(long, value_enum)]
         role: Option<Role>,
+        /// Limit a viewer to the configurations and services of these namespaces; `*` removes the limit
+        #[arg(long = "namespace", value_name = "NAME,..", value_delimiter = ',')]
+        namespaces: Option<Vec<String>>,
     },
     /// List who can log in
     List,
@@ -118,13 +122,22 @@ fn present_role(node: &Node, name: &str) -> Result<Option<Value>, Box<dyn std::e
 pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let path = |name: &str| format!("{USERS}/{}", encoded(name));
     let (method, path, body) = match &arguments.command {
-        UserCommand::Add { name, role } => {
+        UserCommand::Add {
+            name,
+            role,
+            namespaces,
+        } => {
             let password = password()?;
             let role = match role {
                 Some(role) => role.name().into(),
                 None => present_role(&arguments.node, name)?.unwrap_or(Role::Viewer.name().into()),
             };
-            let user = json!({ "password": password, "role": role });
+            let mut user = json!({ "password": password, "role": role });
+            match namespaces.as_deref() {
+                None => {}
+                Some([all]) if all == "*" => user["namespaces"] = json!([]),
+                Some(namespaces) => user["namespaces"] = json!(namespaces),
+            }
             (Method::PUT, path(name), user.to_string())
         }
         UserCommand::Remove { name } => (Method::DELETE, path(name), String::new()),
@@ -142,12 +155,18 @@ pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn std::er
             let secret = answer["secret"].as_str().unwrap_or("done");
             return format!("{secret}\n");
         }
-        let rows = |what: &str, columns: [&str; 2]| {
+        let rows = |what: &str, columns: &[&str]| {
             let rows = list(&answer[what]).iter();
-            rows.map(|row| cells(row, &columns)).collect::<Vec<_>>()
+            rows.map(|row| cells(row, columns)).collect::<Vec<_>>()
         };
-        let mut text = table(&["USER", "ROLE"], &rows("users", ["name", "role"]));
-        let keys = rows("message_keys", ["name", "may"]);
+        let users = list(&answer["users"]).iter().map(|user| {
+            let namespaces = list(&user["namespaces"]).iter().filter_map(Value::as_str);
+            let mut row = cells(user, &["name", "role"]);
+            row.push(namespaces.collect::<Vec<_>>().join(","));
+            row
+        });
+        let mut text = table(&["USER", "ROLE", "LIMITED TO"], &users.collect::<Vec<_>>());
+        let keys = rows("message_keys", &["name", "may"]);
         if !keys.is_empty() {
             text += &format!("\n{}", table(&["ACCESS KEY", "MAY"], &keys));
         }

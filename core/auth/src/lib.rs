@@ -1,7 +1,43 @@
 //! Authentication and authorisation for every port of a node.
+//!
+//! A port turns a request's credentials into a `Principal`, usually with a `Login`. The handler
+//! parses the request and then asks the principal for a `Readable` or `Writable` permit for the
+//! parsed resource. Stores accept only permits, so a handler cannot skip the check, and the
+//! spelling of a request cannot change its result.
+//!
+//! The `Users` table is replicated state. It lives in the `config` log, which the node-wide
+//! `Authenticator` reaches through the `UserStore` trait.
 
 mod allow_list;
+mod browser;
 mod secret;
 
 pub use allow_list::{AllowList, InvalidNetwork};
-pub use secret::{constant_time_eq, random_bytes, random_token};
+pub use browser::{BrowserPolicy, ForeignRequest};
+pub use secret::{bearer_token, constant_time_eq, random_bytes, random_token};
+
+#[cfg(feature = "users")]
+mod authenticator;
+#[cfg(feature = "users")]
+mod error;
+#[cfg(feature = "users")]
+mod login;
+#[cfg(feature = "users")]
+mod password;
+#[cfg(feature = "users")]
+mod principal;
+#[cfg(feature = "users")]
+mod token;
+#[cfg(feature = "users")]
+mod users;
+
+#[cfg(feature = "users")]
+pub use {
+    authenticator::{Authenticator, BoxFuture, StoreError, UserStore},
+    error::{AuthError, rejected_logins, rejected_tokens},
+    login::{Login, PasswordFile, Rejection, json_rejection},
+    password::hash_password,
+    principal::{Denied, Principal, Readable, Resource, Scope, Writable},
+    token::TOKEN_SECONDS,
+    users::{Grant, Role, UnknownUser, User, UserChange, Users},
+};

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::{HeaderMap, header};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use subtle::ConstantTimeEq as _;
 
@@ -25,6 +26,19 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 /// Returns 256 random bits as URL-safe Base64.
 pub fn random_token() -> String {
     URL_SAFE_NO_PAD.encode(random_bytes::<32>())
+}
+
+/// Returns the token of the header `Authorization: Bearer TOKEN`.
+pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    credentials(headers, "Bearer")
+}
+
+/// Returns the credentials in the `Authorization` header if it uses `scheme`, in any letter case.
+pub(crate) fn credentials<'h>(headers: &'h HeaderMap, scheme: &str) -> Option<&'h str> {
+    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (used, credentials) = value.split_once(' ')?;
+    used.eq_ignore_ascii_case(scheme)
+        .then(|| credentials.trim())
 }
 
 #[cfg(test)]

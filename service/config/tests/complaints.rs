@@ -25,14 +25,14 @@ fn listener(node: &Node, ip: &str, value: &str) -> Watcher {
         md5: md5_of(value),
         namespace: String::new(),
     };
-    watcher.hold(key(), held);
+    watcher.hold(crate::cluster::anyone().read(key()).unwrap(), held);
     watcher
 }
 
 /// Whether it is told within a moment.
 async fn is_told(watcher: &Watcher) -> bool {
     let told = timeout(Duration::from_millis(100), watcher.next()).await;
-    told.is_ok_and(|changed| changed[0].0 == key())
+    told.is_ok_and(|changed| *changed[0].0 == key())
 }
 
 /// alibaba/nacos#8633: the database's clock and the servers' differed, and a change was taken for an old one.
@@ -130,7 +130,10 @@ async fn who_had_the_beta_gets_the_old_value_back_and_hears_of_the_next() {
         key: key(),
         gray: Some("rollout".to_owned()),
     };
-    node.configuration.change(halt).await.unwrap();
+    node.configuration
+        .change(&crate::cluster::anyone(), halt)
+        .await
+        .unwrap();
     assert!(is_told(&listener).await);
     assert_eq!(node.read("10.0.0.1").await, "a=1");
     node.publish("a=3", None).await;

@@ -83,7 +83,8 @@ async fn writes_are_applied_during_a_scan() {
     for number in 0..600 {
         put(number).await;
     }
-    let mut scan = node.configuration.scan();
+    let caller = crate::cluster::anyone();
+    let mut scan = node.configuration.scan(&caller);
     let first = scan.next();
     put(600).await;
     let names = first.into_iter().chain(scan).map(|(key, _)| key.data_id);

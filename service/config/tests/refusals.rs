@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use diwan_auth::UserChange;
 use diwan_config::edge::CONTENT_BYTES_MAX;
-use diwan_config::state::{Command, UserChange};
+use diwan_config::state::Command;
 
 use crate::cluster::Cluster;
 
@@ -15,7 +16,10 @@ async fn whoever_is_refused_is_told_why_and_counted() {
         application: "shop".to_owned(),
         secret: Some("secret".to_owned()),
     });
-    node.configuration.change(key).await.unwrap();
+    node.configuration
+        .change(&crate::cluster::anyone(), key)
+        .await
+        .unwrap();
     let large = "x".repeat(CONTENT_BYTES_MAX + 1);
     let values = "/nacos/v1/cs/configs";
     let listener = "/nacos/v1/cs/configs/listener";

@@ -90,7 +90,11 @@ async fn no_client_goes_back_and_all_arrive() {
             key: key(),
             gray: Some("rollout".to_owned()),
         };
-        cluster.nodes[0].configuration.change(halt).await.unwrap();
+        cluster.nodes[0]
+            .configuration
+            .change(&crate::cluster::anyone(), halt)
+            .await
+            .unwrap();
         cluster.cut_off(1, false);
         let began = Instant::now();
         for client in &mut clients {

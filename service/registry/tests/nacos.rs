@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request as HttpRequest;
 use bytes::Bytes;
+use diwan_auth::Principal;
 use diwan_host::{Barrier, Proposer};
 use diwan_log::{Command, LogTime};
 use diwan_nacos::Request;
@@ -59,6 +60,7 @@ fn start(settings: Option<Settings>) -> (Http, Settings) {
 
 async fn ask(http: &Http, method: &str, path: &str) -> (u16, Value) {
     let request = HttpRequest::builder().method(method).uri(path);
+    let request = request.extension(Principal::unrestricted());
     let request = request.body(Body::empty()).unwrap();
     let answer = http.clone().nacos().oneshot(request).await.unwrap();
     let status = answer.status().as_u16();
@@ -74,7 +76,13 @@ async fn register(http: &Http, connection: u64, service: &str) {
         json!({ "type": "registerInstance", "serviceName": service, "instance": instance });
     let request = Request::Instance(serde_json::from_value(request).unwrap());
     let peer = "10.0.0.1:1".parse().unwrap();
-    let answer = http.answer_nacos(connection, peer, Arc::new(|_| true), request);
+    let answer = http.answer_nacos(
+        connection,
+        peer,
+        Arc::new(|_| true),
+        Principal::unrestricted(),
+        request,
+    );
     answer.await.unwrap();
 }
 
@@ -195,8 +203,14 @@ async fn the_class_and_the_type_of_a_request_select_its_operation() {
         let request = json!({ "type": kind, "serviceName": "orders", "instance": instance });
         let request = Request::PersistentInstance(serde_json::from_value(request).unwrap());
         let peer = "10.0.0.1:1".parse().unwrap();
-        http.answer_nacos(1, peer, Arc::new(|_| true), request)
-            .await
+        http.answer_nacos(
+            1,
+            peer,
+            Arc::new(|_| true),
+            Principal::unrestricted(),
+            request,
+        )
+        .await
     };
     let error = send("removeInstance").await.unwrap_err();
     assert_eq!(error.message, "Unsupported request type removeInstance");

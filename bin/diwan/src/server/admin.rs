@@ -1,17 +1,17 @@
 //! Administration over HTTP, on loopback: health, metrics, groups and what an operator does with them, the node's own store.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::{self, Next};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
+use diwan_auth::{Authenticator, Principal};
 use diwan_external::{LogStatus, Logs};
 use diwan_jraft::Message;
 use diwan_log::{ProposalError, ReadError};
@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tower::ServiceExt as _;
 
+use super::access::{LOCAL_ONLY, authorize, reject_foreign_pages};
 use super::audit::{Audit, NotDone, audited};
 use super::backup::Backups;
 use super::console::{self, Console, PageCounts};
@@ -50,6 +51,7 @@ pub(crate) struct Admin {
     pub(crate) certificate: certificate::End,
     pub(crate) audit: Audit,
     pub(crate) pages: Arc<PageCounts>,
+    pub(crate) users: Authenticator,
 }
 
 /// A role as the administration knows it.
@@ -101,12 +103,17 @@ GET  /meta/KEY, PUT /meta/KEY     the cluster's own small store
 
 /// Serves this machine until the process ends.
 pub(crate) async fn serve(listener: TcpListener, admin: Admin) {
-    let router = router(admin).layer(middleware::from_fn(refuse_browsers));
+    let router = router(admin)
+        .layer(Extension(Principal::unrestricted()))
+        .layer(middleware::from_fn_with_state(
+            LOCAL_ONLY,
+            reject_foreign_pages,
+        ));
     let router = with_body_rules(router, limits::admin_body_rules);
     serve_in(&limits::ADMIN_CONNECTIONS, listener, router).await;
 }
 
-/// All that is administered, and the console.
+/// Returns the admin API and the console. Each request needs its caller's [`Principal`].
 pub(super) fn router(admin: Admin) -> Router {
     let roles = admin.roles.iter().map(|role| role.role.routes);
     let routes: String = std::iter::once(ROUTES).chain(roles).collect();
@@ -142,39 +149,14 @@ pub(super) fn router(admin: Admin) -> Router {
     };
     let pages = admin.pages.clone();
     let router = router.with_state(admin);
-    Console::new(router.clone(), pages)
+    let authorized = middleware::from_fn(authorize);
+    Console::new(router.clone().layer(authorized.clone()), pages)
         .routes()
         .merge(router)
         .route("/", get(list))
         .layer(DefaultBodyLimit::max(meta::VALUE_BYTES_MAX))
+        .layer(authorized)
         .layer(audit)
-}
-
-/// A page in a browser of this machine can reach loopback too. It says where it comes from, or under which name it looked; the console's own
-/// comes from here.
-pub(super) async fn refuse_browsers(headers: HeaderMap, request: Request, next: Next) -> Response {
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok());
-    let local = host.is_some_and(|host| {
-        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        name == "localhost"
-            || host
-                .parse::<SocketAddr>()
-                .is_ok_and(|addr| addr.ip().is_loopback())
-            || host
-                .trim_matches(['[', ']'])
-                .parse::<std::net::IpAddr>()
-                .is_ok_and(|ip| ip.is_loopback())
-    });
-    let is_own = |origin: &HeaderValue| {
-        host.is_some_and(|host| origin.as_bytes() == format!("http://{host}").as_bytes())
-    };
-    if !local || !headers.get(header::ORIGIN).is_none_or(is_own) {
-        let why = "this is for programs on this machine and its own pages: ask 127.0.0.1 or localhost, without another Origin";
-        return error(StatusCode::FORBIDDEN, why, json!({}));
-    }
-    next.run(request).await
 }
 
 pub(super) fn error(code: StatusCode, why: impl ToString, more: Value) -> Response {
@@ -403,6 +385,7 @@ pub(super) async fn prometheus(State(admin): State<Admin>, headers: HeaderMap) -
     let readings = Meter::global().readings();
     metrics::read(&metrics, connections, &readings);
     limits::read_metrics(&readings);
+    super::login::read_metrics(&readings);
     admin.pages.read(&readings);
     if let Some(status) = admin.node.ask(|node| clock::Status::of(node)).await {
         status.read_metrics(&readings);

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
+use axum::http::{Extensions, HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use diwan_host::LoggedIn;
+use diwan_auth::Principal;
 use diwan_nacos::Parameters;
 use diwan_runtime::NodeClock;
 use jiff::Timestamp;
@@ -267,15 +267,14 @@ impl Audit {
     ) -> Response {
         let method = request.method().to_string();
         let what: String = what.chars().take(PATH_CHARS_MAX).collect();
-        let known: Option<LoggedIn> = request.extensions().get().cloned();
-        let at_machine = match &known {
-            Some(LoggedIn(_)) => None,
-            None => user_at(from, self.listener),
-        };
-        let who = known
-            .clone()
-            .map(|LoggedIn(name)| name)
-            .or(at_machine.clone());
+        let user =
+            |extensions: &Extensions| Some(extensions.get::<Principal>()?.name()?.to_owned());
+        let known = user(request.extensions());
+        let at_machine = known
+            .is_none()
+            .then(|| user_at(from, self.listener))
+            .flatten();
+        let who = known.clone().or(at_machine.clone());
         // Whether a stranger would have been let in is not known.
         let begun = who.map(|who| {
             (
@@ -287,13 +286,13 @@ impl Audit {
         let response = answer(request).await;
         unanswered.0.take();
         // A role's own port says who it was when it has answered.
-        let known = known.or_else(|| response.extensions().get().cloned());
+        let known = known.or_else(|| user(response.extensions()));
         let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
         if known.is_none() && refused.contains(&response.status()) {
             // Whoever is let in nowhere must not push out what others did.
             return response;
         }
-        let who = known.map(|LoggedIn(name)| name).or(at_machine);
+        let who = known.or(at_machine);
         let outcome = match response.extensions().get() {
             Some(NotDone) => StatusCode::CONFLICT,
             None => response.status(),
@@ -352,14 +351,20 @@ fn is_form(headers: &HeaderMap) -> bool {
 
 /// Whether a request at a role's own port changes what others rely on.
 fn is_change(method: &Method, path: &str) -> bool {
-    // Sentinel's commands are asked for in any way.
-    const COMMANDS: [&str; 4] = [
+    // These routes make changes with any method.
+    const COMMANDS: [&str; 5] = [
+        "/stopPushDataSwitch/",
         "/setRules",
         "/setParamFlowRules",
         "/cluster/server/modify",
         "/cluster/client/modify",
     ];
-    const CHANGED: [&str; 5] = [
+    const CHANGED: [&str; 10] = [
+        "/api/clientManager/",
+        "/api/clients/off",
+        "/blacklist/",
+        "/datainfoid/",
+        "/persistentData/",
         "/saga/v1/machines",
         // What an operator decides of one.
         "/saga/v1/sagas/",
@@ -374,7 +379,7 @@ fn is_change(method: &Method, path: &str) -> bool {
     let is_call = match path.starts_with("/nacos/") {
         true => NACOS_CALLS.iter().any(|call| path.contains(call)),
         // Programs ask for runs.
-        false => path.ends_with("/trigger"),
+        false => path.ends_with("/trigger") || path.ends_with("/queryClientOff"),
     };
     begins(&COMMANDS) || !is_read && begins(&CHANGED) && !is_call
 }
@@ -387,7 +392,7 @@ mod tests {
     async fn a_change_whose_client_leaves_is_written_down() {
         let (root, at) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
         let audit = Audit::new(root.path(), at, NodeClock::default());
-        let request = Request::post("/cluster/add").extension(LoggedIn("ann".into()));
+        let request = Request::post("/cluster/add").extension(Principal::application("ann"));
         let request = request.body(Body::empty()).unwrap();
         let change = audit.of_operator(at, request, |_| std::future::pending());
         assert!(
@@ -497,7 +502,9 @@ mod tests {
             let came = to_bytes(request.into_body(), 1_000).await.unwrap();
             assert_eq!(came, body);
             let mut response = StatusCode::ACCEPTED.into_response();
-            response.extensions_mut().insert(LoggedIn("ann".into()));
+            response
+                .extensions_mut()
+                .insert(Principal::application("ann"));
             response
         };
         audit.of_client(request.unwrap(), answer).await;

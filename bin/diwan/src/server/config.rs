@@ -499,9 +499,7 @@ impl Settings {
             }
             roles.push((role, is_on.then_some(config)));
         }
-        let has_users =
-            |(role, config): &(&Role, Option<_>)| role.name == "config" && config.is_some();
-        let console = remote::Port::read(&file.console, &file.tls, roles.iter().any(has_users))?;
+        let console = remote::Port::read(&file.console, &file.tls)?;
         let access = Access::read(&file.probe)?;
         let probe = arguments.probe.or(file.probe.listen);
         Ok(Self {

@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use diwan_host::LoggedIn;
+use diwan_auth::Principal;
 use diwan_meter::Readings;
 use hyper::body::{Bytes, Frame};
 use serde_json::{Value, json};
@@ -49,6 +49,14 @@ fn file(kind: &'static str, content: &'static str) -> Response {
         (header::REFERRER_POLICY, "no-referrer"),
     ];
     (headers, content).into_response()
+}
+
+/// Returns the style sheet, which the login page also uses.
+pub(super) fn style() -> Response {
+    file(
+        "text/css; charset=utf-8",
+        include_str!("../../../../console/build/console.css"),
+    )
 }
 
 /// The page, if a browser asks.
@@ -88,10 +96,13 @@ impl PageCounts {
 #[derive(Clone)]
 pub(super) struct Console(Arc<Shared>);
 
+/// A watched path and its caller. The response depends on the caller's permissions.
+type Watched = (String, Principal);
+
 struct Shared {
     /// What answers the questions.
     administration: Router,
-    answers: Mutex<HashMap<String, watch::Sender<Bytes>>>,
+    answers: Mutex<HashMap<Watched, watch::Sender<Bytes>>>,
     pages: Arc<PageCounts>,
 }
 
@@ -106,23 +117,21 @@ impl Console {
 
     pub(super) fn routes(self) -> Router {
         let script = include_str!("../../../../console/build/console.js");
-        let style = include_str!("../../../../console/build/console.css");
         Router::new()
             .route(
                 "/console.js",
                 get(async move || file("text/javascript; charset=utf-8", script)),
             )
-            .route(
-                "/console.css",
-                get(async move || file("text/css; charset=utf-8", style)),
-            )
+            .route("/console.css", get(async || style()))
             .route("/watch", get(watch_answers))
             .with_state(self)
     }
 
     /// The answer to a question, as an event of a page's stream.
-    async fn ask(&self, path: &str) -> Bytes {
-        let request = Request::get(path).body(Body::empty());
+    async fn ask(&self, caller: &Principal, path: &str) -> Bytes {
+        let request = Request::get(path)
+            .extension(caller.clone())
+            .body(Body::empty());
         let mut gaps = None;
         let (status, body) = match request {
             Ok(request) => match self.0.administration.clone().oneshot(request).await {
@@ -139,18 +148,19 @@ impl Console {
         format!("data: {event}\n\n").into()
     }
 
-    /// Who looks at the same as somebody else shares the question.
-    fn follow(&self, path: &str) -> watch::Receiver<Bytes> {
+    /// Polls a path. The pages of one user share the polling.
+    fn follow(&self, caller: &Principal, path: &str) -> watch::Receiver<Bytes> {
+        let watched = (path.to_owned(), caller.clone());
         let mut answers = self.lock();
-        if let Some(answer) = answers.get(path) {
+        if let Some(answer) = answers.get(&watched) {
             return answer.subscribe();
         }
         let (answer, receiver) = watch::channel(Bytes::new());
-        answers.insert(path.to_owned(), answer.clone());
-        let (console, path) = (self.clone(), path.to_owned());
+        answers.insert(watched.clone(), answer.clone());
+        let console = self.clone();
         tokio::spawn(async move {
             loop {
-                let new = console.ask(&path).await;
+                let new = console.ask(&watched.1, &watched.0).await;
                 answer.send_if_modified(|old| {
                     let is_new = *old != new;
                     *old = new;
@@ -159,7 +169,7 @@ impl Console {
                 sleep(LOOK).await;
                 let mut answers = console.lock();
                 if answer.receiver_count() == 0 {
-                    answers.remove(&path);
+                    answers.remove(&watched);
                     return;
                 }
             }
@@ -167,7 +177,7 @@ impl Console {
         receiver
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, watch::Sender<Bytes>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Watched, watch::Sender<Bytes>>> {
         self.0
             .answers
             .lock()
@@ -206,7 +216,7 @@ impl Drop for Page {
 /// `GET /watch?path=/cluster&path=..`: server-sent events, each the new answer to one of these.
 async fn watch_answers(
     State(console): State<Console>,
-    login: Option<Extension<LoggedIn>>,
+    Extension(caller): Extension<Principal>,
     Query(asked): Query<Vec<(String, String)>>,
 ) -> Response {
     let paths = asked.into_iter().filter(|(key, _)| key == "path");
@@ -232,7 +242,7 @@ async fn watch_answers(
     let (events, receiver) = mpsc::channel(PATHS_MAX);
     let mut followers = JoinSet::new();
     for path in &paths {
-        let (mut answer, events) = (console.follow(path), events.clone());
+        let (mut answer, events) = (console.follow(&caller, path), events.clone());
         followers.spawn(async move {
             answer.mark_changed();
             while answer.changed().await.is_ok() {
@@ -247,7 +257,7 @@ async fn watch_answers(
     tokio::spawn(async move {
         let _ending_with_it = (page, followers);
         let beat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
-        for _ in 0..login.map_or(usize::MAX, |_| BEATS_OF_LOGIN) {
+        for _ in 0..caller.name().map_or(usize::MAX, |_| BEATS_OF_LOGIN) {
             // A page that has not read the last one needs none.
             let _ = events.try_send(beat.clone());
             if timeout(BEAT, events.closed()).await.is_ok() {
@@ -288,7 +298,14 @@ mod tests {
         let mut pages = Vec::new();
         for number in 0..10_000 {
             let asked = Query(vec![("path".to_owned(), format!("/{number}"))]);
-            pages.push(watch_answers(State(console.clone()), None, asked).await);
+            pages.push(
+                watch_answers(
+                    State(console.clone()),
+                    Extension(Principal::unrestricted()),
+                    asked,
+                )
+                .await,
+            );
         }
         assert_eq!(console.lock().len(), PAGES_MAX);
         assert_eq!(console.0.pages.refused.load(Relaxed), 9_900);

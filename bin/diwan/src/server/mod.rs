@@ -1,5 +1,6 @@
 //! `diwan server`: a node.
 
+mod access;
 mod admin;
 mod audit;
 mod backup;
@@ -307,11 +308,14 @@ async fn serve(
         ports: Arc::new(ports::Ports::new(settings.given.clone())),
         archives: Default::default(),
         users: Default::default(),
+        has_login: login::is_configured(&settings),
     };
+    let needs_users = login::needs_users(&settings);
     let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());
     for (place, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
         let mut reads = None;
-        if let Some(config) = config {
+        let users_only = needs_users && role.name == configuration::ROLE.name;
+        if let Some(config) = config.or_else(|| users_only.then(configuration::users_only)) {
             let prepared = config.prepare(&own)?;
             role_groups.extend(prepared.groups);
             reads = Some(prepared.reads);
@@ -361,6 +365,7 @@ async fn serve(
         certificate,
         audit,
         pages: std::sync::Arc::default(),
+        users: own.users.clone(),
         backups: backup::Backups {
             node: node.clone(),
             name: node_name.to_string(),

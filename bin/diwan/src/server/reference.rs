@@ -284,7 +284,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
                 "Nacos' clients; their gRPC is at the port 1000 higher",
             ),
             ("apollo", "Apollo's clients"),
-            ("login", "Nacos' clients have to log in"),
+            (
+                "login",
+                "Nacos' clients must log in, and Apollo's clients must sign their requests",
+            ),
             ("open", "whoever reaches it may read and change every value"),
             (
                 "check_forms",
@@ -298,6 +301,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
             ("enabled", "schedule jobs"),
             ("listen", "XXL-JOB's executors"),
             ("access_token", "the executors' accessToken"),
+            (
+                "token_manages_jobs",
+                "whether that token may also create, change and run jobs",
+            ),
             (
                 "login",
                 "the users of `diwan user` may manage jobs there, and nobody else without the token",
@@ -339,6 +346,14 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
             ),
             ("keep_hours", "older spans go"),
             ("bytes_max", "so do the oldest ones beyond it"),
+            (
+                "login",
+                "reading traces and metrics needs a user of `diwan user`",
+            ),
+            (
+                "write_token_file",
+                "file with the bearer token that clients need to send spans and metrics",
+            ),
         ],
     ),
     (

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Query, Request, State};
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Redirect, Response};
-use diwan_config::edge::{Configuration, TOKEN_SECONDS};
-use diwan_config::state::Role;
-use diwan_host::LoggedIn;
+use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
 use diwan_meter::{Counter, Gauge, Named};
 use diwan_net::admission::AdmittedStream;
 use diwan_net::{ServerTls, TlsStream};
@@ -20,8 +18,9 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::access::reject_foreign_pages;
 use super::admin::{self, Admin, error};
 use super::config::{ConfigError, Console, Tls};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
@@ -33,10 +32,6 @@ const COOKIE: &str = "diwan-session";
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// The same while others wait.
 const CROWDED_WITHIN: Duration = Duration::from_secs(1);
-/// Whoever tries passwords waits for each.
-const WRONG_PASSWORD_PAUSE: Duration = Duration::from_secs(1);
-/// Between two looks whether this node knows its users.
-const USERS_PAUSE: Duration = Duration::from_secs(1);
 const LOGIN_BYTES_MAX: usize = 4096;
 /// Connections that are encrypted and wait to be served.
 const READY_MAX: usize = 16;
@@ -66,20 +61,11 @@ fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
 }
 
 impl Port {
-    pub(super) fn read(
-        table: &Console,
-        tls: &Tls,
-        has_users: bool,
-    ) -> Result<Option<Self>, ConfigError> {
+    pub(super) fn read(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
         let Some(at) = table.listen else {
             return Ok(None);
         };
         let wrong = |what: &str| ConfigError(format!("console.listen = {at}: {what}"));
-        if !has_users {
-            return Err(wrong(
-                "users are kept by the role `config`, which is turned off here",
-            ));
-        }
         let files = match (&table.certificate, &table.key) {
             (None, None) => tls.certificate.clone().zip(tls.key.clone()),
             (certificate, key) => certificate.clone().zip(key.clone()),
@@ -151,85 +137,41 @@ pub(super) struct Encrypted {
 /// Serves until the process ends.
 pub(super) async fn serve(mut listener: Encrypted, admin: Admin) {
     tracing::info!(listen = %listener.local, "console for other machines");
-    tokio::spawn(warn_without_users(admin.clone()));
+    tokio::spawn(warn_without_users(admin.users.clone()));
     let login = middleware::from_fn_with_state(admin.clone(), logged_in);
-    let router = with_body_rules(admin::router(admin).layer(login), admin_body_rules);
+    let own_pages = BrowserPolicy {
+        serves_pages: true,
+        loopback_only: false,
+    };
+    let router = admin::router(admin)
+        .layer(login)
+        .layer(middleware::from_fn_with_state(
+            own_pages,
+            reject_foreign_pages,
+        ));
+    let router = with_body_rules(router, admin_body_rules);
     while let Some((stream, remote)) = listener.connections.recv().await {
         tokio::spawn(serve_connection(stream, remote, router.clone()));
     }
 }
 
-fn users(admin: &Admin) -> Option<&Configuration> {
-    let mut running = admin.roles.iter().filter_map(|role| role.running.get());
-    running.find_map(|running| running.users())
-}
-
-async fn warn_without_users(admin: Admin) {
-    let users = loop {
-        sleep(USERS_PAUSE).await;
-        if let Some(users) = users(&admin)
-            && users.read(USERS_PAUSE).await
-        {
-            break users;
-        }
-    };
-    if !users.look(|all| all.users().all().values().any(|user| user.role().is_some())) {
-        tracing::warn!("nobody can log in at console.listen yet: diwan user add NAME --role admin");
+async fn warn_without_users(users: Authenticator) {
+    let users = users.store().await.users();
+    if !users.all().values().any(|user| user.role().is_some()) {
+        tracing::warn!(
+            "no user can log in at console.listen yet; run: diwan user add NAME --role admin"
+        );
     }
-}
-
-/// What it takes to ask for something. What is secret, and who rules, is for those who rule.
-fn needed(method: &Method, uri: &Uri) -> Role {
-    const SECRET: [&str; 5] = [
-        "/config/v1/message-keys",
-        "/backup",
-        "/audit",
-        "/config/v1/users",
-        "/config/v1/access-keys",
-    ];
-    const RULING: [&str; 5] = [
-        "/raft/",
-        "/cluster/",
-        "/clock/",
-        "/meta/",
-        "/registry/v1/keys",
-    ];
-    let is_in = |paths: &[&str]| paths.iter().any(|path| uri.path().starts_with(path));
-    let is_read = matches!(*method, Method::GET | Method::HEAD);
-    if is_in(&SECRET) || !is_read && is_in(&RULING) {
-        return Role::Admin;
-    }
-    if !is_read {
-        return Role::Operator;
-    }
-    // A page asks for others.
-    let watched = Query::<Vec<(String, String)>>::try_from_uri(uri);
-    let watched = watched.ok().filter(|_| uri.path() == "/watch");
-    let watched = watched.iter().flat_map(|Query(asked)| asked);
-    let watched = watched.filter_map(|(_, path)| path.parse().ok());
-    watched
-        .map(|path| needed(&Method::GET, &path))
-        .max()
-        .unwrap_or(Role::Viewer)
-}
-
-/// A page elsewhere sends what people's browsers know, too, and says where it comes from.
-fn is_own_page(headers: &HeaderMap) -> bool {
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok());
-    let own = host.map(|host| format!("https://{host}"));
-    headers
-        .get(header::ORIGIN)
-        .is_none_or(|origin| own.is_some_and(|own| origin.as_bytes() == own.as_bytes()))
 }
 
 fn token(headers: &HeaderMap) -> Option<&str> {
-    let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let bearer = text(header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-    let cookies = text(header::COOKIE).unwrap_or_default().split("; ");
+    // HTTP/2 may send each cookie in a header of its own.
+    let lines = headers.get_all(header::COOKIE).into_iter();
+    let cookies = lines
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split("; "));
     let mut cookies = cookies.filter_map(|cookie| cookie.split_once('='));
-    bearer.or_else(|| Some(cookies.find(|(name, _)| *name == COOKIE)?.1))
+    bearer_token(headers).or_else(|| Some(cookies.find(|(name, _)| *name == COOKIE)?.1))
 }
 
 async fn logged_in(
@@ -242,51 +184,59 @@ async fn logged_in(
         "diwan_console_tokens_refused",
         "Requests at console.listen with a token that is forged or has ended",
     );
-    let Some(users) = users(&admin) else {
-        let why = "this node does not know its users yet";
-        return error(StatusCode::SERVICE_UNAVAILABLE, why, json!({}));
-    };
-    if !is_own_page(request.headers()) {
-        let why = "another page asks for this";
-        return error(StatusCode::FORBIDDEN, why, json!({}));
-    }
+    let users = &admin.users;
+    let token = token(request.headers()).unwrap_or_default();
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/login") => return page(request.uri().query() == Some("wrong")),
         (&Method::POST, "/login") => return log_in(users, remote, request).await,
-        (&Method::GET, "/console.css") => return next.run(request).await,
-        (&Method::POST, "/logout") => return with_cookie("", 0, "/login"),
+        (&Method::GET, "/console.css") => return console::style(),
+        (&Method::POST, "/logout") => return log_out(users, token).await,
         _ => {}
     }
-    let token = token(request.headers());
-    let Some((name, role)) = token.and_then(|token| users.role_of(token)) else {
-        WRONG_TOKENS.add(token.is_some().into());
-        let accepted = request.headers().get(header::ACCEPT);
-        let is_browser = accepted.is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
-        return match is_browser {
-            true => Redirect::to("/login").into_response(),
-            false => {
-                let why = "log in first: POST /login with name and password";
-                error(StatusCode::UNAUTHORIZED, why, json!({}))
+    let caller = match users.authenticate(token) {
+        Ok(caller) => caller,
+        Err(AuthError::Unavailable) => return unavailable(AuthError::Unavailable),
+        Err(reason) => {
+            WRONG_TOKENS.add((reason != AuthError::Missing).into());
+            let accepted = request.headers().get(header::ACCEPT);
+            if accepted.is_some_and(|it| it.as_bytes().starts_with(b"text/html")) {
+                return Redirect::to("/login").into_response();
             }
-        };
+            let why = format!("{reason}; log in first: POST /login with name and password");
+            return error(StatusCode::UNAUTHORIZED, why, json!({}));
+        }
     };
     if request.uri().path() == "/whoami" {
-        return axum::Json(json!({ "name": name, "role": role })).into_response();
+        let mut identity = json!({ "name": caller.name(), "role": caller.role() });
+        if caller.namespaces().next().is_some() {
+            let namespaces = caller.namespaces();
+            identity["namespaces"] = namespaces
+                .map(|it| if it.is_empty() { "public" } else { it })
+                .collect();
+        }
+        return axum::Json(identity).into_response();
     }
-    request.extensions_mut().insert(LoggedIn(name.clone()));
-    let needed = needed(request.method(), request.uri());
-    if role < needed {
-        let why = format!(
-            "{name} may not do that: it takes the role {}",
-            json!(needed)
-        );
-        let refuse = async |_| error(StatusCode::FORBIDDEN, why, json!({}));
-        return admin.audit.of_operator(remote, request, refuse).await;
-    }
+    request.extensions_mut().insert(caller);
     next.run(request).await
 }
 
-async fn log_in(users: &Configuration, remote: SocketAddr, request: Request) -> Response {
+fn unavailable(why: impl ToString) -> Response {
+    error(StatusCode::SERVICE_UNAVAILABLE, why, json!({}))
+}
+
+/// Revokes the token on all nodes. The browser drops its cookie even if that fails.
+async fn log_out(users: &Authenticator, token: &str) -> Response {
+    match users.log_out(token).await {
+        Ok(()) => with_cookie("", 0, "/login"),
+        Err(why) => {
+            let why =
+                format!("the token could not be revoked and stays valid until it expires: {why}");
+            ([(header::SET_COOKIE, cookie("", 0))], unavailable(why)).into_response()
+        }
+    }
+}
+
+async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> Response {
     let body = to_bytes(request.into_body(), LOGIN_BYTES_MAX).await;
     let form = format!("/?{}", String::from_utf8_lossy(&body.unwrap_or_default()));
     let form: Option<Uri> = form.parse().ok();
@@ -297,25 +247,35 @@ async fn log_in(users: &Configuration, remote: SocketAddr, request: Request) -> 
         field.map_or("", |(_, value)| value.as_str())
     };
     let name = of("name");
-    let token = users.log_in(name, of("password")).await.ok();
-    match token.filter(|token| users.role_of(token).is_some()) {
-        Some(token) => {
+    let has_role = |token: &str| {
+        users
+            .authenticate(token)
+            .is_ok_and(|user| user.role().is_some())
+    };
+    match users.log_in(name, of("password")).await {
+        Ok(token) if has_role(&token) => {
             tracing::info!(name, %remote, "logged in at the console");
             with_cookie(&token, TOKEN_SECONDS, "/")
         }
-        None => {
-            tracing::warn!(name, %remote, "somebody did not come in at the console");
-            sleep(WRONG_PASSWORD_PAUSE).await;
+        Err(why @ AuthError::Unavailable) => unavailable(why),
+        _ => {
+            tracing::warn!(name, %remote, "failed login at the console");
             Redirect::to("/login?wrong").into_response()
         }
     }
 }
 
+fn cookie(token: &str, seconds: u64) -> String {
+    format!("{COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict")
+}
+
 /// Sends a browser on, which from then on shows this token, and to nobody else.
 fn with_cookie(token: &str, seconds: u64, to: &str) -> Response {
-    let cookie =
-        format!("{COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
-    ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
+    (
+        [(header::SET_COOKIE, cookie(token, seconds))],
+        Redirect::to(to),
+    )
+        .into_response()
 }
 
 fn page(is_wrong: bool) -> Response {
@@ -331,41 +291,4 @@ fn page(is_wrong: bool) -> Response {
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
     (headers, Body::from(text)).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_secret_takes_more() {
-        for (method, uri, role) in [
-            (Method::GET, "/", Role::Viewer),
-            (Method::GET, "/job/v1/jobs", Role::Viewer),
-            (Method::PUT, "/job/v1/jobs/x", Role::Operator),
-            (Method::GET, "/raft/saga", Role::Viewer),
-            (Method::POST, "/raft/saga/remove-peer", Role::Admin),
-            (Method::GET, "/backup?traces=true", Role::Admin),
-            (Method::GET, "/config/v1/users", Role::Admin),
-            (Method::PUT, "/config/v1/message-keys/mine", Role::Admin),
-            (Method::POST, "/registry/v1/keys", Role::Admin),
-            (
-                Method::GET,
-                "/watch?path=/cluster&path=/job/v1/jobs",
-                Role::Viewer,
-            ),
-            (
-                Method::GET,
-                "/watch?path=%2Fconfig%2Fv1%2Fusers&path=/cluster",
-                Role::Admin,
-            ),
-            (Method::GET, "/watch?path=http://x/audit", Role::Admin),
-        ] {
-            assert_eq!(
-                needed(&method, &uri.parse().unwrap()),
-                role,
-                "{method} {uri}"
-            );
-        }
-    }
 }

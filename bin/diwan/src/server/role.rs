@@ -10,12 +10,11 @@ use std::sync::{Arc, PoisonError};
 use axum::Router;
 use clap::{Arg, ArgAction, ArgMatches};
 use diwan_archive::{Archive, Retention, Status};
-use diwan_config::edge::Configuration as Users;
+use diwan_auth::Authenticator;
 use diwan_host::{Options, Service, Signals, State};
 use diwan_meter::Readings;
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{GroupOptions, NodeHandle};
-use tokio::sync::watch;
 
 use super::backup::Archives;
 use super::command::Operator;
@@ -84,8 +83,10 @@ pub(super) struct Node {
     pub(super) ports: Arc<Ports>,
     /// Those that were made, for backups.
     pub(super) archives: Archives,
-    /// Once they are known here.
-    pub(super) users: watch::Sender<Option<Users>>,
+    /// Authenticates the users of the `config` log.
+    pub(super) users: Authenticator,
+    /// Whether any port of the node requires a user or an access key.
+    pub(super) has_login: bool,
 }
 
 impl Node {
@@ -198,11 +199,6 @@ pub(super) trait Running: Send + Sync {
     /// How its archives do, by log.
     fn archives(&self) -> Vec<(&'static str, Status)> {
         Vec::new()
-    }
-
-    /// Who may log in at the console, if this role knows it.
-    fn users(&self) -> Option<&Users> {
-        None
     }
 
     fn stop(&self) -> Task<'_, ()> {

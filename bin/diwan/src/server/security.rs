@@ -5,9 +5,9 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use diwan_auth::PasswordFile;
 use diwan_registry::edge::AccessKeys;
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
-use diwan_tx::edge::Users;
 
 use super::config::{Cluster, ConfigError, Tls};
 
@@ -50,9 +50,9 @@ pub(crate) fn access_keys(path: &Path) -> Result<AccessKeys, ConfigError> {
 }
 
 /// Who may ask a port, as the file of a key of the configuration says: lines of a name and a password. Nobody if there is none.
-pub(super) fn users(name: &str, path: Option<&Path>) -> Result<Users, ConfigError> {
+pub(super) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigError> {
     let Some(path) = path else {
-        return Ok(Users::default());
+        return Ok(PasswordFile::default());
     };
     let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
     let text = String::from_utf8(secret(name, path, KEYS_FILE_BYTES_MAX)?);
@@ -64,7 +64,7 @@ pub(super) fn users(name: &str, path: Option<&Path>) -> Result<Users, ConfigErro
             parts.ok_or_else(|| wrong("a line without a password".to_owned()))?;
         Ok((user.to_owned(), password.trim().to_owned()))
     });
-    let users = Users(users.collect::<Result<_, _>>()?);
+    let users = PasswordFile(users.collect::<Result<_, _>>()?);
     match users.0.is_empty() {
         true => Err(wrong("there is nobody in it".to_owned())),
         false => Ok(users),

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Path, Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use diwan_auth::{AuthError, Principal, Readable};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
@@ -41,35 +42,11 @@ pub fn apollo(configuration: Configuration) -> Router {
             get(raw),
         )
         .route("/notifications/v2", get(notifications))
-        .layer(from_fn_with_state(configuration.clone(), check_signature))
         .layer(from_fn_with_state(
             configuration.refusals.clone(),
             count_refused,
         ))
         .with_state(Arc::new(configuration))
-}
-
-/// Applications with an access key sign what they ask.
-async fn check_signature(
-    State(configuration): State<Configuration>,
-    request: axum::extract::Request,
-    next: Next,
-) -> Response {
-    let path = request.uri().path_and_query();
-    let path = path.map_or_else(String::new, ToString::to_string);
-    let mut parts = request.uri().path().trim_start_matches('/').split('/');
-    let application = match (parts.next(), parts.next()) {
-        (Some("configs"), Some(application)) => application.to_owned(),
-        (Some("configfiles"), Some("json" | "raw")) => parts.next().unwrap_or_default().to_owned(),
-        (Some("configfiles"), Some(application)) => application.to_owned(),
-        _ => diwan_nacos::Parameters::new(request.uri().query(), &[])
-            .get("appId")
-            .to_owned(),
-    };
-    match configuration.is_signed(&application, request.headers(), &path) {
-        true => next.run(request).await,
-        false => (StatusCode::UNAUTHORIZED, "Unauthorized").into_response(),
-    }
 }
 
 /// This server is all that there are.
@@ -119,14 +96,22 @@ fn unknown() -> i64 {
 
 /// Where a namespace's values may stand: in the client's cluster, its data centre, or for all; first the application's own, then
 /// those that all applications share.
-fn keys(application: &str, cluster: &str, data_center: &str, namespace: &str) -> Vec<Key> {
+fn keys(
+    caller: &Principal,
+    application: &str,
+    cluster: &str,
+    data_center: &str,
+    namespace: &str,
+) -> Vec<Readable<Key>> {
     let namespace = namespace.strip_suffix(".properties").unwrap_or(namespace);
     let mut groups = vec![cluster, data_center, DEFAULT_CLUSTER];
     groups.retain(|group| !group.is_empty());
     groups.dedup();
     let of = |owner: &str| {
         let keys = groups.iter().map(|group| Key::new(owner, group, namespace));
-        keys.flatten().collect::<Vec<_>>()
+        keys.flatten()
+            .flat_map(|key| caller.read(key))
+            .collect::<Vec<_>>()
     };
     [of(application), of("")].concat()
 }
@@ -152,9 +137,9 @@ impl Parameters {
 /// all share. What stands behind is not for it.
 fn found(
     configuration: &Configuration,
-    keys: &[Key],
+    keys: &[Readable<Key>],
     client: &Client,
-) -> Vec<(Key, Option<Release>)> {
+) -> Vec<(Readable<Key>, Option<Release>)> {
     let mut last: Option<&str> = None;
     let mut found = Vec::new();
     for key in keys {
@@ -196,6 +181,8 @@ type Request = (
     ConnectInfo<SocketAddr>,
     Path<(String, String, String)>,
     Query<Parameters>,
+    HeaderMap,
+    Uri,
 );
 
 struct Namespace {
@@ -209,16 +196,38 @@ impl IntoResponse for Unconfirmed {
     }
 }
 
-async fn find(request: &Request) -> Result<Option<Namespace>, Unconfirmed> {
-    let (State(configuration), ConnectInfo(peer), Path(place), Query(asked)) = request;
+/// The reason why a read has no result.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(
+        "Unauthorized: sign the request with the application's access key (diwan config access-key add)"
+    )]
+    Unauthorized(#[from] AuthError),
+    #[error(transparent)]
+    Unconfirmed(#[from] Unconfirmed),
+}
+
+impl IntoResponse for ReadError {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Unauthorized(_) => (StatusCode::UNAUTHORIZED, self.to_string()).into_response(),
+            Self::Unconfirmed(error) => error.into_response(),
+        }
+    }
+}
+
+async fn find(request: &Request) -> Result<Option<Namespace>, ReadError> {
+    let (State(configuration), ConnectInfo(peer), Path(place), Query(asked), headers, uri) =
+        request;
     let (application, cluster, namespace) = place;
+    let caller = configuration.apollo_caller(application, headers, uri)?;
     // Another node may have told the client of a change that this one does not have yet.
     let messages: Messages = serde_json::from_str(&asked.messages).unwrap_or_default();
     let newest = messages.details.values().copied().max();
     if let Some(newest) = newest.and_then(|newest| u64::try_from(newest).ok()) {
-        configuration.has(newest).await;
+        configuration.wait_applied(newest).await;
     }
-    let keys = keys(application, cluster, &asked.data_center, namespace);
+    let keys = keys(&caller, application, cluster, &asked.data_center, namespace);
     let client = asked.client(application, *peer);
     let any_release = || {
         keys.iter()
@@ -228,15 +237,15 @@ async fn find(request: &Request) -> Result<Option<Namespace>, Unconfirmed> {
     let found = found(configuration, &keys, &client);
     let held = found
         .iter()
-        .map(|(key, release)| (key.clone(), Some(md5(release.as_ref()))));
+        .map(|(key, release)| (Key::clone(key), Some(md5(release.as_ref()))));
     configuration.visitors.heard(&client, held.collect());
     let releases: Vec<Release> = found.into_iter().filter_map(|(_, one)| one).collect();
     let values = values(namespace, &releases);
     Ok((!releases.is_empty()).then_some(Namespace { releases, values }))
 }
 
-async fn read(request: Request) -> Result<Response, Unconfirmed> {
-    let (_, _, Path((application, cluster, namespace)), Query(asked)) = &request;
+async fn read(request: Request) -> Result<Response, ReadError> {
+    let (_, _, Path((application, cluster, namespace)), Query(asked), ..) = &request;
     let Some(found) = find(&request).await? else {
         let why = format!(
             "Could not load configurations with appId: {application}, clusterName: {cluster}, namespace: {namespace}"
@@ -261,21 +270,21 @@ async fn read(request: Request) -> Result<Response, Unconfirmed> {
     .into_response())
 }
 
-async fn file(request: Request) -> Result<Response, Unconfirmed> {
+async fn file(request: Request) -> Result<Response, ReadError> {
     Ok(match find(&request).await? {
         None => StatusCode::NOT_FOUND.into_response(),
         Some(found) => properties::write(&found.values).into_response(),
     })
 }
 
-async fn map(request: Request) -> Result<Response, Unconfirmed> {
+async fn map(request: Request) -> Result<Response, ReadError> {
     Ok(match find(&request).await? {
         None => StatusCode::NOT_FOUND.into_response(),
         Some(found) => Json(found.values).into_response(),
     })
 }
 
-async fn raw(request: Request) -> Result<Response, Unconfirmed> {
+async fn raw(request: Request) -> Result<Response, ReadError> {
     let found = find(&request).await?;
     Ok(
         match found.and_then(|mut found| found.releases.drain(..).next()) {
@@ -290,7 +299,13 @@ async fn notifications(
     State(configuration): State<Shared>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Query(asked): Query<Parameters>,
+    headers: HeaderMap,
+    uri: Uri,
 ) -> Response {
+    let caller = match configuration.apollo_caller(&asked.app_id, &headers, &uri) {
+        Ok(caller) => caller,
+        Err(error) => return ReadError::from(error).into_response(),
+    };
     let known: Vec<Notification> = match serde_json::from_str(&asked.notifications) {
         Ok(known) => known,
         Err(error) => {
@@ -302,10 +317,11 @@ async fn notifications(
     let client = configuration.visitors.recognised(client);
     let watcher = configuration.watchers().wait();
     let mut held = Vec::new();
-    let watched: Vec<(Notification, Vec<Key>)> = known
+    let watched: Vec<(Notification, Vec<Readable<Key>>)> = known
         .into_iter()
         .map(|one| {
             let keys = keys(
+                &caller,
                 &asked.app_id,
                 &asked.cluster,
                 &asked.data_center,
@@ -318,7 +334,7 @@ async fn notifications(
                 // Who was told of the last change reads its value at once, maybe at another node.
                 let revision = i64::try_from(configuration.revision_of(&key));
                 let knows = revision.is_ok_and(|revision| revision <= one.notification_id);
-                held.push((key, knows.then(|| md5(release.as_ref()))));
+                held.push((Key::clone(&key), knows.then(|| md5(release.as_ref()))));
             }
             (one, keys)
         })
@@ -342,15 +358,13 @@ async fn notifications(
 fn news(
     configuration: &Configuration,
     known: &Notification,
-    keys: &[Key],
+    keys: &[Readable<Key>],
 ) -> Option<serde_json::Value> {
-    let details: BTreeMap<String, u64> = configuration.look(|all| {
-        let items = keys
-            .iter()
-            .filter_map(|key| all.item(key).map(|item| (key, item.revision)));
-        let name = |key: &Key| format!("{}+{}+{}", key.namespace, key.group, key.data_id);
-        items.map(|(key, revision)| (name(key), revision)).collect()
-    });
+    let revision = |key: &Readable<Key>| {
+        let name = format!("{}+{}+{}", key.namespace, key.group, key.data_id);
+        Some((name, configuration.item(key)?.revision))
+    };
+    let details: BTreeMap<String, u64> = keys.iter().filter_map(revision).collect();
     let newest = details.values().copied().max()?;
     let is_new = i64::try_from(newest).is_ok_and(|newest| newest > known.notification_id);
     is_new.then(|| {

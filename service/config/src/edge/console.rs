@@ -9,17 +9,19 @@ use axum::extract::State;
 use axum::http::{Method, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use diwan_auth::{Principal, Scope};
 use diwan_nacos::{Code, Failure, Parameters};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::http::{enveloped, refused};
+use super::login::forbidden;
 use super::{ChangeError, Configuration, Shared};
 use crate::state::{About, Command, Item, Key, Publish, Refusal, Release};
 
 /// Namespaces that were made by hand have a configuration in this group: what they are called.
-pub(super) const NAMESPACES: &str = "nacos.namespaces";
+const NAMESPACES: &str = "nacos.namespaces";
 const PAGE_MAX: usize = 500;
 /// As the original says, which keeps to it as little.
 const QUOTA: u32 = 200;
@@ -66,12 +68,16 @@ fn page<T>(parameters: &Parameters, all: &[T], write: impl Fn(&T) -> Value) -> V
 /// `search=accurate` and `search=blur`, where `*` stands for anything.
 pub(super) async fn search(
     configuration: &Configuration,
+    caller: &Principal,
     parameters: &Parameters,
 ) -> Result<Value, Failure> {
     let namespace = match parameters.any(["tenant", "namespaceId"]) {
         "public" => "",
         other => other,
     };
+    caller
+        .read(Scope::Namespace(namespace))
+        .map_err(forbidden)?;
     let is_exact = parameters.get("search") == "accurate";
     let fits = |name: &str, wanted: &str| match (is_exact, wanted) {
         (_, "") => true,
@@ -79,7 +85,7 @@ pub(super) async fn search(
         (false, wanted) => is_like(name, wanted),
     };
     let lookup = || {
-        let items = configuration.scan().filter(|(key, item)| {
+        let items = configuration.scan(caller).filter(|(key, item)| {
             item.live.is_some()
                 && key.namespace == namespace
                 && key.group != NAMESPACES
@@ -153,22 +159,28 @@ fn told(key: &Key, release: &Release, with_content: bool) -> Value {
 
 async fn item(
     configuration: &Configuration,
+    caller: &Principal,
     parameters: &Parameters,
 ) -> Result<(Key, std::sync::Arc<Item>), Failure> {
     let namespace = parameters.any(["tenant", "namespaceId"]);
     let group = parameters.any(["group", "groupName"]);
     let key = Key::new(namespace, group, parameters.get("dataId"));
     let key = key.map_err(|error| Failure::new(Code::BadParameter, error))?;
-    let lookup = || configuration.look(|all| all.item(&key).cloned());
-    let item = configuration.find(lookup).await?;
+    let readable = caller.read(key.clone()).map_err(forbidden)?;
+    let item = configuration.find(|| configuration.item(&readable)).await?;
     let item = item.ok_or_else(|| Failure::new(Code::NotFound, "config data not exist"))?;
     Ok((key, item))
 }
 
 /// The last releases, the newest first; with `nid` one of them.
-async fn history(State(configuration): State<Shared>, uri: Uri, body: Bytes) -> Response {
+async fn history(
+    State(configuration): State<Shared>,
+    Extension(caller): Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
-    let found = item(&configuration, &parameters)
+    let found = item(&configuration, &caller, &parameters)
         .await
         .and_then(|(key, item)| {
             let mut releases: Vec<&Release> = item.earlier.iter().chain(&item.live).collect();
@@ -187,9 +199,14 @@ async fn history(State(configuration): State<Shared>, uri: Uri, body: Bytes) -> 
 }
 
 /// The release before one.
-async fn previous(State(configuration): State<Shared>, uri: Uri, body: Bytes) -> Response {
+async fn previous(
+    State(configuration): State<Shared>,
+    Extension(caller): Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
-    let found = item(&configuration, &parameters)
+    let found = item(&configuration, &caller, &parameters)
         .await
         .and_then(|(key, item)| {
             let id = parameters.get("id").parse().unwrap_or(u64::MAX);
@@ -208,11 +225,15 @@ struct Described {
     description: String,
 }
 
-/// Returns every namespace with its description and its number of configurations.
-fn count_namespaces(configuration: &Configuration) -> BTreeMap<String, (Described, usize)> {
+/// Returns the namespaces with their descriptions and the number of configurations that `caller`
+/// may read in each.
+fn count_namespaces(
+    configuration: &Configuration,
+    caller: &Principal,
+) -> BTreeMap<String, (Described, usize)> {
     let mut all: BTreeMap<String, (Described, usize)> = BTreeMap::new();
     all.entry(String::new()).or_default().0.name = "public".to_owned();
-    for (key, item) in configuration.scan() {
+    for (key, item) in configuration.scan(caller) {
         let Some(live) = &item.live else { continue };
         if key.namespace.is_empty() && key.group == NAMESPACES {
             let described = serde_json::from_str(&live.content).unwrap_or_default();
@@ -224,7 +245,19 @@ fn count_namespaces(configuration: &Configuration) -> BTreeMap<String, (Describe
     all
 }
 
-async fn namespaces(State(configuration): State<Shared>, uri: Uri, body: Bytes) -> Response {
+async fn namespaces(
+    State(configuration): State<Shared>,
+    Extension(caller): Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    let descriptions = Scope::Group {
+        namespace: "",
+        group: NAMESPACES,
+    };
+    if let Err(denied) = caller.read(descriptions) {
+        return answer(&uri, Err(forbidden(denied)));
+    }
     let write = |(id, (described, count)): (&String, &(Described, usize))| {
         json!({
             "namespace": id,
@@ -240,14 +273,17 @@ async fn namespaces(State(configuration): State<Shared>, uri: Uri, body: Bytes) 
     let is_one = !uri.path().ends_with("/list") && !parameters.get("namespaceId").is_empty();
     if is_one {
         let lookup = || {
-            let all = count_namespaces(&configuration);
+            let all = count_namespaces(&configuration, &caller);
             all.get_key_value(parameters.get("namespaceId")).map(write)
         };
         let found = configuration.find(lookup).await.map_err(Failure::from);
         let none = || Failure::new(Code::NotFound, "there is no such namespace");
         return answer(&uri, found.and_then(|found| found.ok_or_else(none)));
     }
-    let all: Vec<Value> = count_namespaces(&configuration).iter().map(write).collect();
+    let all: Vec<Value> = count_namespaces(&configuration, &caller)
+        .iter()
+        .map(write)
+        .collect();
     match uri.path().starts_with("/nacos/v1/") {
         // Here the first version has an envelope, too.
         true => Json(json!({ "code": 200, "message": null, "data": all })).into_response(),
@@ -257,6 +293,7 @@ async fn namespaces(State(configuration): State<Shared>, uri: Uri, body: Bytes) 
 
 async fn put_namespace(
     State(configuration): State<Shared>,
+    Extension(caller): Extension<Principal>,
     method: Method,
     uri: Uri,
     body: Bytes,
@@ -287,16 +324,23 @@ async fn put_namespace(
         gray: None,
         content: serde_json::to_string(&described).unwrap_or_default().into(),
     };
-    let changed = configuration.change(Command::Publish(publish)).await;
+    let changed = configuration
+        .change(&caller, Command::Publish(publish))
+        .await;
     answer(&uri, changed.map(|_| true.into()).map_err(Failure::from))
 }
 
-async fn remove_namespace(State(configuration): State<Shared>, uri: Uri, body: Bytes) -> Response {
+async fn remove_namespace(
+    State(configuration): State<Shared>,
+    Extension(caller): Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let removed = match Key::new("", NAMESPACES, parameters.get("namespaceId")) {
         Err(error) => Err(Failure::new(Code::BadParameter, error)),
         Ok(key) => match configuration
-            .change(Command::Remove { key, gray: None })
+            .change(&caller, Command::Remove { key, gray: None })
             .await
         {
             Ok(_) | Err(ChangeError::Refused(Refusal::NotFound(_))) => Ok(true.into()),
@@ -304,14 +348,6 @@ async fn remove_namespace(State(configuration): State<Shared>, uri: Uri, body: B
         },
     };
     answer(&uri, removed)
-}
-
-/// Whether the answer to a request is about more than one configuration.
-pub(super) fn is_about_many(path: &str, parameters: &Parameters) -> bool {
-    !parameters.get("search").is_empty() && !path.contains("/history")
-        || !parameters.get("export").is_empty()
-        || !parameters.get("exportV2").is_empty()
-        || !parameters.get("import").is_empty()
 }
 
 #[cfg(test)]

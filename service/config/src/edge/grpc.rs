@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use diwan_auth::Principal;
 use diwan_nacos::{Code, Failure, Payload, Request, RequestError, push, response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use serde_json::json;
@@ -44,6 +45,7 @@ pub trait Naming: Send + Sync + 'static {
     fn answer(
         &self,
         connection: Arc<Connection>,
+        caller: Principal,
         request: Request,
     ) -> Boxed<Result<Payload, Failure>>;
     /// A connection has ended.
@@ -325,20 +327,28 @@ impl Service {
         let configuration = &self.configuration;
         connection.said_something();
         *class = nacos::response_class(&request);
-        nacos::may(configuration, &payload, &request)?;
+        if let Request::HealthCheck = request {
+            return Ok(response("HealthCheckResponse", Ok(())));
+        }
+        let caller = &configuration.nacos_caller(payload.header("accessToken"))?;
         let change = nacos::change(&request);
         let answer = match request {
-            Request::HealthCheck => Ok(response("HealthCheckResponse", Ok(()))),
             Request::ConfigQuery(query) => {
-                nacos::query(configuration, session, &payload, &query).await
+                nacos::query(configuration, caller, session, &payload, &query).await
             }
             Request::ConfigPublish(publish) => {
-                nacos::publish(configuration, session, publish).await
+                nacos::publish(configuration, caller, session, publish).await
             }
-            Request::ConfigRemove(remove) => nacos::remove(configuration, &remove).await,
-            Request::ConfigListen(listen) => nacos::listen(configuration, session, listen).await,
+            Request::ConfigRemove(remove) => nacos::remove(configuration, caller, &remove).await,
+            Request::ConfigListen(listen) => {
+                nacos::listen(configuration, caller, session, listen).await
+            }
             naming => match &self.naming {
-                Some(services) => services.answer(connection.clone(), naming).await,
+                Some(services) => {
+                    services
+                        .answer(connection.clone(), caller.clone(), naming)
+                        .await
+                }
                 None => Err(Failure::new(
                     Code::NoHandler,
                     "this server keeps no services",
@@ -348,10 +358,7 @@ impl Service {
         if let Some(tell) = configuration.on_change.get()
             && let Some(what) = change
         {
-            let token = payload.header("accessToken");
-            let user = token.and_then(|token| configuration.role_of(token));
-            let who = user.as_ref().map(|(name, _)| &**name);
-            tell(connection.peer, who, &what, answer.is_ok());
+            tell(connection.peer, caller.name(), &what, answer.is_ok());
         }
         answer
     }

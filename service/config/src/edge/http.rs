@@ -11,13 +11,15 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use diwan_auth::Principal;
 use diwan_nacos::{Code, Failure, ListeningError, Parameters, read_listening, write_changed};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
+use super::login::forbidden;
 use super::nacos::{
-    BETA, TAG, about, gray, labels, publish_or_create, remove_release, remove_tagged,
+    BETA, TAG, about, gray, labels, listened_key, publish_or_create, remove_release, remove_tagged,
 };
 use super::operations::{query_beta, reject_others, show_all};
 use super::{ClientValue, Configuration, NACOS_BODY_BYTES_MAX, Shared, console};
@@ -58,6 +60,7 @@ struct ConfigRequest {
 
 type Extracted = (
     State<Shared>,
+    Extension<Principal>,
     ConnectInfo<SocketAddr>,
     HeaderMap,
     Uri,
@@ -107,16 +110,19 @@ fn request_from(
 
 async fn found(
     configuration: &Configuration,
+    caller: &Principal,
     asked: Result<ConfigRequest, Failure>,
 ) -> Result<Release, Failure> {
     let asked = asked?;
-    let lookup = || configuration.release(&asked.key, &asked.client);
+    let key = caller.read(asked.key).map_err(forbidden)?;
+    let lookup = || configuration.release(&key, &asked.client);
     let release = configuration.find(lookup).await?;
     release.ok_or_else(|| Failure::new(Code::NotFound, "config data not exist"))
 }
 
 async fn change_published(
     configuration: &Configuration,
+    caller: &Principal,
     asked: ConfigRequest,
     headers: &HeaderMap,
 ) -> Result<(), Failure> {
@@ -137,15 +143,22 @@ async fn change_published(
         content: content.into(),
         key: asked.key,
     };
-    publish_or_create(configuration, publish).await?;
+    publish_or_create(configuration, caller, publish).await?;
     Ok(())
 }
 
 async fn change_removed(
     configuration: &Configuration,
+    caller: &Principal,
     asked: ConfigRequest,
 ) -> Result<(), Failure> {
-    remove_tagged(configuration, asked.key, asked.parameters.get("tag")).await
+    remove_tagged(
+        configuration,
+        caller,
+        asked.key,
+        asked.parameters.get("tag"),
+    )
+    .await
 }
 
 fn status(failure: &Failure) -> StatusCode {
@@ -169,24 +182,29 @@ pub(super) fn refused(failure: Failure) -> Response {
 
 // Version 1: plain text.
 
-async fn read_flat((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn read_flat((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     if !parameters.get("search").is_empty() {
-        return json_or_error(console::search(&configuration, &parameters).await);
+        return json_or_error(console::search(&configuration, &caller, &parameters).await);
     }
     let asked = match request_from(peer.0, &headers, parameters) {
         Ok(asked) => asked,
         Err(failure) => return refused(failure),
     };
-    if asked.parameters.get("beta") == "true" {
-        return json_or_error(query_beta(&configuration, &asked.key).await);
-    }
-    if asked.parameters.get("show") == "all" {
+    let is_beta = asked.parameters.get("beta") == "true";
+    if is_beta || asked.parameters.get("show") == "all" {
+        let key = match caller.read(asked.key) {
+            Ok(key) => key,
+            Err(denied) => return refused(forbidden(denied)),
+        };
+        if is_beta {
+            return json_or_error(query_beta(&configuration, &key).await);
+        }
         // Nacos responds with an empty body if the configuration does not exist.
-        let all = show_all(&configuration, &asked.key).await.transpose();
+        let all = show_all(&configuration, &key).await.transpose();
         return all.map_or_else(|| ().into_response(), json_or_error);
     }
-    let release = found(&configuration, Ok(asked)).await;
+    let release = found(&configuration, &caller, Ok(asked)).await;
     match release {
         Ok(release) => {
             let kind = match &*release.about.kind {
@@ -226,27 +244,27 @@ fn flat(result: Result<(), Failure>) -> Response {
     }
 }
 
-async fn publish_flat((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn publish_flat((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     flat(match read_write_request(peer.0, &headers, parameters) {
-        Ok(asked) => change_published(&configuration, asked, &headers).await,
+        Ok(asked) => change_published(&configuration, &caller, asked, &headers).await,
         Err(failure) => Err(failure),
     })
 }
 
-async fn remove_flat((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn remove_flat((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     if parameters.get("beta") == "true" {
         let stopped = async {
             reject_others(&parameters, "beta")?;
             let key = request_from(peer.0, &headers, parameters)?.key;
-            remove_release(&configuration, key, Some(BETA.to_owned())).await?;
+            remove_release(&configuration, &caller, key, Some(BETA.to_owned())).await?;
             Ok(json!({ "code": 200, "message": "stop beta ok", "data": true }))
         };
         return json_or_error(stopped.await);
     }
     flat(match read_write_request(peer.0, &headers, parameters) {
-        Ok(asked) => change_removed(&configuration, asked).await,
+        Ok(asked) => change_removed(&configuration, &caller, asked).await,
         Err(failure) => Err(failure),
     })
 }
@@ -273,13 +291,23 @@ pub(super) fn enveloped(result: Result<serde_json::Value, Failure>) -> Response 
     }
 }
 
-async fn read((configuration, peer, headers, uri, body): Extracted) -> Response {
-    let release = found(&configuration, read_request(peer.0, &headers, &uri, &body)).await;
+async fn read((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
+    let release = found(
+        &configuration,
+        &caller,
+        read_request(peer.0, &headers, &uri, &body),
+    )
+    .await;
     enveloped(release.map(|release| release.content.as_ref().into()))
 }
 
-async fn read_whole((configuration, peer, headers, uri, body): Extracted) -> Response {
-    let release = found(&configuration, read_request(peer.0, &headers, &uri, &body)).await;
+async fn read_whole((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
+    let release = found(
+        &configuration,
+        &caller,
+        read_request(peer.0, &headers, &uri, &body),
+    )
+    .await;
     enveloped(release.map(|release| {
         json!({
             "content": &*release.content,
@@ -292,26 +320,26 @@ async fn read_whole((configuration, peer, headers, uri, body): Extracted) -> Res
     }))
 }
 
-async fn publish((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn publish((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let result = match read_write_request(peer.0, &headers, parameters) {
-        Ok(asked) => change_published(&configuration, asked, &headers).await,
+        Ok(asked) => change_published(&configuration, &caller, asked, &headers).await,
         Err(failure) => Err(failure),
     };
     enveloped(result.map(|()| true.into()))
 }
 
-async fn remove((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn remove((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let result = match read_write_request(peer.0, &headers, parameters) {
-        Ok(asked) => change_removed(&configuration, asked).await,
+        Ok(asked) => change_removed(&configuration, &caller, asked).await,
         Err(failure) => Err(failure),
     };
     enveloped(result.map(|()| true.into()))
 }
 
 /// Answers once one of the client's values is not the current one.
-async fn poll((configuration, peer, headers, uri, body): Extracted) -> Response {
+async fn poll((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let listened = match read_listening(parameters.get("Listening-Configs")) {
         Ok(listened) => listened,
@@ -337,16 +365,19 @@ async fn poll((configuration, peer, headers, uri, body): Extracted) -> Response 
     let mut keys = Vec::new();
     for one in &listened {
         let namespace = one.tenant.clone().unwrap_or_default();
-        // A name that cannot be published never changes.
-        if let Ok(key) = Key::new(&namespace, &one.group, &one.data_id) {
-            let md5 = one.md5.clone();
-            watcher.hold(key.clone(), ClientValue { md5, namespace });
-            keys.push((key, one));
+        match listened_key(&caller, &namespace, &one.group, &one.data_id) {
+            Ok(Some(key)) => {
+                let md5 = one.md5.clone();
+                watcher.hold(key.clone(), ClientValue { md5, namespace });
+                keys.push((key, one));
+            }
+            Ok(None) => {}
+            Err(failure) => return refused(failure),
         }
     }
     let held = keys
         .iter()
-        .map(|(key, one)| (key.clone(), Some(one.md5.clone())));
+        .map(|(key, one)| (Key::clone(key), Some(one.md5.clone())));
     configuration.visitors.heard(&client, held.collect());
     let held: Vec<_> = keys.iter().map(|(key, one)| (key, &*one.md5)).collect();
     loop {

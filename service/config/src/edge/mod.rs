@@ -15,36 +15,35 @@ mod payloads;
 pub(crate) mod properties;
 mod reads;
 mod refusals;
+mod store;
+mod users;
 mod visitors;
 mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use diwan_host::{Host, OnChange, Options, SubmitError};
+use diwan_auth::{Authenticator, Denied};
+use diwan_host::{OnChange, Options, SubmitError};
 use encoded::Encoded;
 use pace::Pace;
-use tokio::sync::futures::Notified;
+use store::Store;
 use tokio::sync::watch as signal;
-use tokio::time::{Instant, timeout_at};
 use visitors::Visitors;
 
 pub use apollo::apollo;
 pub use grpc::{Connection, Naming, serve, serve_streams};
 pub use http::nacos;
-pub use login::{TOKEN_SECONDS, guarded};
+pub use login::{forbidden, guarded};
 pub use nodes::{Called, Caller, Nodes, WATCHERS_CLASS};
 pub use operations::import_namespace;
 pub use reads::Unconfirmed;
 pub use refusals::Refusals;
 pub use watch::{ClientValue, Watcher, Watchers, Watching};
 
-use crate::form::{FormError, check};
-use crate::state::{Client, Command, Configs, Key, Refusal, Release};
+use crate::form::FormError;
+use crate::state::{Configs, Refusal};
 
-/// How long a change waits for a leader, and an answer for this node's copy of the log.
-const PATIENCE: Duration = Duration::from_secs(3);
 /// As long as the original's limit allows, less what fits into a command of the log.
 pub const CONTENT_BYTES_MAX: usize = 4 << 20;
 /// Maximum body of a Nacos HTTP request. Percent-encoding can triple the size of a value.
@@ -71,18 +70,23 @@ pub enum ChangeError {
     /// It is made, and this node does not have it yet.
     #[error("changed, but this node's copy of the log is behind")]
     Behind,
+    /// The caller lacks the permission.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// A node of an earlier release could not apply the change.
+    #[error("this operation is available once all nodes of the cluster are upgraded")]
+    NotUpgraded,
 }
 
 /// All configurations on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Configuration {
-    host: Host<Configs>,
+    store: Store,
     watchers: Watchers,
     visitors: Arc<Visitors>,
     checks_forms: bool,
-    /// Whether clients have to log in.
-    has_login: bool,
-    hashing: Arc<login::Hashing>,
+    /// Authenticates clients. `None` if they do not have to log in.
+    login: Option<Authenticator>,
     nodes: Option<Nodes>,
     encoded: Arc<Encoded>,
     pace: Arc<Pace>,
@@ -93,19 +97,22 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Starts the service on this thread's runtime. `checks_forms`: whether a value is refused that is not what its type says;
-    /// `has_login`: whether clients have to say who they are.
-    pub fn start(options: Options<Configs>, checks_forms: bool, has_login: bool) -> Self {
+    /// Starts the service on this thread's runtime. With `checks_forms`, a value must be valid in
+    /// its declared format. With `login`, clients must authenticate.
+    pub fn start(
+        options: Options<Configs>,
+        checks_forms: bool,
+        login: Option<Authenticator>,
+    ) -> Self {
         let watchers = Watchers::default();
         let changed = watchers.clone();
         let host = diwan_host::start(options, |_, ()| {}, move |key| changed.changed(&key));
         Self {
-            host,
+            store: Store::new(host),
             watchers,
             visitors: Arc::default(),
             checks_forms,
-            has_login,
-            hashing: Arc::default(),
+            login,
             nodes: None,
             encoded: Arc::default(),
             pace: Arc::default(),
@@ -119,82 +126,6 @@ impl Configuration {
     pub fn on_change(&self, tell: OnChange) {
         // Nobody does so twice.
         let _ = self.on_change.set(tell);
-    }
-
-    /// Makes a change on whichever node leads. Once it is made, this node answers nobody with what was before.
-    /// # Errors
-    /// See [`ChangeError`].
-    pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
-        if let Command::Publish(publish) = &command {
-            if publish.content.len() > CONTENT_BYTES_MAX {
-                return Err(ChangeError::TooLarge);
-            }
-            // What a client has encrypted has no form.
-            if self.checks_forms && publish.about.encrypted_data_key.is_empty() {
-                check(&publish.about.kind, &publish.content)?;
-            }
-        }
-        let revision = self.host.submit_once(command, PATIENCE).await??;
-        match self.has(revision).await {
-            true => Ok(revision),
-            false => Err(ChangeError::Behind),
-        }
-    }
-
-    /// Waits until this node has whatever was changed before; false if nobody can say so within `patience`.
-    pub async fn read(&self, patience: Duration) -> bool {
-        self.host.read(patience).await
-    }
-
-    /// Waits for the next change, of whatever.
-    pub fn changed(&self) -> Notified<'_> {
-        self.host.state().changed()
-    }
-
-    /// Waits until this node has a change; whether it does, in the end.
-    pub async fn has(&self, revision: u64) -> bool {
-        let until = Instant::now() + PATIENCE;
-        loop {
-            let changed = self.host.state().changed();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            if self.host.state().lock().revision() >= revision {
-                return true;
-            }
-            if timeout_at(until, changed).await.is_err() {
-                return false;
-            }
-        }
-    }
-
-    /// The value that a client gets.
-    pub fn release(&self, key: &Key, client: &Client) -> Option<Release> {
-        let state = self.host.state().lock();
-        state.item(key)?.release_for(key, client).cloned()
-    }
-
-    /// MD5 of that value; empty if there is none.
-    pub fn md5(&self, key: &Key, client: &Client) -> String {
-        let state = self.host.state().lock();
-        let release = state
-            .item(key)
-            .and_then(|item| item.release_for(key, client));
-        release.map_or_else(String::new, |release| release.md5.clone())
-    }
-
-    /// The last change of a configuration; 0 if nothing is known of it.
-    fn revision_of(&self, key: &Key) -> u64 {
-        self.look(|all| all.item(key).map_or(0, |item| item.revision))
-    }
-
-    /// Runs `look` under the state lock, which blocks the log. Use [`scan`](Self::scan) to iterate.
-    pub fn look<T>(&self, look: impl FnOnce(&Configs) -> T) -> T {
-        look(&self.host.state().lock())
-    }
-
-    /// Releases that are no more among the last ones of their configuration.
-    pub fn archive(&self) -> Option<&diwan_archive::Archive> {
-        self.host.state().archive()
     }
 
     /// How often clients were refused.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use diwan_auth::{Principal, Readable};
 use diwan_nacos::{
     ClientSetup, Code, ConfigKey, ConfigListen, ConfigPublish, ConfigQuery, ConfigRemove, Failure,
     Payload, Request, push, response,
@@ -14,7 +15,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::grpc::{Connection, Session};
-use super::login::Resource;
+use super::login::forbidden;
 use super::{ChangeError, ClientValue, Configuration, Labels};
 use crate::state::{About, Audience, Client, Command, Key, Publish, Refusal};
 
@@ -86,41 +87,6 @@ pub(super) fn response_class(request: &Request) -> &'static str {
     }
 }
 
-/// Whether a client may ask that.
-pub(super) fn may(
-    configuration: &Configuration,
-    payload: &Payload,
-    request: &Request,
-) -> Result<(), Failure> {
-    let about = |namespace, group, writes| Resource {
-        namespace,
-        group,
-        writes,
-    };
-    let resources = match request {
-        Request::ConfigQuery(one) => vec![about(&one.tenant, &one.group, false)],
-        Request::ConfigPublish(one) => vec![about(&one.tenant, &one.group, true)],
-        Request::ConfigRemove(one) => vec![about(&one.tenant, &one.group, true)],
-        Request::ConfigListen(all) => {
-            let contexts = all.config_listen_contexts.iter();
-            contexts
-                .map(|one| about(&one.tenant, &one.group, false))
-                .collect()
-        }
-        Request::Instance(one) | Request::PersistentInstance(one) => {
-            vec![about(&one.namespace, &one.group_name, true)]
-        }
-        Request::BatchInstance(one) => vec![about(&one.namespace, &one.group_name, true)],
-        Request::Subscribe(one) => vec![about(&one.namespace, &one.group_name, false)],
-        Request::ServiceQuery(one) => vec![about(&one.namespace, &one.group_name, false)],
-        Request::ServiceList(one) => vec![about(&one.namespace, &one.group_name, false)],
-        _ => Vec::new(),
-    };
-    let token = payload.header("accessToken");
-    let mut resources = resources.into_iter();
-    resources.try_for_each(|about| configuration.allows(token, about))
-}
-
 /// What a request changes for others, in words.
 pub(super) fn change(request: &Request) -> Option<String> {
     let named = |verb, tenant: &str, group: &str, data_id: &str| {
@@ -165,6 +131,19 @@ fn key(tenant: &str, group: &str, data_id: &str) -> Result<Key, Failure> {
     Key::new(tenant, group, data_id).map_err(|error| Failure::new(Code::BadParameter, error))
 }
 
+/// Authorises a listener. Returns `None` for an invalid name, which can never change.
+pub(super) fn listened_key(
+    caller: &Principal,
+    tenant: &str,
+    group: &str,
+    data_id: &str,
+) -> Result<Option<Readable<Key>>, Failure> {
+    let key = Key::new(tenant, group, data_id).ok();
+    key.map(|key| caller.read(key))
+        .transpose()
+        .map_err(forbidden)
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ConfigContent {
@@ -177,6 +156,7 @@ struct ConfigContent {
 
 pub(super) async fn query(
     configuration: &Configuration,
+    caller: &Principal,
     session: &Session,
     payload: &Payload,
     query: &ConfigQuery,
@@ -184,6 +164,7 @@ pub(super) async fn query(
     const CLASS: &str = "ConfigQueryResponse";
     let tag = payload.header(TAG).or(Some(&*query.tag));
     let key = key(&query.tenant, &query.group, &query.data_id)?;
+    let key = caller.read(key).map_err(forbidden)?;
     let client = asking(session, tag);
     let release = configuration
         .find(|| configuration.release(&key, &client))
@@ -214,7 +195,10 @@ impl From<ChangeError> for Failure {
             ChangeError::Refused(Refusal::Changed(_)) => Code::Conflict,
             ChangeError::Refused(_) | ChangeError::Form(_) => Code::BadParameter,
             ChangeError::TooLarge => Code::TooLarge,
-            ChangeError::Log(_) | ChangeError::Behind => Code::ServerError,
+            ChangeError::Denied(_) => Code::Forbidden,
+            ChangeError::Log(_) | ChangeError::Behind | ChangeError::NotUpgraded => {
+                Code::ServerError
+            }
         };
         Self::new(code, error)
     }
@@ -240,6 +224,7 @@ pub(super) fn gray(beta_ips: &str, tag: &str) -> Result<Option<(String, Audience
 
 pub(super) async fn publish(
     configuration: &Configuration,
+    caller: &Principal,
     session: &Session,
     request: ConfigPublish,
 ) -> Result<Payload, Failure> {
@@ -258,7 +243,7 @@ pub(super) async fn publish(
         gray: gray(&said("betaIps"), &said("tag"))?,
         content: request.content.as_str().into(),
     };
-    publish_or_create(configuration, publish).await?;
+    publish_or_create(configuration, caller, publish).await?;
     Ok(response("ConfigPublishResponse", Ok(())))
 }
 
@@ -269,10 +254,11 @@ pub(super) async fn publish(
 /// atomic and mean the same to every release of Diwan, so the log needs no new version.
 pub(super) async fn publish_or_create(
     configuration: &Configuration,
+    caller: &Principal,
     publish: Publish,
 ) -> Result<u64, ChangeError> {
     match configuration
-        .change(Command::Publish(publish.clone()))
+        .change(caller, Command::Publish(publish.clone()))
         .await
     {
         Err(ChangeError::Refused(Refusal::Changed(current))) if current.is_empty() => {
@@ -280,7 +266,7 @@ pub(super) async fn publish_or_create(
                 expected_md5: Some(current),
                 ..publish
             };
-            configuration.change(Command::Publish(create)).await
+            configuration.change(caller, Command::Publish(create)).await
         }
         result => result,
     }
@@ -288,30 +274,36 @@ pub(super) async fn publish_or_create(
 
 pub(super) async fn remove(
     configuration: &Configuration,
+    caller: &Principal,
     request: &ConfigRemove,
 ) -> Result<Payload, Failure> {
     let key = key(&request.tenant, &request.group, &request.data_id)?;
-    remove_tagged(configuration, key, &request.tag).await?;
+    remove_tagged(configuration, caller, key, &request.tag).await?;
     Ok(response("ConfigRemoveResponse", Ok(())))
 }
 
 /// Removes everybody's value, or that with a tag. What is not there is removed.
 pub(super) async fn remove_tagged(
     configuration: &Configuration,
+    caller: &Principal,
     key: Key,
     tag: &str,
 ) -> Result<(), Failure> {
     let gray = (!tag.is_empty()).then(|| format!("tag_{tag}"));
-    remove_release(configuration, key, gray).await
+    remove_release(configuration, caller, key, gray).await
 }
 
 /// Removes the live value, or the gray release named `gray`. A missing one is not an error.
 pub(super) async fn remove_release(
     configuration: &Configuration,
+    caller: &Principal,
     key: Key,
     gray: Option<String>,
 ) -> Result<(), Failure> {
-    match configuration.change(Command::Remove { key, gray }).await {
+    match configuration
+        .change(caller, Command::Remove { key, gray })
+        .await
+    {
         Ok(_) | Err(ChangeError::Refused(Refusal::NotFound(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -319,6 +311,7 @@ pub(super) async fn remove_release(
 
 pub(super) async fn listen(
     configuration: &Configuration,
+    caller: &Principal,
     session: &Session,
     request: ConfigListen,
 ) -> Result<Payload, Failure> {
@@ -328,11 +321,13 @@ pub(super) async fn listen(
         let why = format!("a connection watches at most {KEYS_MAX} configurations");
         return Err(Failure::new(Code::TooMany, why));
     }
+    // A rejected request must not register any of its listeners.
+    let mut contexts = Vec::new();
     for context in request.config_listen_contexts {
-        // A name that cannot be published never changes.
-        let Ok(key) = Key::new(&context.tenant, &context.group, &context.data_id) else {
-            continue;
-        };
+        let key = listened_key(caller, &context.tenant, &context.group, &context.data_id)?;
+        contexts.extend(key.map(|key| (key, context)));
+    }
+    for (key, context) in contexts {
         if !request.listen {
             session.watcher.release(&key);
             continue;
@@ -394,8 +389,8 @@ pub(super) async fn notify(configuration: Configuration, connection: Arc<Connect
             // Its id is the change's, and the same for all: no answer to it is looked at.
             let write = || {
                 let changed = ConfigKey {
-                    data_id: key.data_id,
-                    group: key.group,
+                    data_id: key.data_id.clone(),
+                    group: key.group.clone(),
                     tenant: namespace.clone(),
                 };
                 push(CLASS, revision, changed)

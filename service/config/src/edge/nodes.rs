@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use diwan_auth::Readable;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -93,11 +94,11 @@ impl Configuration {
     }
 
     /// Who watches a configuration, at all nodes at the same time.
-    pub(super) async fn watching(&self, key: &Key) -> Everywhere {
+    pub(super) async fn watching(&self, key: &Readable<Key>) -> Everywhere {
         let Some(nodes) = &self.nodes else {
             return vec![(String::new(), Ok(self.seen(key)))];
         };
-        let question = Bytes::from(serde_json::to_vec(key).unwrap_or_default());
+        let question = Bytes::from(serde_json::to_vec(&**key).unwrap_or_default());
         let mut asked = JoinSet::new();
         let others: Vec<String> = nodes.all.borrow().clone();
         for name in others.into_iter().filter(|name| *name != nodes.name) {

@@ -4,6 +4,7 @@
 //! different operation than the client asked for, so each one is implemented or rejected.
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/ConfigController.java
 
+use diwan_auth::Readable;
 use diwan_nacos::{Code, Failure, Parameters};
 use serde_json::{Value, json};
 
@@ -45,7 +46,7 @@ pub(super) fn reject_others(parameters: &Parameters, handled: &str) -> Result<()
     Ok(())
 }
 
-/// Returns the namespace of an import or export. Authorization and execution must both use this.
+/// Returns the namespace of an import or export.
 pub fn import_namespace(parameters: &Parameters) -> &str {
     // Nacos reads `namespace` for an import and `tenant` for an export.
     let names = if parameters.get("import") == "true" {
@@ -60,8 +61,11 @@ pub fn import_namespace(parameters: &Parameters) -> &str {
 }
 
 /// `GET ?beta=true`: returns the beta release and its addresses. `data` is null without one.
-pub(super) async fn query_beta(configuration: &Configuration, key: &Key) -> Result<Value, Failure> {
-    let lookup = || configuration.look(|all| all.item(key)?.grays.get(BETA).cloned());
+pub(super) async fn query_beta(
+    configuration: &Configuration,
+    key: &Readable<Key>,
+) -> Result<Value, Failure> {
+    let lookup = || configuration.item(key)?.grays.get(BETA).cloned();
     let beta = configuration.find(lookup).await?.map(|gray| {
         let mut beta = describe(key, &gray.release);
         if let Audience::Ips(ips) = &gray.audience {
@@ -76,9 +80,9 @@ pub(super) async fn query_beta(configuration: &Configuration, key: &Key) -> Resu
 /// `GET ?show=all`: returns the live release with its metadata, or `None` without one.
 pub(super) async fn show_all(
     configuration: &Configuration,
-    key: &Key,
+    key: &Readable<Key>,
 ) -> Result<Option<Value>, Failure> {
-    let lookup = || configuration.look(|all| all.item(key)?.live.clone());
+    let lookup = || configuration.item(key)?.live.clone();
     Ok(configuration.find(lookup).await?.map(|live| {
         let mut all = describe(key, &live);
         all["modifyTime"] = live.at_ms.into();

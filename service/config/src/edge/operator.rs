@@ -6,24 +6,21 @@ use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{get, post, put};
-use axum::{Json, Router};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use diwan_auth::{Denied, Principal};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::login::{hash, random_text};
 use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
-use crate::state::{
-    About, Audience, Command, Grant, Item, Key, KeyError, Publish, Refusal, Release, Role,
-    UserChange,
-};
+use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Refusal, Release};
 
 /// The name of the release that `diwan config rollout` gives to some clients.
 const ROLLOUT: &str = "rollout";
 
 impl Configuration {
-    /// The routes for operators.
+    /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn operator(self) -> Router {
         let item = get(read).put(publish).delete(remove);
         Router::new()
@@ -37,27 +34,14 @@ impl Configuration {
                 "/config/v1/items/{namespace}/{group}/{data_id}/{action}",
                 post(act),
             )
-            .route("/config/v1/users", get(users))
-            .route(
-                "/config/v1/message-keys/{name}",
-                put(add_message_key).delete(remove_message_key),
-            )
-            .route("/config/v1/users/{name}", put(put_user).delete(remove_user))
-            .route(
-                "/config/v1/users/{name}/grants/{namespace}/{group}",
-                put(grant).delete(revoke),
-            )
-            .route(
-                "/config/v1/access-keys/{application}",
-                put(add_access_key).delete(remove_access_key),
-            )
             .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
-            .with_state(self)
+            .with_state(self.clone())
+            .merge(self.user_routes())
     }
 }
 
 /// Why an operator is refused.
-enum Problem {
+pub(super) enum Problem {
     Name(KeyError),
     Change(ChangeError),
     Other(StatusCode, String),
@@ -75,6 +59,12 @@ impl From<ChangeError> for Problem {
     }
 }
 
+impl From<Denied> for Problem {
+    fn from(error: Denied) -> Self {
+        Self::Change(error.into())
+    }
+}
+
 impl axum::response::IntoResponse for Problem {
     fn into_response(self) -> Response {
         let (status, why) = match self {
@@ -84,7 +74,8 @@ impl axum::response::IntoResponse for Problem {
                 let status = match error {
                     ChangeError::Refused(Refusal::NotFound(_)) => StatusCode::NOT_FOUND,
                     ChangeError::Form(_) | ChangeError::TooLarge => StatusCode::BAD_REQUEST,
-                    ChangeError::Refused(_) => StatusCode::CONFLICT,
+                    ChangeError::Denied(_) => StatusCode::FORBIDDEN,
+                    ChangeError::Refused(_) | ChangeError::NotUpgraded => StatusCode::CONFLICT,
                     ChangeError::Log(_) | ChangeError::Behind => StatusCode::SERVICE_UNAVAILABLE,
                 };
                 (status, error.to_string())
@@ -164,10 +155,11 @@ fn has_value(item: &Item) -> bool {
 
 async fn list(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Query(wanted): Query<ListQuery>,
 ) -> Json<Value> {
     let items = configuration
-        .scan()
+        .scan(&caller)
         .filter(|(key, item)| has_value(item) && key.to_string().contains(&wanted.contains));
     let items = items.take(wanted.limit.saturating_add(1));
     let items: Vec<Value> = items.map(|(key, one)| item(&key, &one, false)).collect();
@@ -178,17 +170,18 @@ async fn list(
 
 async fn read(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Path(name): Path<Name>,
 ) -> Result<Json<Value>, Problem> {
-    let key = key(&name)?;
-    let lookup = || configuration.look(|all| all.item(&key).cloned());
+    let key = caller.read(key(&name)?)?;
+    let lookup = || configuration.item(&key);
     let found = configuration
         .find(|| lookup().filter(|item| has_value(item)))
         .await;
     let unavailable = |error| Problem::Other(StatusCode::SERVICE_UNAVAILABLE, format!("{error}"));
     // A deleted configuration still has its history.
     let found = found.map_err(unavailable)?.or_else(lookup);
-    let missing = || Problem::Other(StatusCode::NOT_FOUND, format!("there is no {key}"));
+    let missing = || Problem::Other(StatusCode::NOT_FOUND, format!("there is no {}", *key));
     let found = found.ok_or_else(missing)?;
     Ok(Json(item(&key, &found, true)))
 }
@@ -210,6 +203,7 @@ fn done(revision: u64) -> Json<Value> {
 
 async fn publish(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Path(name): Path<Name>,
     body: Bytes,
 ) -> Result<Json<Value>, Problem> {
@@ -223,16 +217,21 @@ async fn publish(
             .map(|audience| (ROLLOUT.to_owned(), audience)),
         content: value.content.into(),
     };
-    Ok(done(configuration.change(Command::Publish(publish)).await?))
+    Ok(done(
+        configuration
+            .change(&caller, Command::Publish(publish))
+            .await?,
+    ))
 }
 
 async fn remove(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Path(name): Path<Name>,
 ) -> Result<Json<Value>, Problem> {
     let key = key(&name)?;
     let remove = Command::Remove { key, gray: None };
-    Ok(done(configuration.change(remove).await?))
+    Ok(done(configuration.change(&caller, remove).await?))
 }
 
 #[derive(Default, Deserialize)]
@@ -247,6 +246,7 @@ struct Details {
 
 async fn act(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Path(name): Path<Name>,
     body: Bytes,
 ) -> Result<Json<Value>, Problem> {
@@ -285,7 +285,7 @@ async fn act(
             return Err(Problem::Other(StatusCode::BAD_REQUEST, why));
         }
     };
-    Ok(done(configuration.change(command).await?))
+    Ok(done(configuration.change(&caller, command).await?))
 }
 
 #[derive(Default, Deserialize)]
@@ -295,7 +295,7 @@ struct For {
 }
 
 /// Whatever the request says of its type.
-fn read_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, Problem> {
+pub(super) fn read_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, Problem> {
     let wrong =
         |error: serde_json::Error| Problem::Other(StatusCode::BAD_REQUEST, error.to_string());
     serde_json::from_slice(body).map_err(wrong)
@@ -304,10 +304,11 @@ fn read_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, Problem> {
 /// Who has which value, at all nodes; with an audience, also who belongs to it.
 async fn watchers(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     Path(name): Path<Name>,
     Query(wanted): Query<For>,
 ) -> Result<Json<Value>, Problem> {
-    let key = key(&name)?;
+    let key = caller.read(key(&name)?)?;
     let audience: Option<Audience> = match &*wanted.audience {
         "" => None,
         text => {
@@ -317,12 +318,10 @@ async fn watchers(
             })?)
         }
     };
-    let numbers = configuration.look(|all| {
-        let item = all.item(&key);
-        let releases = item.into_iter().flat_map(|item| item.releases());
-        let numbers = releases.map(|one| (one.md5.clone(), one.number));
-        numbers.collect::<BTreeMap<String, u64>>()
-    });
+    let item = configuration.item(&key);
+    let releases = item.iter().flat_map(|item| item.releases());
+    let numbers: BTreeMap<String, u64> =
+        releases.map(|one| (one.md5.clone(), one.number)).collect();
     let (mut watchers, mut silent) = (Vec::new(), Vec::new());
     for (node, said) in configuration.watching(&key).await {
         let seen = match said {
@@ -347,209 +346,4 @@ async fn watchers(
         }
     }
     Ok(Json(json!({ "watchers": watchers, "silent": silent })))
-}
-
-async fn users(State(configuration): State<Configuration>) -> Json<Value> {
-    let all = configuration.look(|all| all.users().clone());
-    let users = all.all().iter().map(|(name, user)| {
-        let (admin, role) = (user.is_admin, user.role());
-        json!({ "name": name, "admin": admin, "role": role, "grants": user.grants })
-    });
-    let signers: Vec<&str> = all.signers().collect();
-    let keys = all.message_keys().iter().map(|(name, key)| {
-        let may = key.split_once(' ').map(|(_, may)| may);
-        json!({ "name": name, "may": may })
-    });
-    let (users, keys): (Vec<_>, Vec<_>) = (users.collect(), keys.collect());
-    Json(json!({ "users": users, "access_keys": signers, "message_keys": keys }))
-}
-
-#[derive(Deserialize)]
-struct UserName {
-    name: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct NewUser {
-    password: Option<String>,
-    admin: bool,
-    role: Option<Role>,
-}
-
-const NO_RANDOMNESS: &str = "this machine has no randomness";
-
-async fn put_user(
-    State(configuration): State<Configuration>,
-    Path(UserName { name }): Path<UserName>,
-    body: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let NewUser {
-        password,
-        admin,
-        role,
-    } = read_json(&body)?;
-    let is_usual = |sign: char| !sign.is_control() && !sign.is_whitespace();
-    if name.is_empty() || name.len() > 64 || !name.chars().all(is_usual) {
-        let why = "a name has up to 64 bytes, without spaces".to_owned();
-        return Err(Problem::Other(StatusCode::BAD_REQUEST, why));
-    }
-    let failed = || Problem::Other(StatusCode::INTERNAL_SERVER_ERROR, NO_RANDOMNESS.into());
-    let password = match password {
-        None => None,
-        Some(password) if password.len() < 8 => {
-            let why = "a password has 8 characters at least".to_owned();
-            return Err(Problem::Other(StatusCode::BAD_REQUEST, why));
-        }
-        Some(password) => {
-            let hashed = tokio::task::spawn_blocking(move || hash(&password)).await;
-            Some(hashed.ok().flatten().ok_or_else(failed)?)
-        }
-    };
-    change_users(
-        configuration,
-        UserChange::Put {
-            name,
-            password,
-            is_admin: admin || role == Some(Role::Admin),
-            role,
-            secret: random_text().ok_or_else(failed)?,
-        },
-    )
-    .await
-}
-
-async fn change_users(
-    configuration: Configuration,
-    change: UserChange,
-) -> Result<Json<Value>, Problem> {
-    let revision = configuration.change(Command::Users(change)).await?;
-    Ok(Json(json!({ "revision": revision })))
-}
-
-async fn remove_user(
-    State(configuration): State<Configuration>,
-    Path(UserName { name }): Path<UserName>,
-) -> Result<Json<Value>, Problem> {
-    change_users(configuration, UserChange::Remove(name)).await
-}
-
-#[derive(Deserialize)]
-struct GrantName {
-    name: String,
-    namespace: String,
-    group: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct NewGrant {
-    write: bool,
-}
-
-fn space(namespace: String) -> String {
-    match &*namespace {
-        "public" => String::new(),
-        _ => namespace,
-    }
-}
-
-async fn grant(
-    State(configuration): State<Configuration>,
-    Path(place): Path<GrantName>,
-    body: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let NewGrant { write } = read_json(&body)?;
-    let grant = Grant {
-        namespace: space(place.namespace),
-        group: place.group,
-        writes: write,
-    };
-    change_users(configuration, UserChange::Grant(place.name, grant)).await
-}
-
-async fn revoke(
-    State(configuration): State<Configuration>,
-    Path(place): Path<GrantName>,
-) -> Result<Json<Value>, Problem> {
-    let change = UserChange::Revoke {
-        name: place.name,
-        namespace: space(place.namespace),
-        group: place.group,
-    };
-    change_users(configuration, change).await
-}
-
-#[derive(Deserialize)]
-struct Application {
-    application: String,
-}
-
-async fn add_access_key(
-    State(configuration): State<Configuration>,
-    Path(Application { application }): Path<Application>,
-) -> Result<Json<Value>, Problem> {
-    let failed = || Problem::Other(StatusCode::INTERNAL_SERVER_ERROR, NO_RANDOMNESS.into());
-    let secret = random_text().ok_or_else(failed)?;
-    let change = UserChange::AccessKey {
-        application,
-        secret: Some(secret.clone()),
-    };
-    let Json(mut answer) = change_users(configuration, change).await?;
-    answer["secret"] = secret.into();
-    Ok(Json(answer))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewMessageKey {
-    may: Vec<String>,
-}
-
-/// What the queue knows: `admin`, or `send:`, `consume:` and `group:` with a name.
-fn is_right(word: &str) -> bool {
-    let is_plain = !word.contains(char::is_whitespace);
-    let named = word.split_once(':');
-    let is_named = named.is_some_and(|(right, name)| {
-        matches!(right, "send" | "consume" | "group") && !name.is_empty()
-    });
-    is_plain && (word == "admin" || is_named)
-}
-
-async fn add_message_key(
-    State(configuration): State<Configuration>,
-    Path(UserName { name }): Path<UserName>,
-    body: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let NewMessageKey { may } = read_json(&body)?;
-    if may.is_empty() || !may.iter().all(|word| is_right(word)) {
-        let why = "a key may do `admin`, or send:TOPIC, consume:TOPIC and group:GROUP; a name may end with a star";
-        return Err(Problem::Other(StatusCode::BAD_REQUEST, why.to_owned()));
-    }
-    let failed = || Problem::Other(StatusCode::INTERNAL_SERVER_ERROR, NO_RANDOMNESS.into());
-    let secret = random_text().ok_or_else(failed)?;
-    let key = Some(format!("{secret} {}", may.join(" ")));
-    let change = UserChange::MessageKey { name, key };
-    let Json(mut answer) = change_users(configuration, change).await?;
-    answer["secret"] = secret.into();
-    Ok(Json(answer))
-}
-
-async fn remove_message_key(
-    State(configuration): State<Configuration>,
-    Path(UserName { name }): Path<UserName>,
-) -> Result<Json<Value>, Problem> {
-    change_users(configuration, UserChange::MessageKey { name, key: None }).await
-}
-
-async fn remove_access_key(
-    State(configuration): State<Configuration>,
-    Path(Application { application }): Path<Application>,
-) -> Result<Json<Value>, Problem> {
-    let secret = None;
-    let change = UserChange::AccessKey {
-        application,
-        secret,
-    };
-    change_users(configuration, change).await
 }

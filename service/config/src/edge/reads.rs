@@ -1,4 +1,4 @@
-//! Reads that need more than one lookup: confirmed misses, listener checks and scans.
+//! Reads that need more than one lookup: confirmed misses and listener checks.
 //!
 //! A node serves the values that it has even without a leader, because an old value is better than
 //! none. It never reports a value as missing without confirming that with the leader, because
@@ -9,18 +9,16 @@
 //! - alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/config/impl/ClientWorker.java
 //! - apolloconfig/apollo-java:apollo-client/src/main/java/com/ctrip/framework/apollo/internals/RemoteConfigRepository.java
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_auth::Readable;
 use diwan_nacos::{Code, Failure};
 
 use super::Configuration;
-use crate::state::{Client, Item, Key};
+use crate::state::{Client, Key};
 
 /// Long enough for an election, and shorter than the 3 s timeout of Nacos' clients.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Number of configurations that a scan copies each time it takes the state lock.
-const SCAN_CHUNK: usize = 256;
 
 /// The node could not confirm that its copy of the configurations is current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,7 +67,7 @@ impl Configuration {
     pub(super) async fn outdated(
         &self,
         client: &Client,
-        held: &[(&Key, &str)],
+        held: &[(&Readable<Key>, &str)],
     ) -> Result<Vec<bool>, Unconfirmed> {
         let compare = || -> Vec<_> {
             let all = held.iter().map(|(key, md5)| self.compare(key, client, md5));
@@ -93,39 +91,17 @@ impl Configuration {
             .collect())
     }
 
-    fn compare(&self, key: &Key, client: &Client, held: &str) -> Comparison {
-        self.look(|all| {
-            let item = all.item(key);
-            let mut releases = item.into_iter().flat_map(|item| item.releases());
-            match item.and_then(|item| item.release_for(key, client)) {
-                None if held.is_empty() => Comparison::Current,
-                None => Comparison::Missing,
-                Some(current) if current.md5 == held => Comparison::Current,
-                Some(_) if held.is_empty() || releases.any(|one| one.md5 == held) => {
-                    Comparison::Outdated
-                }
-                Some(_) => Comparison::Unknown,
+    fn compare(&self, key: &Readable<Key>, client: &Client, held: &str) -> Comparison {
+        let item = self.item(key);
+        let mut releases = item.iter().flat_map(|item| item.releases());
+        match item.as_ref().and_then(|item| item.release_for(key, client)) {
+            None if held.is_empty() => Comparison::Current,
+            None => Comparison::Missing,
+            Some(current) if current.md5 == held => Comparison::Current,
+            Some(_) if held.is_empty() || releases.any(|one| one.md5 == held) => {
+                Comparison::Outdated
             }
-        })
-    }
-
-    /// Iterates over all configurations in key order.
-    ///
-    /// The Raft thread needs the state lock, so the scan takes it for one chunk at a time. A frozen
-    /// clone would instead make the next write copy the whole map under that lock. A configuration
-    /// that changes during the scan appears at most once, in its old or its new state.
-    pub fn scan(&self) -> impl Iterator<Item = (Key, Arc<Item>)> {
-        let mut last: Option<Key> = None;
-        let chunks = std::iter::from_fn(move || {
-            let chunk: Vec<_> = self.look(|all| {
-                let items = all.items_after(last.as_ref()).take(SCAN_CHUNK);
-                items
-                    .map(|(key, item)| (key.clone(), item.clone()))
-                    .collect()
-            });
-            last = Some(chunk.last()?.0.clone());
-            Some(chunk)
-        });
-        chunks.flatten()
+            Some(_) => Comparison::Unknown,
+        }
     }
 }

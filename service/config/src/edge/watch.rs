@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use diwan_auth::Readable;
 use tokio::sync::Notify;
 
 use crate::state::{Client, Key};
@@ -21,7 +22,7 @@ struct Table {
 struct Entry {
     /// None for one that waits for a single answer, see [`Watchers::wait`].
     client: Option<Client>,
-    held: HashMap<Key, ClientValue>,
+    held: HashMap<Readable<Key>, ClientValue>,
     changed: BTreeSet<Key>,
     wake: Arc<Notify>,
 }
@@ -118,10 +119,14 @@ impl Watchers {
 
 impl Watcher {
     /// The client has this value of a configuration, and wants to know when it is another one.
-    pub fn hold(&self, key: Key, held: ClientValue) {
+    pub fn hold(&self, key: Readable<Key>, held: ClientValue) {
         let table = &mut *self.watchers.table();
         if let Some(entry) = table.watchers.get_mut(&self.id) {
-            table.by_key.entry(key.clone()).or_default().insert(self.id);
+            table
+                .by_key
+                .entry(Key::clone(&key))
+                .or_default()
+                .insert(self.id);
             entry.held.insert(key, held);
         }
     }
@@ -155,15 +160,17 @@ impl Watcher {
     }
 
     /// Waits for changes: the configurations, each with what the client has. Several changes of one are one.
-    pub async fn next(&self) -> Vec<(Key, ClientValue)> {
+    pub async fn next(&self) -> Vec<(Readable<Key>, ClientValue)> {
         loop {
             let notified = self.wake.notified();
             if let Some(entry) = self.watchers.table().watchers.get_mut(&self.id)
                 && !entry.changed.is_empty()
             {
                 let changed = std::mem::take(&mut entry.changed).into_iter();
-                let held = |key: &Key| entry.held.get(key).cloned().unwrap_or_default();
-                return changed.map(|key| (key.clone(), held(&key))).collect();
+                let held = changed.filter_map(|key| entry.held.get_key_value(&key));
+                return held
+                    .map(|(key, held)| (key.clone(), held.clone()))
+                    .collect();
             }
             notified.await;
         }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use diwan_auth::{Resource, Scope, UserChange};
 use serde::{Deserialize, Serialize};
 
-use super::{About, Audience, Key, UserChange};
+use super::{About, Audience, Key};
 
 /// A change that somebody asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +53,19 @@ pub enum Command {
         /// When, in milliseconds since 1970.
         wall_ms: u64,
     },
+}
+
+impl Resource for Command {
+    fn scope(&self) -> Scope<'_> {
+        match self {
+            Self::Publish(Publish { key, .. })
+            | Self::Remove { key, .. }
+            | Self::Rollback { key, .. }
+            | Self::Widen { key, .. }
+            | Self::Promote { key, .. } => key.scope(),
+            Self::Users(_) | Self::Tick | Self::Restored { .. } => Scope::Users,
+        }
+    }
 }
 
 /// A new value.

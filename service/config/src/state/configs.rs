@@ -6,12 +6,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use diwan_auth::{UnknownUser, Users};
 use diwan_host::{Context, Ended, Output, Service, State, json};
 use diwan_log::{LogTime, SnapshotWriter};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answer, Client, Command, Gray, Key, Publish, Refusal, Release, Users, entry, md5_of, snapshot,
+    Answer, Client, Command, Gray, Key, Publish, Refusal, Release, entry, md5_of, snapshot,
 };
 
 /// Earlier releases of a configuration that can be had again; older ones are in the archive.
@@ -24,6 +25,8 @@ const REMOVED_KEPT: usize = 10_000;
 const ONCE_SINCE: u32 = 2;
 /// From this version of the log on, releases are dated by the wall clock.
 const DATED_SINCE: u32 = 3;
+/// From this version of the log on, [`Users::is_upgraded`] is true.
+const SESSIONS_SINCE: u32 = 4;
 
 /// A configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -251,11 +254,14 @@ impl Service for Configs {
     const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
 
     fn version() -> u32 {
-        DATED_SINCE
+        SESSIONS_SINCE
     }
 
     fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> Answer {
         self.writes_once = at.version >= ONCE_SINCE;
+        if at.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
+            Arc::make_mut(&mut self.users).set_upgraded();
+        }
         match command {
             Command::Publish(publish) => self.publish(at, publish, output),
             Command::Remove { key, gray } => {
@@ -319,10 +325,13 @@ impl Service for Configs {
                     there_is
                 },
             ),
-            Command::Users(change) => Arc::make_mut(&mut self.users).change(change).map(|()| {
+            Command::Users(change) => {
+                Arc::make_mut(&mut self.users)
+                    .apply(change, at.date_ms() / 1_000)
+                    .map_err(|UnknownUser(name)| Refusal::NotFound(format!("user {name:?}")))?;
                 self.revision += 1;
-                self.revision
-            }),
+                Ok(self.revision)
+            }
             Command::Tick => Ok(self.revision),
             Command::Restored { wall_ms } => {
                 // Apollo's clients ask again only for a revision above theirs. No cluster has had a change in each millisecond.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use diwan_auth::{Resource, Scope};
 use serde::{Deserialize, Serialize};
 
 /// A configuration's name.
@@ -67,6 +68,15 @@ impl Key {
             group: group.to_owned(),
             data_id: data_id.to_owned(),
         })
+    }
+}
+
+impl Resource for Key {
+    fn scope(&self) -> Scope<'_> {
+        Scope::Group {
+            namespace: &self.namespace,
+            group: &self.group,
+        }
     }
 }
 

@@ -6,10 +6,8 @@ mod entry;
 mod key;
 mod release;
 mod snapshot;
-mod users;
 
 pub use command::{Answer, Command, Publish, Refusal};
 pub use configs::{Configs, Item, RELEASES_KEPT};
 pub use key::{Key, KeyError};
 pub use release::{About, Audience, Client, Gray, Release, md5_of};
-pub use users::{Grant, Role, User, UserChange, Users};

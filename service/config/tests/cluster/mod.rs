@@ -8,6 +8,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::http::Request;
+use diwan_auth::Principal;
 use diwan_config::edge::{self, Configuration};
 use diwan_config::state::{About, Audience, Command, Configs, Key, Publish};
 use diwan_host::{Options, State};
@@ -88,12 +89,17 @@ impl Cluster {
                 }),
             },
             true,
-            false,
+            None,
         );
         let nacos = edge::nacos(configuration.clone());
         let routes = edge::guarded(configuration.clone(), nacos)
             .merge(edge::apollo(configuration.clone()))
-            .merge(configuration.clone().operator());
+            .merge(
+                configuration
+                    .clone()
+                    .operator()
+                    .layer(axum::Extension(anyone())),
+            );
         Node {
             configuration,
             state,
@@ -140,6 +146,10 @@ impl Log {
     }
 }
 
+pub fn anyone() -> Principal {
+    Principal::unrestricted()
+}
+
 pub fn key() -> Key {
     Key::new("public", "g", "limits").unwrap()
 }
@@ -154,7 +164,10 @@ impl Node {
             gray: for_some.map(|audience| ("rollout".to_owned(), audience)),
             content: content.into(),
         };
-        let published = self.configuration.change(Command::Publish(publish));
+        let caller = anyone();
+        let published = self
+            .configuration
+            .change(&caller, Command::Publish(publish));
         published.await.unwrap();
     }
 

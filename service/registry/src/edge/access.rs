@@ -148,7 +148,7 @@ impl Access {
         }
     }
 
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.file.0.is_empty() && self.shared.0.is_empty()
     }
 

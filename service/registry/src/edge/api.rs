@@ -7,12 +7,14 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use diwan_auth::Principal;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::access::{self, Secrets};
 use super::http::Http;
+use super::nacos::Name;
 use super::operate::{Ask, NodeAnswers};
 use super::switches::Unchanged;
 use crate::state::ServiceName;
@@ -23,22 +25,25 @@ const SERVICES: usize = 1_000;
 const DIFFERENCES_MAX: usize = 1_000;
 
 impl Http {
-    /// What operators ask: below `/registry/v1`.
+    /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn operator(self) -> Router {
-        let routes = Router::new()
-            .route("/nodes", get(nodes))
-            .route("/services", get(services))
-            .route("/instances", get(instances))
-            .route("/subscribers", get(subscribers))
-            .route("/push-history", get(push_history))
-            .route("/diff", get(diff))
-            .route("/switch", get(switch).post(set_switch))
-            .route("/offline", get(offline).post(set_offline))
-            .route("/online", post(set_online))
-            .route("/keys", get(keys).post(add_key).delete(remove_key))
-            .route("/guard", get(guarded))
-            .route("/guard/release", post(release));
-        Router::new().nest("/registry/v1", routes).with_state(self)
+        Router::new()
+            .route("/registry/v1/nodes", get(nodes))
+            .route("/registry/v1/services", get(services))
+            .route("/registry/v1/instances", get(instances))
+            .route("/registry/v1/subscribers", get(subscribers))
+            .route("/registry/v1/push-history", get(push_history))
+            .route("/registry/v1/diff", get(diff))
+            .route("/registry/v1/switch", get(switch).post(set_switch))
+            .route("/registry/v1/offline", get(offline).post(set_offline))
+            .route("/registry/v1/online", post(set_online))
+            .route(
+                "/registry/v1/keys",
+                get(keys).post(add_key).delete(remove_key),
+            )
+            .route("/registry/v1/guard", get(guarded))
+            .route("/registry/v1/guard/release", post(release))
+            .with_state(self)
     }
 }
 
@@ -86,9 +91,18 @@ struct Listed {
     everywhere: bool,
 }
 
-async fn services(State(http): State<Http>, Query(listed): Query<Listed>) -> Json<Value> {
+async fn services(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    Query(listed): Query<Listed>,
+) -> Json<Value> {
     let limit = listed.limit.unwrap_or(SERVICES);
-    let ask = Ask::Services(listed.contains, limit);
+    // For a viewer with namespaces, the limit applies after filtering.
+    let is_filtered = caller.namespaces().next().is_some();
+    let ask = Ask::Services(
+        listed.contains,
+        if is_filtered { usize::MAX } else { limit },
+    );
     let said = match listed.everywhere {
         true => http
             .everywhere(ask)
@@ -98,14 +112,17 @@ async fn services(State(http): State<Http>, Query(listed): Query<Listed>) -> Jso
             .collect(),
         false => vec![http.registry.here(ask).await],
     };
-    Json(merged(&said, limit))
+    Json(merged(&said, &caller, limit))
 }
 
 /// One list of what nodes say, this one first. All know all instances, and each its own clients.
-fn merged(said: &[Value], limit: usize) -> Value {
+fn merged(said: &[Value], caller: &Principal, limit: usize) -> Value {
     let mut all = BTreeMap::<&str, Value>::new();
     for service in said.iter().filter_map(|said| said[0].as_array()).flatten() {
         let name = service["service"].as_str().unwrap_or_default();
+        if !caller.may_read(&Name::of(&ServiceName::parse(name))) {
+            continue;
+        }
         let add = |known: &mut Value| {
             for key in ["publishers", "subscribers", "watchers"] {
                 let counts = [known[key].as_u64(), service[key].as_u64()];
@@ -127,14 +144,17 @@ struct Of {
 }
 
 impl Http {
-    /// The one service that a text means.
-    async fn meant(&self, text: &str) -> Result<ServiceName, Trouble> {
+    /// Resolves a name to the one matching service that `caller` may read.
+    async fn meant(&self, caller: &Principal, text: &str) -> Result<ServiceName, Trouble> {
         let meant = self.registry.here(Ask::Meant(text.to_owned())).await;
-        let meant: Vec<ServiceName> = serde_json::from_value(meant).unwrap_or_default();
+        let mut meant: Vec<ServiceName> = serde_json::from_value(meant).unwrap_or_default();
+        // Other nodes may have a service that this one lacks.
+        if meant.is_empty() && text.contains("#@#") {
+            meant.push(ServiceName::parse(text));
+        }
+        meant.retain(|service| caller.may_read(&Name::of(service)));
         match meant.as_slice() {
             [one] => Ok(one.clone()),
-            // Others may know it.
-            [] if text.contains("#@#") => Ok(ServiceName::parse(text)),
             [] => Err(Trouble(
                 StatusCode::NOT_FOUND,
                 format!("there is no service {text}: `diwan registry services` lists them"),
@@ -150,8 +170,12 @@ impl Http {
     }
 }
 
-async fn instances(State(http): State<Http>, Query(of): Query<Of>) -> Answer {
-    let name = http.meant(&of.service).await?;
+async fn instances(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    Query(of): Query<Of>,
+) -> Answer {
+    let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
     let all = http
         .registry
@@ -161,15 +185,23 @@ async fn instances(State(http): State<Http>, Query(of): Query<Of>) -> Answer {
     Ok(Json(json!({ "service": service, "instances": instances })))
 }
 
-async fn subscribers(State(http): State<Http>, Query(of): Query<Of>) -> Answer {
-    let name = http.meant(&of.service).await?;
+async fn subscribers(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    Query(of): Query<Of>,
+) -> Answer {
+    let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
     let nodes = by_node(http.everywhere(Ask::Subscribers(name)).await);
     Ok(Json(json!({ "service": service, "nodes": nodes })))
 }
 
-async fn push_history(State(http): State<Http>, Query(of): Query<Of>) -> Answer {
-    let name = http.meant(&of.service).await?;
+async fn push_history(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    Query(of): Query<Of>,
+) -> Answer {
+    let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
     let nodes = by_node(http.everywhere(Ask::PushHistory(name)).await);
     Ok(Json(json!({ "service": service, "nodes": nodes })))
@@ -333,8 +365,12 @@ async fn guarded(State(http): State<Http>) -> Json<Value> {
 }
 
 /// Each node guards for itself: all are told.
-async fn release(State(http): State<Http>, Query(of): Query<Of>) -> Answer {
-    let name = http.meant(&of.service).await?;
+async fn release(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    Query(of): Query<Of>,
+) -> Answer {
+    let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
     let nodes = by_node(http.everywhere(Ask::Release(name)).await);
     Ok(Json(json!({ "service": service, "released": nodes })))
@@ -352,9 +388,9 @@ mod tests {
             json!([[service("a", 0, 1), service("b", 1, 2)], false]),
         ];
         assert_eq!(
-            merged(&said, 2),
+            merged(&said, &Principal::unrestricted(), 2),
             json!({ "services": [service("a", 0, 1), service("b", 1, 3)], "more": false })
         );
-        assert_eq!(merged(&said, 1)["more"], true);
+        assert_eq!(merged(&said, &Principal::unrestricted(), 1)["more"], true);
     }
 }

@@ -1,11 +1,12 @@
 //! The HTTP of the original's session and meta servers.
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::middleware;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use diwan_auth::{BrowserPolicy, Login, Role};
 use diwan_host::Host;
 use serde::Deserialize;
 use serde_json::json;
@@ -25,10 +26,61 @@ pub struct Http {
     pub nodes: Option<Nodes>,
 }
 
+/// Protects the routes that change the registry.
+#[derive(Clone)]
+pub struct Operators {
+    /// The registry. Once it has access keys, the routes need a login.
+    pub registry: Handle,
+    /// The users who can log in.
+    pub login: Login,
+    /// Whether the routes need a login even without access keys.
+    pub always_required: bool,
+}
+
+impl Operators {
+    pub(super) fn guard(&self, changes: Router<Http>) -> Router<Http> {
+        changes.route_layer(from_fn_with_state(self.clone(), require_operator))
+    }
+}
+
+async fn require_operator(
+    State(operators): State<Operators>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let has_no_keys = operators
+        .registry
+        .ask(|edge| edge.access.borrow().is_open());
+    if !operators.always_required && has_no_keys.await == Some(true) {
+        return next.run(request).await;
+    }
+    let reject = |status, why: &str| {
+        let advice =
+            "send the name and password of an operator (diwan user add NAME --role operator)";
+        switches::failed(status, format!("{why}: {advice}"))
+    };
+    operators
+        .login
+        .admit(Role::Operator, reject, request, next)
+        .await
+}
+
+/// Some switches are GET requests, as in SOFARegistry, so even an image in a web page could use them.
+pub(super) async fn reject_web_pages(request: Request, next: Next) -> Response {
+    let policy = BrowserPolicy {
+        serves_pages: false,
+        loopback_only: false,
+    };
+    match policy.check(&request) {
+        Ok(()) => next.run(request).await,
+        Err(error) => switches::failed(StatusCode::FORBIDDEN, error),
+    }
+}
+
 impl Http {
     /// What the session server answers: port 9603.
     /// sofastack/sofa-registry:server/server/session/.../resource/{SessionOpenResource,HealthResource}.java
-    pub fn session(self) -> Router {
+    pub fn session(self, operators: &Operators) -> Router {
         Router::new()
             .route("/api/servers/query", get(query))
             .route("/api/servers/query.json", get(query_json))
@@ -36,22 +88,24 @@ impl Http {
             .route("/api/servers/connectionNum", get(connections))
             .route("/api/servers/alive", get(async || "OK"))
             .route("/health/check", get(health))
-            .merge(session::routes())
-            .merge(switches::persistence_routes())
-            .layer(middleware::from_fn(switches::refuse_browsers))
+            .merge(session::routes(operators))
+            .merge(switches::persistence_routes(operators))
+            .layer(from_fn(reject_web_pages))
             .with_state(self)
     }
 
     /// What the meta server answers: port 9615.
     /// sofastack/sofa-registry:server/server/meta/.../resource/ProvideDataResource.java
-    pub fn meta(self) -> Router {
-        Router::new()
+    pub fn meta(self, operators: &Operators) -> Router {
+        let changes = Router::new()
             .route("/persistentData/put", post(put))
-            .route("/persistentData/remove", post(remove))
+            .route("/persistentData/remove", post(remove));
+        operators
+            .guard(changes)
             .route("/health/check", get(health))
-            .merge(switches::routes())
+            .merge(switches::routes(operators))
             .merge(overview::routes())
-            .layer(middleware::from_fn(switches::refuse_browsers))
+            .layer(from_fn(reject_web_pages))
             .with_state(self)
     }
 }

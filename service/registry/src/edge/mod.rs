@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use self::access::Access;
 pub use access::{AccessKeys, AccessKeysError};
-pub use http::Http;
+pub use http::{Http, Operators};
 pub use mosn::{Answered, LocalProvider, LocalServices, local_api, mosn};
 pub use nacos::Push as NacosPush;
 pub use nodes::{Called, Caller, Nodes};

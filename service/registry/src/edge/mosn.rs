@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::bolt::DEFAULT_CELL;
-use super::{Edge, Handle, switches};
+use super::{Edge, Handle};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 /// The applications of this machine, as one client.
@@ -117,7 +117,7 @@ pub fn local_api(services: Arc<dyn LocalServices>) -> Router {
         .route("/services/unsubscribe", post(unsubscribe))
         .route("/services/publish", post(publish))
         .route("/services/unpublish", post(unpublish))
-        .layer(middleware::from_fn(switches::refuse_browsers))
+        .layer(middleware::from_fn(super::http::reject_web_pages))
         .with_state(state)
 }
 

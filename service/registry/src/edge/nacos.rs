@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_auth::{Principal, Readable, Writable};
 use diwan_nacos::{
     Code, Failure, Instance, Payload, Request, ServiceInfo, grouped_name, push, response,
 };
@@ -42,7 +43,7 @@ pub(super) struct Client {
     /// What it has registered.
     published: BTreeMap<ServiceName, BTreeSet<String>>,
     /// What it subscribes to, as it names it.
-    subscribed: BTreeMap<ServiceName, BTreeSet<Name>>,
+    subscribed: BTreeMap<ServiceName, BTreeSet<Readable<Name>>>,
 }
 
 /// All of them, by the number that their connection has at Nacos' port.
@@ -61,6 +62,7 @@ impl Http {
         connection: u64,
         address: SocketAddr,
         push: Push,
+        caller: Principal,
         request: Request,
     ) -> Result<Payload, Failure> {
         check_type(&request)?;
@@ -75,14 +77,15 @@ impl Http {
                 ephemeral: false,
                 ..one.instance.clone()
             };
-            let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
+            let name =
+                Name::new(&one.namespace, &one.group_name, &one.service_name).writable(&caller)?;
             let stays = one.r#type != "deregisterInstance";
             self.keep(&name, &instance, stays).await?;
             return Ok(done("InstanceResponse", &one.r#type));
         }
         let answer = self.registry.ask(move |edge| {
             let connection = edge.nacos_client(connection, address, push);
-            edge.nacos_answer(connection, request)
+            edge.nacos_answer(connection, &caller, request)
         });
         let stopped = || Failure::new(Code::ServerError, "the registry has stopped");
         answer.await.ok_or_else(stopped)?
@@ -125,10 +128,16 @@ impl Edge {
         id
     }
 
-    fn nacos_answer(&self, connection: ConnectionId, request: Request) -> Result<Payload, Failure> {
+    fn nacos_answer(
+        &self,
+        connection: ConnectionId,
+        caller: &Principal,
+        request: Request,
+    ) -> Result<Payload, Failure> {
         Ok(match request {
             Request::Instance(one) => {
-                let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
+                let name = Name::new(&one.namespace, &one.group_name, &one.service_name)
+                    .writable(caller)?;
                 match &*one.r#type {
                     "deregisterInstance" => self.nacos_unpublish(connection, &name, &one.instance),
                     _ => self.nacos_publish(connection, &name, vec![one.instance])?,
@@ -136,24 +145,28 @@ impl Edge {
                 done("InstanceResponse", &one.r#type)
             }
             Request::BatchInstance(all) => {
-                let name = Name::new(&all.namespace, &all.group_name, &all.service_name);
+                let name = Name::new(&all.namespace, &all.group_name, &all.service_name)
+                    .writable(caller)?;
                 self.nacos_publish(connection, &name, all.instances)?;
                 done("BatchInstanceResponse", &all.r#type)
             }
             Request::Subscribe(one) => {
-                let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
+                let name = Name::new(&one.namespace, &one.group_name, &one.service_name)
+                    .readable(caller)?;
                 self.nacos_subscribe(connection, &name, one.subscribe)?;
                 let info = json!({ "serviceInfo": self.nacos_info(&name, &one.clusters) });
                 response("SubscribeServiceResponse", Ok(info))
             }
             Request::ServiceQuery(one) => {
-                let name = Name::new(&one.namespace, &one.group_name, &one.service_name);
+                let name = Name::new(&one.namespace, &one.group_name, &one.service_name)
+                    .readable(caller)?;
                 let mut info = self.nacos_info(&name, &one.cluster);
                 info.hosts.retain(|host| host.healthy || !one.healthy_only);
                 response("QueryServiceResponse", Ok(json!({ "serviceInfo": info })))
             }
             Request::ServiceList(page) => {
-                let names = self.nacos_services(&page.namespace, &page.group_name);
+                let group = Name::new(&page.namespace, &page.group_name, "").readable(caller)?;
+                let names = self.nacos_services(&group);
                 let skipped = page
                     .page_no
                     .saturating_sub(1)
@@ -170,7 +183,7 @@ impl Edge {
     fn nacos_publish(
         &self,
         connection: ConnectionId,
-        name: &Name,
+        name: &Writable<Name>,
         instances: Vec<Instance>,
     ) -> Result<(), Failure> {
         let service = name.to_service();
@@ -209,7 +222,12 @@ impl Edge {
         Ok(())
     }
 
-    fn nacos_unpublish(&self, connection: ConnectionId, name: &Name, instance: &Instance) {
+    fn nacos_unpublish(
+        &self,
+        connection: ConnectionId,
+        name: &Writable<Name>,
+        instance: &Instance,
+    ) {
         let (service, id) = (name.to_service(), names::id(instance));
         if let Some(client) = self.nacos.borrow_mut().clients.get_mut(&connection)
             && let Some(ids) = client.published.get_mut(&service)
@@ -228,7 +246,7 @@ impl Edge {
     fn nacos_subscribe(
         &self,
         connection: ConnectionId,
-        name: &Name,
+        name: &Readable<Name>,
         subscribe: bool,
     ) -> Result<(), Failure> {
         let service = name.to_service();
@@ -263,7 +281,7 @@ impl Edge {
         Ok(())
     }
 
-    fn nacos_info(&self, name: &Name, clusters: &str) -> ServiceInfo {
+    fn nacos_info(&self, name: &Readable<Name>, clusters: &str) -> ServiceInfo {
         let service = name.to_service();
         let registry = self.registry.borrow();
         let instances = registry.instances(&service).into_iter();
@@ -286,16 +304,15 @@ impl Edge {
         }
     }
 
-    fn nacos_services(&self, namespace: &str, group: &str) -> Vec<String> {
+    fn nacos_services(&self, group: &Readable<Name>) -> Vec<String> {
         let registry = self.registry.borrow();
         let (services, _) = registry.services("", usize::MAX, self.now());
         let names = services.iter().filter(|one| one.instances > 0);
         let names = names.map(|one| Name::of(&ServiceName::parse(&one.service)));
         let nacos = self.nacos.borrow();
         let names = names.chain(nacos.described.keys().map(Name::of));
-        let names = names.filter(|name| {
-            name.namespace == names::namespace(namespace) && name.group == names::group(group)
-        });
+        let names =
+            names.filter(|name| name.namespace == group.namespace && name.group == group.group);
         let names: BTreeSet<String> = names.map(|name| name.service).collect();
         names.into_iter().collect()
     }

@@ -11,19 +11,22 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::http::Http;
+use super::http::{Http, Operators};
 use super::operate::{Ask, NodeAnswers};
 use super::switches::{Ips, done, failed, found};
 use crate::state::{InstanceView, ServiceName, SubscriberView};
 
 /// sofastack/sofa-registry:server/server/session/.../resource/{ClientManagerResource,ClientsOpenResource,SessionDigestResource,
 /// ConnectionsResource}.java
-pub(super) fn routes() -> Router<Http> {
-    Router::new()
+pub(super) fn routes(operators: &Operators) -> Router<Http> {
+    let changes = Router::new()
         .route("/api/clientManager/clientOff", post(client_off))
         .route("/api/clientManager/clientOpen", post(client_open))
         .route("/api/clientManager/zone/clientOff", post(zone_client_off))
         .route("/api/clientManager/zone/clientOpen", post(zone_client_open))
+        .route("/api/clients/off", post(clean));
+    operators
+        .guard(changes)
         .route(
             "/api/clientManager/zone/queryClientOff",
             post(zone_query_client_off),
@@ -32,7 +35,6 @@ pub(super) fn routes() -> Router<Http> {
             "/api/clientManager/connectionMapper.json",
             get(connection_mapper),
         )
-        .route("/api/clients/off", post(clean))
         .route("/connections/query", get(connections))
         .route("/digest/{type}/data/query", get(data))
         .route("/digest/{type}/connect/query", post(connect))

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use axum::extract::{FromRequest, Query, Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Form, Json, Router};
@@ -14,49 +13,56 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::http::Http;
+use super::http::{Http, Operators};
 use crate::settings::{CHANGED, Change, TooLong};
 use crate::state::{BlackList, ClientsOff, Control, GrayOpen, ServiceName, Setting};
 
 /// sofastack/sofa-registry:server/server/meta/.../resource/{StopPushDataResource,BlacklistDataResource,ClientManagerResource,
 /// DataInfoIDBlacklistResource,MetaDigestResource}.java
-pub(super) fn routes() -> Router<Http> {
-    Router::new()
+pub(super) fn routes(operators: &Operators) -> Router<Http> {
+    let changes = Router::new()
         .route("/stopPushDataSwitch/open", get(stop_pushes))
         .route("/stopPushDataSwitch/close", get(open_pushes))
         .route("/stopPushDataSwitch/grayOpen", post(gray_open))
         .route("/blacklist/update", post(black_list))
-        .route("/digest/pushSwitch", get(push_switch))
         .route("/api/clientManager/clientOff", post(clients_off))
         .route("/api/clientManager/clientOpen", post(clients_open))
         .route("/api/clientManager/reduce", post(reduce))
-        .route("/api/clientManager/query", get(query_clients_off))
         .route("/datainfoid/blacklist/add", post(silence))
-        .route("/datainfoid/blacklist/delete", post(unsilence))
+        .route("/datainfoid/blacklist/delete", post(unsilence));
+    operators
+        .guard(changes)
+        .route("/digest/pushSwitch", get(push_switch))
+        .route("/api/clientManager/query", get(query_clients_off))
         .route("/datainfoid/blacklist/query", get(silenced))
 }
 
 /// The same with the versions that settings have afterwards.
 /// sofastack/sofa-registry:server/server/session/.../resource/PersistenceClientManagerResource.java
-pub(super) fn persistence_routes() -> Router<Http> {
-    let base = "/api/clientManager/persistence";
-    let route = |name: &str| format!("{base}/{name}");
-    Router::new()
-        .route(&route("clientOff"), post(persistent_clients_off))
-        .route(&route("clientOpen"), post(persistent_clients_open))
-        .route(&route("reduce"), post(persistent_reduce))
-        .route(&route("query"), get(query_clients_off))
-        .route(&route("checkVersion"), get(check_version))
-}
-
-/// A page in a browser of this machine can reach these ports too, and some switches are GETs, as in the original. Browsers say
-/// where a request comes from.
-pub(super) async fn refuse_browsers(headers: HeaderMap, request: Request, next: Next) -> Response {
-    if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
-        let why = "this is for programs: ask without Origin and Sec-Fetch-Site";
-        return failed(StatusCode::FORBIDDEN, why);
-    }
-    next.run(request).await
+pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
+    let changes = Router::new()
+        .route(
+            "/api/clientManager/persistence/clientOff",
+            post(persistent_clients_off),
+        )
+        .route(
+            "/api/clientManager/persistence/clientOpen",
+            post(persistent_clients_open),
+        )
+        .route(
+            "/api/clientManager/persistence/reduce",
+            post(persistent_reduce),
+        );
+    operators
+        .guard(changes)
+        .route(
+            "/api/clientManager/persistence/query",
+            get(query_clients_off),
+        )
+        .route(
+            "/api/clientManager/persistence/checkVersion",
+            get(check_version),
+        )
 }
 
 /// sofastack/sofa-registry:server/common/model/.../CommonResponse.java

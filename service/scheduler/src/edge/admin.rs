@@ -10,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router};
 use bytes::Bytes;
+use diwan_auth::constant_time_eq;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -53,7 +54,7 @@ async fn answer(
     let token = headers
         .get(TOKEN)
         .map_or(&b""[..], |token| token.as_bytes());
-    if !jobs.caller.token.is_empty() && token != jobs.caller.token.as_bytes() {
+    if !jobs.caller.token.is_empty() && !constant_time_eq(token, &*jobs.caller.token) {
         jobs.refused.fetch_add(1, Relaxed);
         return reply(500, Some("The access token is wrong.".into()));
     }

@@ -30,7 +30,6 @@ use line::Lines;
 
 pub use admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 pub use executor::traceparent;
-pub use operator::{api, has_token};
 
 /// How long an operator's change waits for a leader.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, Query, Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::{Path, Query, State};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -16,7 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::admin::TOKEN;
 use super::http::Place;
 use super::{ChangeError, Jobs, PATIENCE};
 use crate::schedule::Timing;
@@ -51,29 +49,6 @@ impl Jobs {
             .route("/job/v1/executors", get(executors))
             .with_state(self)
     }
-}
-
-/// The same at the port of executors, whose token it asks for if there is one.
-pub fn api(jobs: Jobs) -> Router {
-    let token = jobs.caller.token.clone();
-    jobs.operator()
-        .layer(from_fn_with_state(token, check_token))
-}
-
-/// Whether a request shows this token, in the executors' header or as a bearer's.
-pub fn has_token(headers: &HeaderMap, token: &str) -> bool {
-    let bearer = headers.get(header::AUTHORIZATION);
-    let bearer = bearer.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-    let own = headers.get(TOKEN).map(|value| value.as_bytes());
-    [bearer, own].contains(&Some(token.as_bytes()))
-}
-
-async fn check_token(State(token): State<Arc<str>>, request: Request, next: Next) -> Response {
-    if token.is_empty() || has_token(request.headers(), &token) {
-        return next.run(request).await;
-    }
-    let why = "the access token is wrong".to_owned();
-    Problem(StatusCode::UNAUTHORIZED, why).into_response()
 }
 
 /// Why a request is refused.

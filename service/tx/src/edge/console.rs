@@ -3,22 +3,17 @@
 //! {GlobalSessionController,GlobalLockController}}.java, discovery/seata-discovery-raft/.../RaftRegistryServiceImpl.java.
 
 use std::collections::HashMap;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::extract::{Query, Request, State};
-use axum::http::{HeaderMap, Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
-use axum::{Form, Json, Router, middleware};
-use diwan_host::LoggedIn;
+use axum::{Form, Json, Router};
+use diwan_auth::{AuthError, Login, Role};
 use diwan_seata::GlobalStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::Handle;
 use super::api::number;
@@ -27,161 +22,75 @@ use crate::state::{Branch, Decision, Global, Operate, has_failed, is_stopped};
 
 /// A client's question waits so long for a change unless it says otherwise.
 const WATCH: Duration = Duration::from_secs(28);
-/// A token is good for so long; the original's for half an hour.
-const TOKEN_LIFE: Duration = Duration::from_secs(30 * 60);
-/// Tokens that are good at a time.
-const TOKENS_MAX: usize = 1_000;
-
-/// Who may ask, by name and password. Without any, everybody may: the port is for this machine then.
-#[derive(Clone, Debug, Default)]
-pub struct Users(pub HashMap<String, String>);
-
-/// Users that are kept elsewhere, and may change or go at any time.
-pub trait OtherUsers: Send + Sync {
-    /// A token for a name and its password.
-    fn log_in<'a>(
-        &'a self,
-        name: &'a str,
-        password: &'a str,
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>>;
-
-    /// Whether its holder may decide something, and not only look; nothing if the token does not count, or no more.
-    fn may_change(&self, token: &str) -> Option<bool>;
-
-    /// Its holder, for the audit log.
-    fn name(&self, _token: &str) -> Option<String> {
-        None
-    }
-}
 
 #[derive(Clone)]
 struct Console {
     handle: Handle,
-    users: Arc<Users>,
-    others: Option<Arc<dyn OtherUsers>>,
-    /// Whose each is, and until when.
-    tokens: Arc<Mutex<HashMap<String, (String, Instant)>>>,
-    random: fn() -> u64,
+    login: Login,
 }
 
 impl Handle {
-    /// What is offered at the port of Seata's console. `random` makes tokens that nobody guesses.
-    pub fn console(
-        self,
-        users: Users,
-        others: Option<Arc<dyn OtherUsers>>,
-        random: fn() -> u64,
-    ) -> Router {
-        let console = Console {
-            handle: self,
-            users: Arc::new(users),
-            others,
-            tokens: Arc::default(),
-            random,
-        };
-        let sessions = "/api/v1/console/globalSession";
-        let branches = "/api/v1/console/branchSession";
+    /// Returns the routes of Seata's HTTP port.
+    pub fn console(self, login: Login) -> Router {
         let decisions = Router::new()
-            .route(&format!("{sessions}/sendCommitOrRollback"), put(retry))
-            .route(&format!("{sessions}/changeGlobalStatus"), put(retry_failed))
-            .route(&format!("{sessions}/startGlobalSession"), put(start))
-            .route(&format!("{sessions}/stopGlobalSession"), put(stop))
             .route(
-                &format!("{sessions}/deleteGlobalSession"),
+                "/api/v1/console/globalSession/sendCommitOrRollback",
+                put(retry),
+            )
+            .route(
+                "/api/v1/console/globalSession/changeGlobalStatus",
+                put(retry_failed),
+            )
+            .route(
+                "/api/v1/console/globalSession/startGlobalSession",
+                put(start),
+            )
+            .route("/api/v1/console/globalSession/stopGlobalSession", put(stop))
+            .route(
+                "/api/v1/console/globalSession/deleteGlobalSession",
                 delete(forget_decided),
             )
             .route(
-                &format!("{sessions}/forceDeleteGlobalSession"),
+                "/api/v1/console/globalSession/forceDeleteGlobalSession",
                 delete(forget),
             )
             .route(
-                &format!("{branches}/deleteBranchSession"),
+                "/api/v1/console/branchSession/deleteBranchSession",
                 delete(forget_decided_branch),
             )
             .route(
-                &format!("{branches}/forceDeleteBranchSession"),
+                "/api/v1/console/branchSession/forceDeleteBranchSession",
                 delete(forget_branch),
             )
-            .route(&format!("{branches}/stopBranchSession"), put(stop_branch))
-            .route(&format!("{branches}/startBranchSession"), put(start_branch))
+            .route(
+                "/api/v1/console/branchSession/stopBranchSession",
+                put(stop_branch),
+            )
+            .route(
+                "/api/v1/console/branchSession/startBranchSession",
+                put(start_branch),
+            )
             .route("/api/v1/console/globalLock/delete", delete(free_row));
-        Router::new()
+        let queries = Router::new()
             .route("/metadata/v1/cluster", get(cluster))
             .route("/metadata/v1/watch", post(watch))
-            .route(&format!("{sessions}/query"), get(sessions_query))
+            .route("/api/v1/console/globalSession/query", get(sessions_query))
             .route("/api/v1/console/globalLock/query", get(locks_query))
-            .route("/api/v1/console/globalLock/check", get(branch_check))
-            .merge(decisions)
-            .layer(middleware::from_fn_with_state(
-                console.clone(),
-                authenticated,
-            ))
-            .route("/api/v1/auth/login", post(login))
+            .route("/api/v1/console/globalLock/check", get(branch_check));
+        Router::new()
+            .route("/api/v1/auth/login", post(log_in))
             .route("/health", get(async || "ok\n"))
-            .with_state(console)
+            .merge(login.require(Role::Viewer, rejected, queries))
+            .merge(login.require(Role::Operator, rejected, decisions))
+            .with_state(Console {
+                handle: self,
+                login,
+            })
     }
 }
 
-/// Whoever has no token is refused, if there are users.
-async fn authenticated(
-    State(console): State<Console>,
-    headers: HeaderMap,
-    request: Request,
-    next: Next,
-) -> Response {
-    let token = headers.get(header::AUTHORIZATION);
-    let token = token
-        .and_then(|token| token.to_str().ok())
-        .unwrap_or_default();
-    if console.is_open() {
-        return next.run(request).await;
-    }
-    let own = || {
-        let tokens = console
-            .tokens
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let (name, until) = tokens.get(token)?;
-        (*until > Instant::now()).then(|| (Some(name.clone()), true))
-    };
-    let other = || {
-        let (others, token) = (
-            console.others.as_ref()?,
-            token.strip_prefix("Bearer ").unwrap_or(token),
-        );
-        Some((others.name(token), others.may_change(token)?))
-    };
-    let Some((name, may_change)) = own().or_else(other) else {
-        return failed(
-            StatusCode::UNAUTHORIZED,
-            "401",
-            "log in first: /api/v1/auth/login",
-        );
-    };
-    let mut response = match may_change || !is_decision(&request) {
-        true => next.run(request).await,
-        false => failed(
-            StatusCode::FORBIDDEN,
-            "403",
-            "this user may look, and not decide",
-        ),
-    };
-    if let Some(name) = name {
-        response.extensions_mut().insert(LoggedIn(name));
-    }
-    response
-}
-
-/// Clients ask with POST whether another node leads.
-fn is_decision(request: &Request) -> bool {
-    matches!(*request.method(), Method::PUT | Method::DELETE)
-}
-
-impl Console {
-    /// Nobody has to log in.
-    fn is_open(&self) -> bool {
-        self.users.0.is_empty() && self.others.is_none()
-    }
+fn rejected(status: StatusCode, why: &str) -> Response {
+    failed(status, status.as_str(), why)
 }
 
 fn failed(code: StatusCode, text: &str, why: impl ToString) -> Response {
@@ -196,43 +105,19 @@ fn succeeded(data: impl Into<Value>) -> Response {
 }
 
 #[derive(Deserialize)]
-struct Login {
+struct Credentials {
     username: String,
     password: String,
 }
 
-async fn login(State(console): State<Console>, Json(login): Json<Login>) -> Response {
-    let known = console.users.0.get(&login.username);
-    if !console.is_open() && known != Some(&login.password) {
-        let token = match &console.others {
-            Some(others) => others.log_in(&login.username, &login.password).await,
-            None => None,
-        };
-        return match token {
-            Some(token) => succeeded(format!("Bearer {token}")),
-            None => failed(StatusCode::UNAUTHORIZED, "401", "login failed"),
-        };
+async fn log_in(State(console): State<Console>, Json(user): Json<Credentials>) -> Response {
+    match console.login.log_in(&user.username, &user.password).await {
+        Ok(token) => succeeded(format!("Bearer {token}")),
+        Err(error @ AuthError::Unavailable) => {
+            rejected(StatusCode::SERVICE_UNAVAILABLE, &error.to_string())
+        }
+        Err(_) => rejected(StatusCode::UNAUTHORIZED, "login failed"),
     }
-    let token = format!(
-        "Bearer {:016x}{:016x}",
-        (console.random)(),
-        (console.random)()
-    );
-    let now = Instant::now();
-    let mut tokens = console
-        .tokens
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
-    tokens.retain(|_, (_, until)| *until > now);
-    if tokens.len() >= TOKENS_MAX {
-        return failed(
-            StatusCode::TOO_MANY_REQUESTS,
-            "429",
-            "too many are logged in",
-        );
-    }
-    tokens.insert(token.clone(), (login.username, now + TOKEN_LIFE));
-    succeeded(token)
 }
 
 fn endpoint(address: &str) -> Value {

@@ -77,7 +77,6 @@ pub fn server_options() -> ServerOptions {
 /// Nearly as long as clients wait for an answer.
 pub const DECISION_PATIENCE: Duration = Duration::from_secs(25);
 
-pub use console::{OtherUsers, Users};
 pub use peers::{Caller, Nodes, TX_CLASS};
 
 /// Who leads, and since when.

@@ -7,7 +7,8 @@ use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
-use diwan_config::edge::{ChangeError, Configuration, import_namespace};
+use diwan_auth::{Principal, Scope};
+use diwan_config::edge::{ChangeError, Configuration, forbidden, import_namespace};
 use diwan_config::state::{About, Command, Key, Publish, Refusal};
 use diwan_nacos::{Code, Failure, Parameters, uploaded_file};
 use diwan_net::admission::CLIENT_MEMORY;
@@ -32,6 +33,7 @@ enum Policy {
 /// Handles imports and exports, and passes other requests on.
 pub(super) async fn exchange(
     State(configuration): State<Configuration>,
+    Extension(caller): Extension<Principal>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -50,20 +52,26 @@ pub(super) async fn exchange(
     let Ok(body) = to_bytes(body, FILE_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
     };
-    // Authorization has seen the query and the form together, and so must the operation.
     let parameters = Parameters::new(head.uri.query(), &body);
     let result = if !is_on(&parameters, operation) {
         let why = format!("the query and the form have different values for {operation}");
         Err(Failure::new(Code::BadParameter, why))
     } else if head.method == Method::GET {
-        return export(&configuration, &parameters).await;
+        match export(&configuration, &caller, &parameters).await {
+            Ok(file) => return file,
+            Err(failure) => Err(failure),
+        }
     } else {
-        import(&configuration, &parameters, &body).await
+        import(&configuration, &caller, &parameters, &body).await
     };
     match result {
         Ok(data) => {
             Json(json!({ "code": 200, "message": "success", "data": data })).into_response()
         }
+        Err(Failure {
+            code: Code::Forbidden,
+            message,
+        }) => (StatusCode::FORBIDDEN, message).into_response(),
         Err(Failure { code, message }) => {
             let answer = json!({ "code": 500, "message": message, "data": null });
             (Extension(code), Json(answer)).into_response()
@@ -71,14 +79,22 @@ pub(super) async fn exchange(
     }
 }
 
-async fn export(configuration: &Configuration, parameters: &Parameters) -> Response {
+async fn export(
+    configuration: &Configuration,
+    caller: &Principal,
+    parameters: &Parameters,
+) -> Result<Response, Failure> {
+    let namespace = import_namespace(parameters);
+    caller
+        .read(Scope::Namespace(namespace))
+        .map_err(forbidden)?;
     let fits = |name: &str, wanted: &str| wanted.is_empty() || name == wanted;
     let ids = parameters.get("ids");
     let lookup = || {
-        let items = configuration.scan().filter_map(|(key, item)| {
+        let items = configuration.scan(caller).filter_map(|(key, item)| {
             let live = item.live.as_ref()?;
             let revision = live.revision.to_string();
-            let is_wanted = key.namespace == import_namespace(parameters)
+            let is_wanted = key.namespace == namespace
                 && fits(&key.group, parameters.get("group"))
                 && fits(&key.data_id, parameters.get("dataId"))
                 && fits(&live.about.application, parameters.get("appName"))
@@ -91,7 +107,7 @@ async fn export(configuration: &Configuration, parameters: &Parameters) -> Respo
     };
     let items = match configuration.find(lookup).await {
         Ok(items) => items.unwrap_or_default(),
-        Err(error) => return error.into_response(),
+        Err(error) => return Ok(error.into_response()),
     };
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
@@ -100,14 +116,19 @@ async fn export(configuration: &Configuration, parameters: &Parameters) -> Respo
             "attachment;filename=nacos_config_export.zip",
         ),
     ];
-    (StatusCode::OK, headers, Body::from(transfer::write(&items))).into_response()
+    Ok((StatusCode::OK, headers, Body::from(transfer::write(&items))).into_response())
 }
 
 async fn import(
     configuration: &Configuration,
+    caller: &Principal,
     parameters: &Parameters,
     body: &[u8],
 ) -> Result<Value, Failure> {
+    let namespace = import_namespace(parameters);
+    caller
+        .write(Scope::Namespace(namespace))
+        .map_err(forbidden)?;
     let bad = |why: String| Failure::new(Code::BadParameter, why);
     let policy = match parameters.get("policy").to_ascii_uppercase().as_str() {
         "" | "ABORT" => Policy::Abort,
@@ -130,7 +151,7 @@ async fn import(
         value,
     } in entries
     {
-        let key = Key::new(import_namespace(parameters), &group, &data_id);
+        let key = Key::new(namespace, &group, &data_id);
         let key = key.map_err(|error| bad(format!("{group}/{data_id}: {error}")))?;
         let about = About::deserialize(&value).unwrap_or_default();
         publishes.push(Publish {
@@ -143,10 +164,9 @@ async fn import(
         });
     }
     let is_there = |publish: &Publish| {
-        configuration.look(|all| {
-            let item = all.item(&publish.key);
-            item.is_some_and(|item| item.live.is_some())
-        })
+        let key = caller.read(publish.key.clone()).ok();
+        let item = key.and_then(|key| configuration.item(&key));
+        item.is_some_and(|item| item.live.is_some())
     };
     let named =
         |publish: &Publish| json!({ "dataId": publish.key.data_id, "group": publish.key.group });
@@ -165,7 +185,10 @@ async fn import(
             continue;
         }
         let name = named(&publish);
-        match configuration.change(Command::Publish(publish)).await {
+        match configuration
+            .change(caller, Command::Publish(publish))
+            .await
+        {
             Ok(_) => done += 1,
             Err(ChangeError::Refused(Refusal::Changed(_))) if policy == Policy::Skip => {
                 skipped.push(name);

@@ -1,13 +1,15 @@
 //! The metrics of configurations.
 
+use diwan_auth::Principal;
 use diwan_config::edge::Configuration;
 use diwan_meter::Readings;
 
 pub(super) fn read(configuration: &Configuration, readings: &Readings) {
-    let (items, revision) = configuration.look(|all| {
-        let with_value = all.items().filter(|(_, item)| item.live.is_some());
-        (with_value.count(), all.revision())
-    });
+    let caller = Principal::unrestricted();
+    let items = configuration
+        .scan(&caller)
+        .filter(|(_, item)| item.live.is_some());
+    let (items, revision) = (items.count(), configuration.revision());
     let figures = [
         ("items", "Configurations that have a value", items as u64),
         (

@@ -4,6 +4,7 @@ mod command;
 mod exchange;
 mod metrics;
 mod naming;
+mod users;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use serde::Deserialize;
 use tokio::sync::watch;
 
 pub(super) use exchange::FILE_BYTES_MAX as IMPORT_BYTES_MAX;
+pub(super) use users::users_only;
 
 use super::ServeError;
 use super::command::Operator;
@@ -31,8 +33,6 @@ use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 
 /// The group whose log holds the releases.
 pub(super) const GROUP: &str = "config";
-/// How often the log says that it is waited for.
-const READ_PATIENCE: Duration = Duration::from_secs(10);
 /// A node that says nothing for so long is left out of an answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL: Duration = Duration::from_millis(50);
@@ -112,7 +112,11 @@ impl Config {
     ) -> Result<Configuration, ServeError> {
         let (tell, all) = watch::channel(members(&node, GROUP).await);
         tokio::spawn(watch_members(node.clone(), GROUP, tell));
-        let configuration = Configuration::start(options, self.check_forms, self.login);
+        let configuration = Configuration::start(
+            options,
+            self.check_forms,
+            self.login.then(|| own.users.clone()),
+        );
         if let Some(audit) = own.http.audit() {
             configuration.on_change(Box::new(audit.at(grpc(self.nacos)).changed("Nacos")));
         }
@@ -130,11 +134,7 @@ impl Config {
                 }
             }),
         );
-        // Who asks a node that does not know its log yet would be told that there is no value.
-        while !configuration.read(READ_PATIENCE).await {
-            tracing::warn!("configurations wait for a leader of the group `{GROUP}`");
-        }
-        own.users.send_replace(Some(configuration.clone()));
+        users::load(&own, &configuration).await;
         let nacos = self.serve_nacos(&own, &configuration).await;
         let apollo = edge::apollo(configuration.clone());
         let apollo = own
@@ -186,12 +186,7 @@ impl Running for Configuration {
         Box::pin(tokio::time::sleep(FAREWELL))
     }
 
-    fn users(&self) -> Option<&Configuration> {
-        Some(self)
-    }
-
     fn archives(&self) -> Vec<(&'static str, Status)> {
-        let archive = self.archive().map(|one| (GROUP, one.status()));
-        archive.into_iter().collect()
+        Vec::from_iter(self.archive_status().map(|status| (GROUP, status)))
     }
 }

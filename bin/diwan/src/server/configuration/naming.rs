@@ -6,6 +6,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
+use diwan_auth::Principal;
 use diwan_config::edge::{Connection, Naming};
 use diwan_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
@@ -38,6 +39,7 @@ impl Naming for Registry {
     fn answer(
         &self,
         connection: Arc<Connection>,
+        caller: Principal,
         request: diwan_nacos::Request,
     ) -> Task<'static, Result<Payload, Failure>> {
         let registry = self.0.http.get().cloned();
@@ -49,7 +51,7 @@ impl Naming for Registry {
                 let session = connection.session.get();
                 session.is_some_and(|session| session.pushes.try_send(Ok(payload)).is_ok())
             });
-            registry.answer_nacos(id, peer, push, request).await
+            registry.answer_nacos(id, peer, push, caller, request).await
         })
     }
 

@@ -1,31 +1,24 @@
 //! The role of a scheduler of jobs: its port, and the group whose log holds jobs and runs.
 
+mod access;
 mod command;
 mod metrics;
 mod spans;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::HeaderValue;
-use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
 use diwan_archive::Status;
 use diwan_host::Options;
 use diwan_meter::Readings;
 use diwan_net::ClientTls;
 use diwan_scheduler::edge::{self, Jobs};
 use diwan_scheduler::state::Scheduler;
-use diwan_tx::edge::Users;
 use serde::Deserialize;
 
-use super::admin::refuse_browsers;
 use super::command::Operator;
 use super::config::{ConfigError, role_section};
-use super::login::{Login, Store, logged_in};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::{ServeError, io};
 
@@ -58,6 +51,7 @@ role_section! { job: Config {
     enabled: bool = true,
     listen: SocketAddr = LISTEN,
     access_token: String = String::new(),
+    token_manages_jobs: bool = true,
     login: bool = false,
     ca_file: Option<PathBuf> = None,
 } }
@@ -101,15 +95,7 @@ impl Config {
             trust.map_err(|why| ServeError::Config(ConfigError(format!("job.ca_file: {why}"))))?;
         let jobs = Jobs::start(spans::traced(options), &self.access_token, trust);
         let jobs = jobs.map_err(io("the scheduler's thread"))?;
-        let mut api = edge::api(jobs.clone());
-        if self.access_token.is_empty() {
-            api = api.layer(from_fn(refuse_browsers));
-        }
-        if self.login {
-            let login = Login::new("job.login", Users::default(), Some(Store::new(&own.users)));
-            let state = (login, self.access_token.as_str().into());
-            api = api.layer(from_fn_with_state(state, with_token));
-        }
+        let api = access::guard(jobs.clone().operator(), &self, &own.users);
         let router = edge::admin(jobs.clone()).merge(api);
         let listens = own.http.serve_under(addr, &PATHS, router).await;
         let listens = listens.map(drop);
@@ -118,21 +104,6 @@ impl Config {
         tracing::info!(%addr, "scheduled jobs");
         Ok(jobs)
     }
-}
-
-/// Whoever has not the executors' token has to log in; for those who did it is shown to the scheduler.
-async fn with_token(
-    State((login, token)): State<(Login, Arc<str>)>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    if !token.is_empty() && edge::has_token(request.headers(), &token) {
-        return next.run(request).await;
-    }
-    if let Ok(token) = HeaderValue::from_str(&token) {
-        request.headers_mut().insert(edge::TOKEN, token);
-    }
-    logged_in(State(login), request, next).await
 }
 
 impl Running for Jobs {

@@ -6,12 +6,11 @@ mod metrics;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_config::edge::Configuration;
+use diwan_auth::Authenticator;
 use diwan_host::Options;
 use diwan_meter::Readings;
 use diwan_mq::edge::{EntryLog, Messages, Settings, Users};
@@ -143,7 +142,7 @@ impl RoleConfig for Queue {
                         return Err(ServeError::Config(ConfigError(why)));
                     }
                     if self.table.login {
-                        tokio::spawn(follow_keys(own.users.subscribe(), self.users.clone()));
+                        tokio::spawn(follow_keys(own.users.clone(), self.users.clone()));
                     }
                     let mut all = Vec::new();
                     for (number, log) in (0..).zip(logs) {
@@ -271,24 +270,18 @@ impl Queue {
     }
 }
 
-/// Takes access keys out of the store of users, now and whenever they change.
-async fn follow_keys(mut known: watch::Receiver<Option<Configuration>>, users: Users) {
-    let store = known.wait_for(Option::is_some).await;
-    let Some(store) = store.ok().and_then(|store| store.clone()) else {
-        return;
-    };
-    let mut keys = None;
+/// Copies the access keys from the user store to the queue whenever they change.
+async fn follow_keys(authenticator: Authenticator, keys: Users) {
+    let store = authenticator.store().await;
     loop {
-        let mut changed = pin!(store.changed());
-        changed.as_mut().enable();
-        let new = store.look(|all| all.users().message_keys().clone());
-        if keys.as_ref() != Some(&new) {
-            if let Err(why) = users.set_others(new.clone()) {
-                tracing::error!(why, "access keys stay as they were");
-            }
-            keys = Some(new);
+        let users = store.users();
+        if let Err(why) = keys.set_others(users.message_keys().clone()) {
+            tracing::error!(
+                why,
+                "the new access keys are invalid; keeping the previous ones"
+            );
         }
-        changed.await;
+        store.changed(&users).await;
     }
 }
 

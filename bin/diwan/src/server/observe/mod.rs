@@ -1,11 +1,13 @@
 //! The role that keeps traces: ports for those who send spans and those who look at them. It has no log: each node keeps what it is sent.
 
+mod access;
 mod command;
 mod metrics;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,7 @@ use super::ports::listen;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::{ServeError, all_logs, io as failed};
 use crate::listener::serve_in;
+use access::Access;
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
@@ -70,12 +73,15 @@ role_section! { observe: Config {
     lookout: SocketAddr = LOOKOUT,
     keep_hours: u64 = 72,
     bytes_max: u64 = 2 << 30,
+    login: bool = false,
+    write_token_file: Option<PathBuf> = None,
 } }
 
 fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     let table = Config::read(text)?;
     within("observe.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
     within("observe.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
+    access::write_token(&table)?;
     Ok(Box::new(table))
 }
 
@@ -111,12 +117,13 @@ impl Config {
         let store = opening.await.map_err(io::Error::other).flatten();
         let observe = Observe::new(store.map_err(failed(what))?);
         let observe = among_nodes(observe, own.name.to_string(), &node);
-        let http = |addr, router| own.http.serve(addr, router);
+        let access = Access::new(&self, &own.users).map_err(ServeError::Config)?;
+        let http = |addr, router| own.http.serve(addr, access.guard(router));
         let ports = [
             (
                 "observe.otlp_grpc",
                 self.otlp_grpc,
-                grpc(self.otlp_grpc, &observe).await,
+                grpc(self.otlp_grpc, access.guard(observe.otlp_grpc())).await,
             ),
             (
                 "observe.otlp_http",
@@ -210,9 +217,9 @@ async fn watch_others(own: String, node: NodeHandle, tell: watch::Sender<Vec<Str
     }
 }
 
-async fn grpc(addr: SocketAddr, observe: &Observe) -> io::Result<()> {
+async fn grpc(addr: SocketAddr, router: Router) -> io::Result<()> {
     let listener = listen(addr)?;
-    tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, observe.otlp_grpc()));
+    tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }
 

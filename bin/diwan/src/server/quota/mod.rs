@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::middleware::from_fn_with_state;
 use diwan_archive::Status;
+use diwan_auth::BrowserPolicy;
 use diwan_host::Options;
 use diwan_meter::Readings;
 use diwan_quota::edge::{self, Quota};
@@ -18,6 +20,7 @@ use serde::Deserialize;
 use tokio::sync::watch;
 
 use super::ServeError;
+use super::access::reject_foreign_pages;
 use super::command::Operator;
 use super::config::{ConfigError, role_section};
 use super::group::{advertised, caller, members, watch_members};
@@ -107,7 +110,16 @@ impl Config {
         );
         let tokens = listen(self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
-        let commands = own.http.serve(self.commands, quota.clone().commands());
+        // Sentinel's commands make changes on GET, so even an image in a web page could send one.
+        let policy = BrowserPolicy {
+            serves_pages: false,
+            loopback_only: !self.open,
+        };
+        let commands = quota
+            .clone()
+            .commands()
+            .layer(from_fn_with_state(policy, reject_foreign_pages));
+        let commands = own.http.serve(self.commands, commands);
         for (key, addr, listens) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),

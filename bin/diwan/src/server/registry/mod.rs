@@ -9,9 +9,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use diwan_auth::Login;
 use diwan_host::Signals;
 use diwan_meter::Readings;
-use diwan_registry::edge::{self, AccessKeys, Http, Nodes, OPERATE_CLASS};
+use diwan_registry::edge::{self, AccessKeys, Http, Nodes, OPERATE_CLASS, Operators};
 use diwan_registry::settings::{Settings, Table};
 use diwan_registry::state;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
@@ -194,13 +195,22 @@ impl Config {
                 call: caller(node.clone(), OPERATE_CLASS, CALL_TIMEOUT),
             }),
         };
+        let operators = Operators {
+            registry: registry.clone(),
+            login: Login::shared(&own.users, true),
+            always_required: own.has_login,
+        };
         let mut ports = vec![
             (
                 "registry.session_http",
                 table.session_http,
-                http.clone().session(),
+                http.clone().session(&operators),
             ),
-            ("registry.meta_http", table.meta_http, http.clone().meta()),
+            (
+                "registry.meta_http",
+                table.meta_http,
+                http.clone().meta(&operators),
+            ),
         ];
         if let Some(addr) = table.mosn {
             let advertised = advertise.parse::<SocketAddr>();

@@ -59,7 +59,9 @@ impl Beans {
             .get()
             .ok_or("this node is no registry, or not yet")?;
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
-        let request = Request::get(path).body(Body::empty());
+        let request = Request::get(path)
+            .extension(diwan_auth::Principal::unrestricted())
+            .body(Body::empty());
         let request = request.map_err(|error| error.to_string())?;
         let response = match http.clone().operator().oneshot(request).await {
             Ok(response) => response,

@@ -16,11 +16,11 @@ use axum::extract::Request;
 use axum::{Router, middleware};
 use diwan::trace::SpanContext;
 use diwan_archive::Status;
+use diwan_auth::{Login, PasswordFile};
 use diwan_meter::Readings;
 use diwan_runtime::{GroupOptions, NodeHandle};
 use diwan_saga::engine;
 use diwan_saga::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
-use diwan_tx::edge::Users;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -28,7 +28,6 @@ use super::command::Operator;
 use super::config::{ConfigError, role_section, within};
 use super::current::{Groups, current};
 use super::group::{opened, proposer};
-use super::login::{Login, Store, logged_in};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::users;
 use super::{ServeError, io};
@@ -75,7 +74,7 @@ role_section! { saga: Saga {
 #[derive(Debug)]
 struct Config {
     table: Saga,
-    users: Users,
+    users: PasswordFile,
 }
 
 fn router(hosts: &Hosts) -> Router {
@@ -184,13 +183,11 @@ impl Config {
         tokio::spawn(know_java(hosts.clone(), participants.clone()));
         let questions = middleware::from_fn_with_state(groups, current);
         let addr = self.table.listen;
-        let store = self.table.login.then(|| Store::new(&own.users));
-        let login = Login::new("saga.users_file", self.users, store);
-        if !addr.ip().is_loopback() && !login.is_on() {
+        let login = Login::new(self.users, self.table.login.then(|| own.users.clone()));
+        if !addr.ip().is_loopback() && !login.is_enabled() {
             tracing::warn!(listen = %addr, "whoever reaches this port starts sagas and decides about them: set saga.login, or name users in saga.users_file");
         }
-        let login = middleware::from_fn_with_state(login, logged_in);
-        let router = router(&hosts).layer(questions).layer(login);
+        let router = login.require_by_method(router(&hosts).layer(questions));
         let served = own.http.serve(addr, router).await;
         served.map_err(io(format!(
             "sagas at {addr} (saga.listen; --no-saga if this node is to run none)"

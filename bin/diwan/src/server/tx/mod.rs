@@ -13,11 +13,12 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use diwan_archive::Status;
+use diwan_auth::{Login, PasswordFile};
 use diwan_host::SubmitError;
 use diwan_log::ProposalError;
 use diwan_meter::Readings;
 use diwan_runtime::{GroupOptions, NodeHandle};
-use diwan_tx::edge::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS, Users};
+use diwan_tx::edge::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
 use diwan_tx::state::{self, Coordinator, Shared, Signal};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
@@ -26,7 +27,6 @@ use super::command::Operator;
 use super::config::{ConfigError, role_section};
 use super::current::{Groups, current};
 use super::group::{advertised, caller, members, opened, watch_members};
-use super::login::Store;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::users;
 use super::{ServeError, io};
@@ -63,7 +63,7 @@ role_section! { tx: Tx {
 #[derive(Debug)]
 struct Config {
     table: Tx,
-    users: Users,
+    users: PasswordFile,
 }
 
 fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
@@ -146,11 +146,8 @@ impl Config {
             }),
         );
         let questions = middleware::from_fn_with_state(Groups::new(node, &[GROUP]), ask_console);
-        let others = table.login.then(|| Arc::new(Store::new(&own.users)) as _);
-        let console = coordinator
-            .clone()
-            .console(users, others, diwan_runtime::random)
-            .layer(questions);
+        let login = Login::new(users, table.login.then(|| own.users.clone()));
+        let console = coordinator.clone().console(login).layer(questions);
         let served = own.http.serve(http, console).await;
         own.ports
             .served("coordinator over HTTP", ("tx.http", http), served)?;

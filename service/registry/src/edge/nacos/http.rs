@@ -10,7 +10,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, put};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use diwan_auth::{Principal, Writable};
 use diwan_nacos::{Code, Failure, Instance, Parameters};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ const SILENCE: Duration = Duration::from_secs(30);
 pub(super) type Beating = BTreeMap<(ServiceName, String), (ConnectionId, Instant)>;
 
 impl Http {
-    /// Nacos' open API for services.
+    /// Returns Nacos' naming API. Each request needs its caller's [`Principal`] as an extension.
     pub fn nacos(self) -> Router {
         let instance = get(find).post(register).put(register).delete(deregister);
         let list = get(list);
@@ -108,9 +109,15 @@ fn instance(parameters: &Parameters) -> Result<Instance, Failure> {
 }
 
 impl Http {
-    async fn take(&self, uri: &Uri, body: &Bytes, stays: bool) -> Result<(), Failure> {
+    async fn take(
+        &self,
+        caller: &Principal,
+        uri: &Uri,
+        body: &Bytes,
+        stays: bool,
+    ) -> Result<(), Failure> {
         let parameters = Parameters::new(uri.query(), body);
-        let (name, instance) = (name(&parameters)?, instance(&parameters)?);
+        let (name, instance) = (name(&parameters)?.writable(caller)?, instance(&parameters)?);
         if !instance.ephemeral {
             return self.keep(&name, &instance, stays).await;
         }
@@ -128,9 +135,9 @@ impl Http {
 
     /// Extends the lease of an instance without changing it. Returns false if this node does not
     /// have the instance, in which case the client registers it again.
-    async fn renew(&self, parameters: &Parameters) -> Result<bool, Failure> {
+    async fn renew(&self, caller: &Principal, parameters: &Parameters) -> Result<bool, Failure> {
         let key = (
-            name(parameters)?.to_service(),
+            name(parameters)?.writable(caller)?.to_service(),
             names::id(&instance(parameters)?),
         );
         let renewed = self.registry.ask(move |edge| {
@@ -142,9 +149,9 @@ impl Http {
         renewed.await.ok_or_else(stopped)
     }
 
-    async fn info(&self, uri: &Uri) -> Result<Value, Failure> {
+    async fn info(&self, caller: &Principal, uri: &Uri) -> Result<Value, Failure> {
         let parameters = Parameters::new(uri.query(), &[]);
-        let name = name(&parameters)?;
+        let name = name(&parameters)?.readable(caller)?;
         let asked = name.clone();
         let clusters = parameters
             .any(["clusters", "clusterName", "cluster"])
@@ -172,7 +179,7 @@ impl Http {
 
 impl Edge {
     /// An instance is alive.
-    fn beats(self: &Rc<Self>, name: &Name, instance: Instance) -> Result<(), Failure> {
+    fn beats(self: &Rc<Self>, name: &Writable<Name>, instance: Instance) -> Result<(), Failure> {
         let key = (name.to_service(), names::id(&instance));
         let known = self.nacos.borrow().beating.get(&key).copied();
         let connection = known.map_or_else(
@@ -233,6 +240,7 @@ fn flat(result: Result<(), Failure>) -> Response {
 fn refused(failure: &Failure) -> Response {
     let status = match failure.code {
         Code::BadParameter => StatusCode::BAD_REQUEST,
+        Code::Forbidden => StatusCode::FORBIDDEN,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, failure.message.clone()).into_response()
@@ -243,7 +251,7 @@ fn enveloped(result: Result<Value, Failure>) -> Response {
         Ok(data) => Json(json!({ "code": 0, "message": "success", "data": data })).into_response(),
         Err(failure) => {
             let status = refused(&failure).status();
-            let code = if status == StatusCode::BAD_REQUEST {
+            let code = if status.is_client_error() {
                 10001
             } else {
                 30000
@@ -257,25 +265,49 @@ fn enveloped(result: Result<Value, Failure>) -> Response {
     }
 }
 
-async fn register(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
-    flat(http.take(&uri, &body, true).await)
+async fn register(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    flat(http.take(&caller, &uri, &body, true).await)
 }
 
-async fn deregister(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
-    flat(http.take(&uri, &body, false).await)
+async fn deregister(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    flat(http.take(&caller, &uri, &body, false).await)
 }
 
-async fn register_enveloped(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
-    enveloped(http.take(&uri, &body, true).await.map(|()| "ok".into()))
+async fn register_enveloped(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    enveloped(
+        http.take(&caller, &uri, &body, true)
+            .await
+            .map(|()| "ok".into()),
+    )
 }
 
 /// With `heartBeat=true` the request carries no weight or metadata and must not overwrite them.
 /// Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/controllers/v3/InstanceOpenApiController.java
-async fn register_or_renew(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
+async fn register_or_renew(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     match parameters.get("heartBeat").to_ascii_lowercase().as_str() {
-        "" | "false" => register_enveloped(State(http), uri, body).await,
-        "true" => match http.renew(&parameters).await {
+        "" | "false" => register_enveloped(State(http), caller, uri, body).await,
+        "true" => match http.renew(&caller, &parameters).await {
             Ok(false) => {
                 let missing =
                     json!({ "code": 21003, "message": "instance not found", "data": null });
@@ -290,27 +322,40 @@ async fn register_or_renew(State(http): State<Http>, uri: Uri, body: Bytes) -> R
     }
 }
 
-async fn deregister_enveloped(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
-    enveloped(http.take(&uri, &body, false).await.map(|()| "ok".into()))
+async fn deregister_enveloped(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    enveloped(
+        http.take(&caller, &uri, &body, false)
+            .await
+            .map(|()| "ok".into()),
+    )
 }
 
-async fn list(State(http): State<Http>, uri: Uri) -> Response {
-    match http.info(&uri).await {
+async fn list(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) -> Response {
+    match http.info(&caller, &uri).await {
         Ok(info) => Json(info).into_response(),
         Err(failure) => refused(&failure),
     }
 }
 
-async fn list_enveloped(State(http): State<Http>, uri: Uri) -> Response {
-    enveloped(http.info(&uri).await)
+async fn list_enveloped(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+) -> Response {
+    enveloped(http.info(&caller, &uri).await)
 }
 
 /// One instance of a service.
-async fn find(State(http): State<Http>, uri: Uri) -> Response {
+async fn find(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) -> Response {
     let parameters = Parameters::new(uri.query(), &[]);
     let (ip, port) = (parameters.get("ip"), parameters.get("port"));
     let number: Option<u16> = port.parse().ok();
-    let info = match http.info(&uri).await {
+    let info = match http.info(&caller, &uri).await {
         Ok(info) => info,
         Err(failure) => return refused(&failure),
     };
@@ -324,13 +369,18 @@ async fn find(State(http): State<Http>, uri: Uri) -> Response {
 }
 
 /// A client says that its instance is alive; one that is not known any more is registered again, from what the client says of it.
-async fn beat(State(http): State<Http>, uri: Uri, body: Bytes) -> Response {
+async fn beat(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let is_registered = async {
-        let name = name(&parameters)?;
+        let name = name(&parameters)?.writable(&caller)?;
         // A beat without a description must not reset the instance's weight and metadata.
         if parameters.get("beat").is_empty() {
-            return http.renew(&parameters).await;
+            return http.renew(&caller, &parameters).await;
         }
         let instance = described_instance(&parameters)?;
         let heard = http.registry.ask(move |edge| edge.beats(&name, instance));

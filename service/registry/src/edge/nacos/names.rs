@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_nacos::Instance;
+use diwan_auth::{Denied, Principal, Readable, Resource, Scope, Writable};
+use diwan_nacos::{Code, Failure, Instance};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use crate::state::ServiceName;
@@ -46,15 +47,47 @@ pub struct Name {
     pub service: String,
 }
 
-pub(super) fn namespace(text: &str) -> &str {
+fn namespace(text: &str) -> &str {
     if text == "public" { "" } else { text }
 }
 
-pub(super) fn group(text: &str) -> &str {
+fn group(text: &str) -> &str {
     if text.is_empty() { DEFAULT_GROUP } else { text }
 }
 
+impl Resource for Name {
+    fn scope(&self) -> Scope<'_> {
+        // SOFARegistry has its own name for `public`.
+        let is_public = self.namespace == "DEFAULT_INSTANCE_ID";
+        Scope::Group {
+            namespace: if is_public { "" } else { &self.namespace },
+            group: &self.group,
+        }
+    }
+}
+
+fn forbidden(denied: Denied) -> Failure {
+    Failure::new(Code::Forbidden, denied)
+}
+
 impl Name {
+    /// Authorises reading this service. Without a service name, it authorises listing the group.
+    pub(super) fn readable(self, caller: &Principal) -> Result<Readable<Self>, Failure> {
+        caller.read(self).map_err(forbidden)
+    }
+
+    /// Authorises changing this service or its instances.
+    pub(super) fn writable(self, caller: &Principal) -> Result<Writable<Self>, Failure> {
+        let name = caller.write(self).map_err(forbidden)?;
+        // The log stores the name as one string. It must not be read back as another namespace's.
+        let service = name.to_service();
+        if ServiceName::parse(&service.to_string()) != service {
+            let why = "a namespace or service name must not contain #@#";
+            return Err(Failure::new(Code::BadParameter, why));
+        }
+        Ok(name)
+    }
+
     /// What a client says; the group may stand in the service's name, `group@@service`.
     pub fn new(asked_namespace: &str, asked_group: &str, service: &str) -> Self {
         let (asked_group, service) = service.split_once("@@").unwrap_or((asked_group, service));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use diwan_auth::Writable;
 use diwan_nacos::{Code, Failure, Instance};
 use diwan_registry_wire::DataBox;
 
@@ -40,7 +41,7 @@ impl Http {
     /// Keeps an instance, or forgets it.
     pub(super) async fn keep(
         &self,
-        name: &Name,
+        name: &Writable<Name>,
         instance: &Instance,
         stays: bool,
     ) -> Result<(), Failure> {

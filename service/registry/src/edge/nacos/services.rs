@@ -11,7 +11,8 @@ use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use diwan_auth::{Principal, Readable, Writable};
 use diwan_nacos::{Code, Failure, Parameters};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -70,6 +71,10 @@ impl From<Failure> for Refused {
     fn from(failure: Failure) -> Self {
         match failure.code {
             Code::BadParameter => Self::new(20002, "parameter validate error", failure.message),
+            Code::Forbidden => Self {
+                status: StatusCode::FORBIDDEN,
+                ..Self::new(10001, "access denied", failure.message)
+            },
             _ => Self {
                 status: StatusCode::INTERNAL_SERVER_ERROR,
                 ..Self::new(30000, "server error", failure.message)
@@ -148,10 +153,21 @@ fn about(parameters: &Parameters) -> Result<About, Refused> {
     })
 }
 
-async fn service(State(http): State<Http>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn service(
+    State(http): State<Http>,
+    caller: Extension<Principal>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let done = async {
         let name = http::name(&parameters)?;
+        let is_read = matches!(method, Method::GET | Method::HEAD);
+        let writable = (!is_read)
+            .then(|| name.clone().writable(&caller))
+            .transpose()?;
+        let name = name.readable(&caller)?;
         let is_usual = |it: char| !it.is_control() && !it.is_whitespace();
         if name.service.len() > NAME_BYTES_MAX || !name.service.chars().all(is_usual) {
             let why = format!("a service's name has up to {NAME_BYTES_MAX} bytes, without spaces");
@@ -161,11 +177,11 @@ async fn service(State(http): State<Http>, method: Method, uri: Uri, body: Bytes
         let known = http.registry.ask(move |edge| edge.service(&asked)).await;
         let stopped = || Failure::new(Code::ServerError, "the registry has stopped");
         let known = known.ok_or_else(stopped)?;
+        let Some(name) = writable else {
+            let (about, clusters) = known.ok_or_else(|| Refused::missing(&name))?;
+            return Ok(detail(&name, &about, &clusters, is_first(&uri)));
+        };
         let new = match (method, known) {
-            (Method::GET, known) => {
-                let (said, clusters) = known.ok_or_else(|| Refused::missing(&name))?;
-                return Ok(detail(&name, &said, &clusters, is_first(&uri)));
-            }
             (Method::POST, Some(_)) => {
                 let why = format!("specified service {} already exists!", full_name(&name));
                 return Err(Refused::new(21007, "service already exist", why));
@@ -215,20 +231,25 @@ fn detail(name: &Name, about: &About, clusters: &BTreeSet<String>, is_first: boo
     detail
 }
 
-async fn list(State(http): State<Http>, uri: Uri) -> Response {
+async fn list(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) -> Response {
     let parameters = Parameters::new(uri.query(), &[]);
     let number = |name: &str, or: usize| parameters.get(name).parse().unwrap_or(or);
     let (page, size) = match is_first(&uri) {
         true => (number("pageNo", 1), number("pageSize", 10)),
         false => (number("pageNo", 1), number("pageSize", 20).min(PAGE_MAX)),
     };
-    let (namespace, group) = (
-        parameters.get("namespaceId").to_owned(),
-        parameters.get("groupName").to_owned(),
+    let group = Name::new(
+        parameters.get("namespaceId"),
+        parameters.get("groupName"),
+        "",
     );
+    let group = match group.readable(&caller) {
+        Ok(group) => group,
+        Err(failure) => return answer(&uri, Err(failure.into())),
+    };
     let names = http
         .registry
-        .ask(move |edge| edge.nacos_services(&namespace, &group))
+        .ask(move |edge| edge.nacos_services(&group))
         .await;
     let names = names.unwrap_or_default();
     let skipped = page.saturating_sub(1).saturating_mul(size);
@@ -239,7 +260,7 @@ async fn list(State(http): State<Http>, uri: Uri) -> Response {
 
 impl Http {
     /// Says something of a service, or that there is none.
-    async fn describe(&self, name: &Name, about: Option<About>) -> Result<(), Failure> {
+    async fn describe(&self, name: &Writable<Name>, about: Option<About>) -> Result<(), Failure> {
         let service = name.to_service();
         let setting = ServiceName {
             data_id: service.to_string(),
@@ -266,7 +287,7 @@ impl Http {
 
 impl Edge {
     /// What is said of a service, and the clusters in which it has instances. None if there is no such service.
-    fn service(&self, name: &Name) -> Option<(About, BTreeSet<String>)> {
+    fn service(&self, name: &Readable<Name>) -> Option<(About, BTreeSet<String>)> {
         let hosts = self.nacos_info(name, "").hosts.into_iter();
         let clusters: BTreeSet<String> = hosts.map(|host| host.cluster_name).collect();
         let nacos = self.nacos.borrow();

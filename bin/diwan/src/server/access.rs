@@ -1,0 +1,121 @@
+//! Authorisation of the admin API, and the check that keeps foreign web pages off a port.
+
+use axum::Extension;
+use axum::extract::{Query, Request, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::middleware::Next;
+use axum::response::Response;
+use diwan_auth::{BrowserPolicy, Denied, Principal, Role, json_rejection};
+
+/// The policy of a port that only loopback protects and whose GET requests change nothing.
+pub(super) const LOCAL_ONLY: BrowserPolicy = BrowserPolicy {
+    serves_pages: true,
+    loopback_only: true,
+};
+
+/// Prefixes of the routes that only an administrator may use.
+const SECRET: [&str; 5] = [
+    "/audit",
+    "/backup",
+    "/config/v1/access-keys",
+    "/config/v1/message-keys",
+    "/config/v1/users",
+];
+
+/// Prefixes of the routes on which only an administrator may make changes.
+const CLUSTER: [&str; 5] = [
+    "/clock/",
+    "/cluster/",
+    "/meta/",
+    "/raft/",
+    "/registry/v1/keys",
+];
+
+/// Routes that a viewer with namespaces may read. They have no application data, or their handlers
+/// authorise each name. The same holds for the routes below `/config/v1/items/`.
+const NAMESPACED: [&str; 11] = [
+    "/",
+    "/cluster",
+    "/config/v1/items",
+    "/console.js",
+    "/livez",
+    "/readyz",
+    "/registry/v1/instances",
+    "/registry/v1/push-history",
+    "/registry/v1/services",
+    "/registry/v1/subscribers",
+    "/watch",
+];
+
+/// Rejects requests that a foreign web page makes through a browser.
+pub(super) async fn reject_foreign_pages(
+    State(policy): State<BrowserPolicy>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match policy.check(&request) {
+        Ok(()) => next.run(request).await,
+        Err(error) => json_rejection(StatusCode::FORBIDDEN, &error.to_string()),
+    }
+}
+
+/// Rejects a request to the admin API that its caller's role does not allow.
+pub(super) async fn authorize(
+    Extension(caller): Extension<Principal>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match check(&caller, request.method(), request.uri()) {
+        Ok(()) => next.run(request).await,
+        Err(denied) => json_rejection(StatusCode::FORBIDDEN, &denied.to_string()),
+    }
+}
+
+fn check(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
+    let (role, path) = (required_role(method, uri), uri.path());
+    let is_namespaced = NAMESPACED.contains(&path) || path.starts_with("/config/v1/items/");
+    if role == Role::Viewer && is_namespaced && caller.role().is_some() {
+        return Ok(());
+    }
+    caller.require(role)
+}
+
+fn required_role(method: &Method, uri: &Uri) -> Role {
+    let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| uri.path().starts_with(prefix));
+    let role = Role::for_method(method);
+    if is_in(&SECRET) || role > Role::Viewer && is_in(&CLUSTER) {
+        return Role::Admin;
+    }
+    if uri.path() != "/watch" {
+        return role;
+    }
+    // Each watched path is authorised again. Checking here rejects the whole stream at once.
+    let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).unwrap_or_default();
+    let watched = pairs.iter().filter_map(|(_, path)| path.parse().ok());
+    watched
+        .map(|uri| required_role(&Method::GET, &uri))
+        .fold(role, Role::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watching_needs_the_highest_role_of_the_watched_paths() {
+        for (uri, role) in [
+            ("/watch?path=/cluster&path=/job/v1/jobs", Role::Viewer),
+            (
+                "/watch?path=%2Fconfig%2Fv1%2Fusers&path=/cluster",
+                Role::Admin,
+            ),
+            ("/watch?path=http://x/audit", Role::Admin),
+        ] {
+            assert_eq!(
+                required_role(&Method::GET, &uri.parse().unwrap()),
+                role,
+                "{uri}"
+            );
+        }
+    }
+}

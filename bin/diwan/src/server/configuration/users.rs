@@ -1,0 +1,61 @@
+//! The users in the `config` log, which also runs for them on a node that serves no configuration.
+
+use std::time::Duration;
+
+use axum::Router;
+use diwan_config::edge::Configuration;
+use diwan_config::state::Configs;
+use diwan_meter::Readings;
+
+use super::GROUP;
+use crate::server::ServeError;
+use crate::server::role::{Node, Prepared, RoleConfig, Running, Task};
+
+/// Interval of the warning that the log has no leader yet.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Waits until this node's copy of the log is current, and then enables logins on all ports.
+pub(super) async fn load(node: &Node, configuration: &Configuration) {
+    // An outdated copy could lack values, or still have a user who was removed.
+    while !configuration.read(WARNING_INTERVAL).await {
+        tracing::warn!("configurations wait for a leader of the group `{GROUP}`");
+    }
+    node.users.attach(configuration.user_store());
+}
+
+/// Returns the role for a node that has `--no-config` and a login. It opens no ports.
+pub(in crate::server) fn users_only() -> Box<dyn RoleConfig> {
+    Box::new(UsersOnly)
+}
+
+#[derive(Debug)]
+struct UsersOnly;
+
+impl RoleConfig for UsersOnly {
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
+    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
+        node.host(GROUP, Configs::default(), |node, options| async move {
+            let configuration = Configuration::start(options, true, None);
+            load(&node, &configuration).await;
+            Ok(RunningUsers(configuration))
+        })
+    }
+}
+
+struct RunningUsers(Configuration);
+
+impl Running for RunningUsers {
+    fn routes(&self) -> Router {
+        self.0.clone().user_routes().fallback(async || {
+            let why = "this node is not a configuration service; it stores only the users";
+            diwan_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, why)
+        })
+    }
+
+    fn metrics<'a>(&'a self, _: &'a Readings) -> Task<'a, ()> {
+        Box::pin(async {})
+    }
+}

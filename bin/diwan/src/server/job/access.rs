@@ -1,0 +1,66 @@
+//! Decides who may manage jobs on the executors' port.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use diwan_auth::{
+    AuthError, Authenticator, Login, Role, bearer_token, constant_time_eq, json_rejection,
+};
+use diwan_scheduler::edge::TOKEN;
+
+use super::Config;
+use crate::server::access::{LOCAL_ONLY, reject_foreign_pages};
+
+#[derive(Clone)]
+struct Access {
+    login: Login,
+    /// The executors' token, or an empty string.
+    token: Arc<str>,
+    token_manages_jobs: bool,
+}
+
+/// Protects the job management routes as the settings specify.
+pub(super) fn guard(routes: Router, settings: &Config, users: &Authenticator) -> Router {
+    let access = Access {
+        login: Login::shared(users, settings.login),
+        token: settings.access_token.as_str().into(),
+        token_manages_jobs: settings.token_manages_jobs,
+    };
+    let routes = routes.layer(from_fn_with_state(access, check));
+    if settings.access_token.is_empty() {
+        return routes.layer(from_fn_with_state(LOCAL_ONLY, reject_foreign_pages));
+    }
+    routes
+}
+
+impl Access {
+    fn has_token(&self, headers: &HeaderMap) -> bool {
+        let own = headers.get(TOKEN).and_then(|value| value.to_str().ok());
+        let mut sent = own.into_iter().chain(bearer_token(headers));
+        !self.token.is_empty() && sent.any(|sent| constant_time_eq(sent, &*self.token))
+    }
+}
+
+async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
+    if access.has_token(request.headers()) {
+        if access.token_manages_jobs {
+            return next.run(request).await;
+        }
+        let why = "the executors' token may not manage jobs (job.token_manages_jobs = false); \
+                   log in as a user (job.login), or use the admin port";
+        return json_rejection(StatusCode::FORBIDDEN, why);
+    }
+    if !access.login.is_enabled() && !access.token.is_empty() {
+        AuthError::InvalidToken.counted();
+        return json_rejection(StatusCode::UNAUTHORIZED, "the access token is wrong");
+    }
+    let role = Role::for_method(request.method());
+    access
+        .login
+        .admit(role, json_rejection, request, next)
+        .await
+}

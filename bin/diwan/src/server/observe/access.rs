@@ -1,0 +1,108 @@
+//! Access to the trace and metric ports: a shared token for writing, and a login for reading.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse as _, Response};
+use diwan_auth::{
+    AuthError, Authenticator, Login, Role, bearer_token, constant_time_eq, json_rejection,
+};
+
+use super::Config;
+use crate::server::config::ConfigError;
+use crate::server::security::secret;
+
+const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=1_024;
+/// Clients read these routes to find out whether the server is up.
+const HEALTH_PATHS: [&str; 2] = ["/health", "/datas"];
+/// The header for the token in SOFALookout's gateway.
+const LOOKOUT_TOKEN: &str = "x-lookout-token";
+/// The gRPC status `UNAUTHENTICATED`.
+const GRPC_UNAUTHENTICATED: &str = "16";
+
+/// Reads `observe.write_token_file`.
+pub(super) fn write_token(settings: &Config) -> Result<Option<Arc<str>>, ConfigError> {
+    let (key, Some(path)) = ("observe.write_token_file", &settings.write_token_file) else {
+        return Ok(None);
+    };
+    let content = secret(key, path, 2 * *TOKEN_BYTES.end() as u64)?;
+    let content = String::from_utf8_lossy(&content);
+    let token = content.trim_start_matches('\u{feff}').trim();
+    if !TOKEN_BYTES.contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(ConfigError(format!(
+            "{key} = {path:?}: a token has 16 to 1,024 visible ASCII characters; create one with `openssl rand -hex 32`"
+        )));
+    }
+    Ok(Some(token.into()))
+}
+
+#[derive(Clone)]
+pub(super) struct Access {
+    readers: Login,
+    write_token: Option<Arc<str>>,
+}
+
+impl Access {
+    pub(super) fn new(settings: &Config, users: &Authenticator) -> Result<Self, ConfigError> {
+        let write_token = write_token(settings)?;
+        if let Some(token) = &write_token {
+            // The node sends its own spans to its OTLP port.
+            diwan::trace::set_token(token);
+        }
+        Ok(Self {
+            readers: Login::shared(users, settings.login),
+            write_token,
+        })
+    }
+
+    /// Returns a router that needs the login for GET and HEAD, and the token for other methods.
+    pub(super) fn guard(&self, router: Router) -> Router {
+        router.layer(from_fn_with_state(self.clone(), check))
+    }
+
+    fn check_writer(&self, headers: &HeaderMap) -> Result<(), AuthError> {
+        let Some(token) = &self.write_token else {
+            return Ok(());
+        };
+        let sent = bearer_token(headers).or_else(|| headers.get(LOOKOUT_TOKEN)?.to_str().ok());
+        match sent {
+            None => Err(AuthError::Missing),
+            Some(sent) if constant_time_eq(sent, &**token) => Ok(()),
+            Some(sent) if sent.len() > *TOKEN_BYTES.end() => {
+                Err(AuthError::OversizedToken.counted())
+            }
+            Some(_) => Err(AuthError::InvalidToken.counted()),
+        }
+    }
+}
+
+async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
+    if matches!(*request.method(), Method::GET | Method::HEAD) {
+        if HEALTH_PATHS.contains(&request.uri().path()) {
+            return next.run(request).await;
+        }
+        return access
+            .readers
+            .admit(Role::Viewer, json_rejection, request, next)
+            .await;
+    }
+    let Err(error) = access.check_writer(request.headers()) else {
+        return next.run(request).await;
+    };
+    let why =
+        format!("{error}: send the header Authorization: Bearer TOKEN (observe.write_token_file)");
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        let headers = [
+            ("content-type", "application/grpc"),
+            ("grpc-status", GRPC_UNAUTHENTICATED),
+            ("grpc-message", &why),
+        ];
+        return (headers, ()).into_response();
+    }
+    let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+    (challenge, json_rejection(StatusCode::UNAUTHORIZED, &why)).into_response()
+}

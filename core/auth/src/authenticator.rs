@@ -1,0 +1,197 @@
+//! Logins and logouts of the users that all nodes share.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ring::hmac;
+use tokio::sync::SetOnce;
+
+use crate::password::{Throttle, failed_login};
+use crate::token::{self, TOKEN_BYTES_MAX};
+use crate::{AuthError, Principal, Role, UserChange, Users, random_bytes, random_token};
+
+/// Maximum number of cached credentials. A full cache is emptied.
+const CACHED_MAX: usize = 10_000;
+/// Maximum length of a name from an identity provider. It keeps a token below its size limit.
+const EXTERNAL_NAME_BYTES_MAX: usize = 256;
+
+/// A future that a trait object returns.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A change of users was not stored, or its outcome is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct StoreError(pub String);
+
+/// The replicated storage of [`Users`].
+pub trait UserStore: Send + Sync {
+    /// Returns this node's current copy. It is another allocation after every change.
+    fn users(&self) -> Arc<Users>;
+
+    /// Completes when [`users`](Self::users) no longer returns `known`.
+    fn changed<'a>(&'a self, known: &'a Arc<Users>) -> BoxFuture<'a, ()>;
+
+    /// Commits a change and waits until this node has applied it.
+    fn change(&self, change: UserChange) -> BoxFuture<'_, Result<(), StoreError>>;
+}
+
+/// Credentials that were verified against one version of the users.
+#[derive(Default)]
+struct Cache {
+    users: Arc<Users>,
+    /// The principal and the expiry time of each token.
+    tokens: HashMap<Box<str>, (Principal, u64)>,
+}
+
+#[derive(Default)]
+struct Inner {
+    store: SetOnce<Box<dyn UserStore>>,
+    throttle: Throttle,
+    cache: Mutex<Cache>,
+    /// The token that was issued for a name and password, by their keyed hash. Clients of HTTP's
+    /// Basic scheme send the password with every request, and checking it takes 20 ms.
+    basic: Mutex<HashMap<Vec<u8>, String>>,
+    basic_key: OnceLock<hmac::Key>,
+}
+
+/// Authenticates the users of a [`UserStore`]. All ports of a node share one. It is cheap to clone.
+#[derive(Clone, Default)]
+pub struct Authenticator(Arc<Inner>);
+
+fn now() -> u64 {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
+    since_1970.unwrap_or_default().as_secs()
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Authenticator {
+    /// Connects the store. Until then, every login fails with [`AuthError::Unavailable`].
+    pub fn attach(&self, store: impl UserStore + 'static) {
+        let is_first = self.0.store.set(Box::new(store)).is_ok();
+        debug_assert!(is_first, "a node has one user store");
+    }
+
+    /// Waits until the store is attached, and returns it.
+    pub async fn store(&self) -> &dyn UserStore {
+        &**self.0.store.wait().await
+    }
+
+    fn attached(&self) -> Result<&dyn UserStore, AuthError> {
+        let store = self.0.store.get().ok_or(AuthError::Unavailable)?;
+        Ok(&**store)
+    }
+
+    /// Checks a password and returns a token that is valid on all nodes.
+    ///
+    /// # Errors
+    /// The name or password is wrong. That failure is counted and delayed by a second.
+    pub async fn log_in(&self, name: &str, password: &str) -> Result<String, AuthError> {
+        let users = self.attached()?.users();
+        let hash = users.get(name).map(|user| user.password.as_str());
+        match (self.0.throttle.check(name, hash, password).await, hash) {
+            (true, Some(hash)) => Ok(token::issue(&users, name, hash, now())),
+            _ => Err(failed_login().await),
+        }
+    }
+
+    /// Returns a token for a user whom an identity provider has authenticated.
+    ///
+    /// # Errors
+    /// The name is invalid, the cluster has no leader, or not all nodes are upgraded.
+    pub async fn external_session(&self, name: &str, role: Role) -> Result<String, StoreError> {
+        if name.is_empty()
+            || name.len() > EXTERNAL_NAME_BYTES_MAX
+            || name.contains(char::is_control)
+        {
+            return Err(StoreError(format!(
+                "a user name must have 1 to {EXTERNAL_NAME_BYTES_MAX} bytes and no control characters"
+            )));
+        }
+        let store = self
+            .attached()
+            .map_err(|error| StoreError(error.to_string()))?;
+        let users = store.users();
+        if users.secret.is_empty() || !users.is_upgraded() {
+            store.change(UserChange::Secret(random_token())).await?;
+        }
+        Ok(token::issue_external(&store.users(), name, role, now()))
+    }
+
+    /// Revokes a token on all nodes. A token that is already invalid is ignored.
+    ///
+    /// # Errors
+    /// The cluster has no leader, or not all nodes are upgraded. The token may still be valid.
+    pub async fn log_out(&self, token: &str) -> Result<(), StoreError> {
+        let store = self
+            .attached()
+            .map_err(|error| StoreError(error.to_string()))?;
+        let Ok(claims) = token::verify(&store.users(), token, now()) else {
+            return Ok(());
+        };
+        let logout = UserChange::Logout {
+            name: claims.name,
+            token_id: claims.id,
+            expires: claims.expires,
+        };
+        store.change(logout).await
+    }
+
+    /// Returns the holder of a token.
+    ///
+    /// # Errors
+    /// The token is not valid. The failure is counted.
+    pub fn authenticate(&self, token: &str) -> Result<Principal, AuthError> {
+        self.holder(token).map_err(AuthError::counted)
+    }
+
+    fn holder(&self, token: &str) -> Result<Principal, AuthError> {
+        if token.is_empty() {
+            return Err(AuthError::Missing);
+        }
+        let (users, now) = (self.attached()?.users(), now());
+        let mut cache = lock(&self.0.cache);
+        if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_MAX {
+            cache.tokens.clear();
+            cache.users = users;
+        }
+        if token.len() <= TOKEN_BYTES_MAX
+            && let Some((principal, expires)) = cache.tokens.get(token)
+            && *expires > now
+        {
+            return Ok(principal.clone());
+        }
+        let claims = token::verify(&cache.users, token, now)?;
+        let principal = Principal::user(&claims.name, claims.user);
+        let cached = (principal.clone(), claims.expires);
+        cache.tokens.insert(token.into(), cached);
+        Ok(principal)
+    }
+
+    /// Authenticates a request that carries a name and a password.
+    pub(crate) async fn authenticate_basic(
+        &self,
+        name: &str,
+        password: &str,
+    ) -> Result<Principal, AuthError> {
+        let new_key = || hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
+        let key = self.0.basic_key.get_or_init(new_key);
+        let digest = hmac::sign(key, format!("{name}:{password}").as_bytes());
+        let cached = lock(&self.0.basic).get(digest.as_ref()).cloned();
+        if let Some(Ok(principal)) = cached.map(|token| self.holder(&token)) {
+            return Ok(principal);
+        }
+        let token = self.log_in(name, password).await?;
+        let principal = self.holder(&token)?;
+        let mut basic = lock(&self.0.basic);
+        if basic.len() >= CACHED_MAX {
+            basic.clear();
+        }
+        basic.insert(digest.as_ref().to_vec(), token);
+        Ok(principal)
+    }
+}

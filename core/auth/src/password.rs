@@ -1,0 +1,120 @@
+//! Password hashes, and the throttle that limits how fast they can be guessed.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use argon2::Argon2;
+use argon2::password_hash::{PasswordHash, PasswordHasher as _, PasswordVerifier as _, SaltString};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{AuthError, random_bytes};
+
+/// Maximum number of concurrent password checks. Each takes 19 MiB and about 20 ms.
+const CHECKS_MAX: usize = 4;
+/// Maximum number of concurrent password checks for one user.
+const CHECKS_PER_USER_MAX: usize = 2;
+/// The response to a wrong password is delayed by this long.
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
+
+/// Returns the Argon2id hash of a password in PHC format. It blocks for about 20 ms.
+///
+/// # Panics
+/// Panics if the password is longer than 4 GiB.
+pub fn hash_password(password: &str) -> String {
+    let salt = SaltString::encode_b64(&random_bytes::<16>()).expect("16 bytes are a valid salt");
+    let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
+    hash.expect("the password is within Argon2's limit")
+        .to_string()
+}
+
+fn is_password(hash: &str, password: &str) -> bool {
+    PasswordHash::new(hash).is_ok_and(|hash| {
+        Argon2::default()
+            .verify_password(password.as_bytes(), &hash)
+            .is_ok()
+    })
+}
+
+/// Counts a failed login and delays its response.
+pub(crate) async fn failed_login() -> AuthError {
+    let error = AuthError::WrongPassword.counted();
+    tokio::time::sleep(FAILURE_DELAY).await;
+    error
+}
+
+/// Schedules password checks. Each user has a queue, and all unknown names share one, so guessing
+/// delays only the logins of the attacked user.
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    all: Arc<Semaphore>,
+    queues: Mutex<HashMap<String, Arc<Semaphore>>>,
+}
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Self {
+            all: Arc::new(Semaphore::new(CHECKS_MAX)),
+            queues: Mutex::default(),
+        }
+    }
+}
+
+impl Throttle {
+    /// Checks a password against `hash`, which is `None` for an unknown user.
+    pub(crate) async fn check(&self, name: &str, hash: Option<&str>, password: &str) -> bool {
+        let permits = self.acquire(hash.map_or("", |_| name)).await;
+        let (hash, password) = (hash.map(str::to_owned), password.to_owned());
+        let check = tokio::task::spawn_blocking(move || {
+            let _permits = permits;
+            let Some(hash) = hash else {
+                // The response time must not reveal which users exist.
+                hash_password(&password);
+                return false;
+            };
+            is_password(&hash, &password)
+        });
+        check.await.unwrap_or(false)
+    }
+
+    async fn acquire(&self, name: &str) -> [Option<OwnedSemaphorePermit>; 2] {
+        let queue = {
+            let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+            let new = || Arc::new(Semaphore::new(CHECKS_PER_USER_MAX));
+            queues.entry(name.to_owned()).or_insert_with(new).clone()
+        };
+        let own = queue.acquire_owned().await.ok();
+        [own, self.all.clone().acquire_owned().await.ok()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_matches_only_its_password() {
+        let hash = hash_password("secret");
+        assert!(hash.starts_with("$argon2id$") && !hash.contains("secret"));
+        assert!(is_password(&hash, "secret") && !is_password(&hash, "Secret"));
+        assert!(!is_password("", "") && !is_password("none", "none"));
+    }
+
+    #[test]
+    fn a_thousand_guesses_do_not_delay_another_user() {
+        let throttle = Throttle::default();
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut checks: Vec<_> = ["ann"; 1_000]
+            .into_iter()
+            .chain(["bob"])
+            .map(|name| Box::pin(throttle.acquire(name)))
+            .collect();
+        let polled: Vec<_> = checks
+            .iter_mut()
+            .map(|check| check.as_mut().poll(&mut context))
+            .collect();
+        let started = (0..polled.len()).filter(|index| polled[*index].is_ready());
+        assert_eq!(started.collect::<Vec<_>>(), [0, 1, 1_000]);
+    }
+}

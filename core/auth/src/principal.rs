@@ -1,0 +1,274 @@
+//! The authenticated caller of a request, and the permits that prove its authorisation.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::users::ANY;
+use crate::{Grant, Role, User};
+
+/// The part of a cluster that an operation touches. The empty namespace is `public`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope<'a> {
+    /// One group of a namespace.
+    Group {
+        /// The namespace.
+        namespace: &'a str,
+        /// The group.
+        group: &'a str,
+    },
+    /// All groups of a namespace.
+    Namespace(&'a str),
+    /// Users and keys. Only an administrator may read or change them.
+    Users,
+}
+
+impl fmt::Display for Scope<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (namespace, group) = match *self {
+            Self::Group { namespace, group } => (namespace, group),
+            Self::Namespace(namespace) => (namespace, ANY),
+            Self::Users => return out.write_str("users and keys"),
+        };
+        match namespace {
+            "" => write!(out, "public/{group:.128}"),
+            namespace => write!(out, "{namespace:.128}/{group:.128}"),
+        }
+    }
+}
+
+/// A parsed name or command whose access is controlled.
+pub trait Resource {
+    /// Returns the scope for which the caller needs a permission.
+    fn scope(&self) -> Scope<'_>;
+}
+
+impl Resource for Scope<'_> {
+    fn scope(&self) -> Scope<'_> {
+        *self
+    }
+}
+
+impl<R: Resource> Resource for &R {
+    fn scope(&self) -> Scope<'_> {
+        (**self).scope()
+    }
+}
+
+/// A resource that the caller may read. Only [`Principal::read`] creates one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Readable<R>(R);
+
+impl<R> Deref for Readable<R> {
+    type Target = R;
+
+    fn deref(&self) -> &R {
+        &self.0
+    }
+}
+
+impl<R> Borrow<R> for Readable<R> {
+    fn borrow(&self) -> &R {
+        &self.0
+    }
+}
+
+/// A resource that the caller may change and read. Only [`Principal::write`] creates one.
+#[derive(Clone, Debug)]
+pub struct Writable<R>(Readable<R>);
+
+impl<R> Writable<R> {
+    /// Returns the resource.
+    pub fn into_inner(self) -> R {
+        self.0.0
+    }
+}
+
+impl<R> Deref for Writable<R> {
+    type Target = Readable<R>;
+
+    fn deref(&self) -> &Readable<R> {
+        &self.0
+    }
+}
+
+/// The caller is authenticated but lacks a permission.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("authorization failed: {name} {reason}")]
+pub struct Denied {
+    name: String,
+    reason: String,
+}
+
+/// An authenticated caller. It is cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Principal(Option<Arc<(String, User)>>);
+
+impl Principal {
+    /// Returns the caller of a port without a login, which may do everything.
+    pub fn unrestricted() -> Self {
+        Self(None)
+    }
+
+    /// Returns an Apollo application, which may read its own namespace and `public`.
+    pub fn application(id: &str) -> Self {
+        let grant = |namespace: &str| Grant {
+            namespace: namespace.to_owned(),
+            group: ANY.to_owned(),
+            writes: false,
+        };
+        let user = User {
+            grants: ["", id]
+                .into_iter()
+                .filter(|id| *id != ANY)
+                .map(grant)
+                .collect(),
+            ..User::default()
+        };
+        Self::user(id, user)
+    }
+
+    pub(crate) fn user(name: &str, mut user: User) -> Self {
+        // A principal may appear in a log.
+        user.password.clear();
+        Self(Some(Arc::new((name.to_owned(), user))))
+    }
+
+    /// Returns the user's name, or `None` on a port without a login.
+    pub fn name(&self) -> Option<&str> {
+        self.0.as_deref().map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the caller's role. A viewer may still be limited to [namespaces](Self::namespaces).
+    pub fn role(&self) -> Option<Role> {
+        self.0
+            .as_deref()
+            .map_or(Some(Role::Admin), |(_, user)| user.role())
+    }
+
+    /// Returns the namespaces to which a viewer is limited, or nothing for any other caller.
+    pub fn namespaces(&self) -> impl Iterator<Item = &str> {
+        let namespaces = self.0.iter().flat_map(|named| &named.1.namespaces);
+        namespaces.map(String::as_str)
+    }
+
+    /// Checks that the caller has `role` in the whole cluster.
+    ///
+    /// # Errors
+    /// The caller has a lower role or none, or is limited to namespaces.
+    pub fn require(&self, role: Role) -> Result<(), Denied> {
+        if self.role() < Some(role) {
+            return Err(self.denied(format!("needs the role \"{}\" for this", role.name())));
+        }
+        if self.namespaces().next().is_some() {
+            let reason = "may read only the configurations and services of some namespaces";
+            return Err(self.denied(reason.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the caller may read `resource`.
+    pub fn may_read(&self, resource: &impl Resource) -> bool {
+        self.may(resource.scope(), false)
+    }
+
+    /// Authorises reading `resource`.
+    ///
+    /// # Errors
+    /// Neither the caller's role nor a grant allows it.
+    pub fn read<R: Resource>(&self, resource: R) -> Result<Readable<R>, Denied> {
+        if !self.may(resource.scope(), false) {
+            return Err(self.denied(format!("may not read {}", resource.scope())));
+        }
+        Ok(Readable(resource))
+    }
+
+    /// Authorises changing `resource`.
+    ///
+    /// # Errors
+    /// Neither the caller's role nor a grant allows it.
+    pub fn write<R: Resource>(&self, resource: R) -> Result<Writable<R>, Denied> {
+        if !self.may(resource.scope(), true) {
+            return Err(self.denied(format!("may not change {}", resource.scope())));
+        }
+        Ok(Writable(Readable(resource)))
+    }
+
+    fn may(&self, scope: Scope<'_>, writes: bool) -> bool {
+        let Some((_, user)) = self.0.as_deref() else {
+            return true;
+        };
+        let (namespace, group) = match scope {
+            Scope::Group { namespace, group } => (namespace, group),
+            Scope::Namespace(namespace) => (namespace, ANY),
+            Scope::Users => return user.role() == Some(Role::Admin),
+        };
+        let by_role = match user.role() {
+            None => false,
+            Some(Role::Viewer) => {
+                !writes && (user.namespaces.is_empty() || user.namespaces.contains(namespace))
+            }
+            Some(Role::Operator | Role::Admin) => true,
+        };
+        by_role
+            || user.grants.iter().any(|grant| {
+                (grant.namespace == ANY || grant.namespace == namespace)
+                    && (grant.group == ANY || grant.group == group)
+                    && (grant.writes || !writes)
+            })
+    }
+
+    fn denied(&self, reason: String) -> Denied {
+        let name = self.name().unwrap_or_default().to_owned();
+        Denied { name, reason }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn roles_grants_and_namespace_limits_decide_access() {
+        let group = |namespace, group| Scope::Group { namespace, group };
+        let scopes = [
+            group("dev", "a"),
+            group("dev", "b"),
+            Scope::Namespace("dev"),
+            group("prod", "a"),
+            Scope::Users,
+        ];
+        let grant = |group| json!([{ "namespace": "dev", "group": group, "writes": true }]);
+        // For each scope: w = read and write, r = read only, - = no access.
+        for (role, grants, namespaces, expected) in [
+            (json!(null), json!([]), json!([]), "-----"),
+            (json!(null), grant("a"), json!([]), "w----"),
+            (json!(null), grant("*"), json!([]), "www--"),
+            (json!("viewer"), json!([]), json!([]), "rrrr-"),
+            (json!("viewer"), json!([]), json!(["dev"]), "rrr--"),
+            (json!("viewer"), grant("a"), json!(["prod"]), "w--r-"),
+            (json!("operator"), json!([]), json!([]), "wwww-"),
+            (json!("admin"), json!([]), json!([]), "wwwww"),
+        ] {
+            let user = json!({
+                "password": "", "is_admin": false, "role": role, "grants": grants, "namespaces": namespaces,
+            });
+            let principal = Principal::user("ann", serde_json::from_value(user.clone()).unwrap());
+            let access =
+                scopes.map(
+                    |scope| match (principal.read(scope), principal.write(scope)) {
+                        (Ok(_), Ok(_)) => 'w',
+                        (Ok(_), Err(_)) => 'r',
+                        (Err(_), Err(_)) => '-',
+                        (Err(_), Ok(_)) => '?',
+                    },
+                );
+            assert_eq!(String::from_iter(access), expected, "{user}");
+            let is_global = !role.is_null() && namespaces == json!([]);
+            assert_eq!(principal.require(Role::Viewer).is_ok(), is_global, "{user}");
+        }
+    }
+}

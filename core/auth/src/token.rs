@@ -1,0 +1,205 @@
+//! Session tokens, which every node can verify without a shared session table.
+//!
+//! A token is `BASE64(claims).BASE64(signature)`. The claims are lines: the expiry time, the user's
+//! name, a nonce, and the role of a user from an identity provider. Release 4bc2629 reads and writes
+//! only the first two. The signature is the HMAC-SHA256 of the claims and the user's password hash,
+//! so a new password invalidates all tokens of the user.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
+
+use crate::{AuthError, Role, User, Users, random_bytes};
+
+/// The lifetime of a token. It equals Nacos' default, and Nacos' clients renew a token earlier.
+pub const TOKEN_SECONDS: u64 = 18_000;
+/// Longer tokens are rejected without being decoded.
+pub(crate) const TOKEN_BYTES_MAX: usize = 1_024;
+
+/// The content of a valid token.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Claims {
+    pub(crate) name: String,
+    pub(crate) user: User,
+    /// Seconds since 1970.
+    pub(crate) expires: u64,
+    /// Identifies the token in the log, and cannot be used in its place.
+    pub(crate) id: String,
+}
+
+/// Issues a token for a user of the store whose password has the hash `password`.
+pub(crate) fn issue(users: &Users, name: &str, password: &str, now: u64) -> String {
+    let mut claims = format!("{}\n{name}", now + TOKEN_SECONDS);
+    if users.is_upgraded() {
+        // Without a nonce, two logins in the same second would share a token and a logout.
+        claims = format!("{claims}\n{}", nonce());
+    }
+    sign(users, &claims, password)
+}
+
+/// Issues a token for a user whom an identity provider has authenticated.
+pub(crate) fn issue_external(users: &Users, name: &str, role: Role, now: u64) -> String {
+    let expires = now + TOKEN_SECONDS;
+    let claims = format!("{expires}\n{name}\n{}\n{}", nonce(), role.name());
+    sign(users, &claims, "")
+}
+
+fn nonce() -> String {
+    URL_SAFE_NO_PAD.encode(random_bytes::<12>())
+}
+
+fn key(users: &Users) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, users.secret.as_bytes())
+}
+
+fn sign(users: &Users, claims: &str, password: &str) -> String {
+    let signature = hmac::sign(&key(users), format!("{claims}\n{password}").as_bytes());
+    let (claims, signature) = (
+        URL_SAFE_NO_PAD.encode(claims),
+        URL_SAFE_NO_PAD.encode(signature),
+    );
+    format!("{claims}.{signature}")
+}
+
+/// Verifies a token at the time `now`, in seconds since 1970.
+pub(crate) fn verify(users: &Users, token: &str, now: u64) -> Result<Claims, AuthError> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(AuthError::OversizedToken);
+    }
+    let claims = signed_claims(users, token).ok_or(AuthError::InvalidToken)?;
+    if claims.expires <= now {
+        return Err(AuthError::ExpiredToken);
+    }
+    if users.is_revoked(&claims.name, &claims.id, claims.expires) {
+        return Err(AuthError::RevokedToken);
+    }
+    Ok(claims)
+}
+
+fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
+    // Any client could sign with an empty key.
+    if users.secret.is_empty() {
+        return None;
+    }
+    let (claims, signature) = token.split_once('.')?;
+    let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
+    let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
+    let (expires, name, user) = match claims.split('\n').collect::<Vec<_>>()[..] {
+        [expires, name] | [expires, name, _] => (expires, name, users.get(name)?.clone()),
+        [expires, name, _, role] => {
+            let mut roles = [Role::Viewer, Role::Operator, Role::Admin].into_iter();
+            let user = User {
+                role: Some(roles.find(|known| known.name() == role)?),
+                ..User::default()
+            };
+            (expires, name, user)
+        }
+        _ => return None,
+    };
+    let signed = format!("{claims}\n{}", user.password);
+    hmac::verify(&key(users), signed.as_bytes(), &signature).ok()?;
+    Some(Claims {
+        name: name.to_owned(),
+        user,
+        expires: expires.parse().ok()?,
+        id: URL_SAFE_NO_PAD.encode(&signature[..12]),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+    use crate::UserChange;
+
+    fn users(secret: &str) -> Users {
+        let ann = json!({ "password": "hash", "is_admin": true, "grants": [] });
+        let users = json!({ "secret": secret, "users": { "ann": ann }, "access_keys": {} });
+        serde_json::from_value(users).unwrap()
+    }
+
+    #[test]
+    fn tokens_keep_the_released_format_until_all_nodes_are_upgraded() {
+        // printf '18000\nann\nhash' | openssl dgst -sha256 -hmac ours -binary | basenc --base64url
+        let released = "MTgwMDAKYW5u.A4xob5FKzGXFWU2jtiUJIOGwps4m6QyrzRUqJdECPJU";
+        let mut users = users("ours");
+        assert_eq!(issue(&users, "ann", "hash", 0), released);
+        users.set_upgraded();
+        assert_eq!(verify(&users, released, 0).unwrap().name, "ann");
+        assert_ne!(
+            issue(&users, "ann", "hash", 0),
+            issue(&users, "ann", "hash", 0)
+        );
+    }
+
+    #[test]
+    fn forged_expired_revoked_and_oversized_tokens_are_rejected() {
+        let mut ours = users("ours");
+        ours.set_upgraded();
+        let [revoked, valid] = [(); 2].map(|()| issue(&ours, "ann", "hash", 0));
+        let Claims {
+            name, expires, id, ..
+        } = verify(&ours, &revoked, 0).unwrap();
+        let logout = UserChange::Logout {
+            name,
+            token_id: id,
+            expires,
+        };
+        ours.apply(logout, 0).unwrap();
+        let guessed = users("guessed");
+        for (token, now, expected) in [
+            (valid.clone(), TOKEN_SECONDS - 1, None),
+            (issue_external(&ours, "sso", Role::Viewer, 0), 0, None),
+            (valid, TOKEN_SECONDS, Some(AuthError::ExpiredToken)),
+            (revoked.clone(), 0, Some(AuthError::RevokedToken)),
+            (format!("{revoked}="), 0, Some(AuthError::InvalidToken)),
+            (
+                issue(&guessed, "ann", "hash", 0),
+                0,
+                Some(AuthError::InvalidToken),
+            ),
+            (
+                issue_external(&guessed, "ann", Role::Admin, 0),
+                0,
+                Some(AuthError::InvalidToken),
+            ),
+            (
+                issue(&ours, "ann", "old hash", 0),
+                0,
+                Some(AuthError::InvalidToken),
+            ),
+            (
+                issue(&ours, "bob", "hash", 0),
+                0,
+                Some(AuthError::InvalidToken),
+            ),
+            (
+                "x".repeat(TOKEN_BYTES_MAX + 1),
+                0,
+                Some(AuthError::OversizedToken),
+            ),
+        ] {
+            assert_eq!(verify(&ours, &token, now).err(), expected, "{token}");
+        }
+    }
+
+    #[test]
+    fn no_token_is_valid_before_the_cluster_has_a_key() {
+        let empty = Users::default();
+        let token = issue_external(&empty, "ann", Role::Admin, 0);
+        assert_eq!(verify(&empty, &token, 0), Err(AuthError::InvalidToken));
+    }
+
+    proptest! {
+        #[test]
+        fn every_edit_invalidates_a_token(at in any::<prop::sample::Index>(), text in ".{0,3}") {
+            let users = users("ours");
+            let token = issue(&users, "ann", "hash", 0);
+            let (mut edited, at) = (token.clone(), at.index(token.len()));
+            edited.replace_range(at..=at, &text);
+            prop_assert_eq!(verify(&users, &edited, 0).is_ok(), edited == token);
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! The replicated table of users, access keys and revoked tokens.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Matches every namespace or every group in a grant.
+pub(crate) const ANY: &str = "*";
+/// Maximum number of revoked tokens that are stored for one user.
+const REVOKED_MAX: usize = 1_000;
+
+/// Permission to read, and optionally change, the configurations and services of a group.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Grant {
+    /// The namespace. `*` matches all, and the empty string is `public`.
+    pub namespace: String,
+    /// The group. `*` matches all.
+    pub group: String,
+    /// Whether changes are allowed.
+    pub writes: bool,
+}
+
+/// A user's permissions in all systems of a cluster. Each role includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Reads everything except users, keys, backups and the audit log.
+    Viewer,
+    /// Also changes configurations, jobs, transactions and other application data.
+    Operator,
+    /// Also manages users, keys and cluster members.
+    Admin,
+}
+
+impl Role {
+    /// Returns the name that settings, commands and messages use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+/// A user who can log in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct User {
+    /// The Argon2id hash of the password, in PHC format.
+    pub password: String,
+    /// Whether the user is an administrator. It overrides `role`.
+    pub is_admin: bool,
+    /// The stored role. Use [`User::role`] for the effective one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+    /// Permissions in addition to the role.
+    pub grants: Vec<Grant>,
+    /// The namespaces to which a viewer is limited. An empty set means no limit.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub namespaces: BTreeSet<String>,
+}
+
+impl User {
+    /// Returns the effective role. A user without one has only grants.
+    pub fn role(&self) -> Option<Role> {
+        self.is_admin.then_some(Role::Admin).or(self.role)
+    }
+
+    fn revoke(&mut self, namespace: &str, group: &str) {
+        self.grants
+            .retain(|grant| grant.namespace != namespace || grant.group != group);
+    }
+}
+
+/// The tokens of one user that were revoked and have not expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Revoked {
+    /// Expiry time and ID of each token.
+    tokens: BTreeSet<(u64, String)>,
+    /// All tokens that expire at or before this time count as revoked. It replaces the oldest
+    /// entries of a full set, so that a full set never makes a token valid again.
+    through: u64,
+}
+
+/// All users and access keys of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Users {
+    /// The key that signs tokens on all nodes. It is empty until the first user is created.
+    pub(crate) secret: String,
+    users: BTreeMap<String, User>,
+    access_keys: BTreeMap<String, String>,
+    #[serde(default)]
+    message_keys: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    revoked: BTreeMap<String, Revoked>,
+    /// See [`Users::is_upgraded`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    upgraded: bool,
+}
+
+/// A change of [`Users`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserChange {
+    /// Creates a user, or changes the password or role of one.
+    Put {
+        /// The user's name.
+        name: String,
+        /// The password hash. `None` keeps the current one.
+        password: Option<String>,
+        /// See [`User::is_admin`].
+        is_admin: bool,
+        /// See [`User::role`].
+        #[serde(default)]
+        role: Option<Role>,
+        /// The namespaces to which a viewer is limited. `None` keeps the current limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        namespaces: Option<BTreeSet<String>>,
+        /// The key that signs tokens. It is ignored if the cluster already has one.
+        secret: String,
+    },
+    /// Removes the named user.
+    Remove(String),
+    /// Gives the named user a grant, or replaces the one for the same namespace and group.
+    Grant(String, Grant),
+    /// Removes a grant.
+    Revoke {
+        /// The user's name.
+        name: String,
+        /// The grant's namespace.
+        namespace: String,
+        /// The grant's group.
+        group: String,
+    },
+    /// Sets or removes the key with which an Apollo application signs its requests.
+    AccessKey {
+        /// The application's ID.
+        application: String,
+        /// The key. `None` removes it.
+        secret: Option<String>,
+    },
+    /// Sets or removes an access key of the message queue.
+    MessageKey {
+        /// The key's public name.
+        name: String,
+        /// The secret followed by the rights, separated by spaces. `None` removes the key.
+        key: Option<String>,
+    },
+    /// Sets the key that signs tokens, unless the cluster already has one.
+    Secret(String),
+    /// Revokes a token.
+    Logout {
+        /// The token's user.
+        name: String,
+        /// The token's ID.
+        token_id: String,
+        /// The token's expiry time, in seconds since 1970.
+        expires: u64,
+    },
+}
+
+impl UserChange {
+    /// Returns true if this change must wait for [`Users::is_upgraded`].
+    pub fn needs_upgrade(&self) -> bool {
+        match self {
+            Self::Secret(_) | Self::Logout { .. } => true,
+            Self::Put { namespaces, .. } => namespaces.as_ref().is_some_and(|set| !set.is_empty()),
+            _ => false,
+        }
+    }
+}
+
+/// A change names a user who does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("user {0:?} does not exist")]
+pub struct UnknownUser(pub String);
+
+impl Users {
+    /// Returns a user by name.
+    pub fn get(&self, name: &str) -> Option<&User> {
+        self.users.get(name)
+    }
+
+    /// Returns all users by name.
+    pub fn all(&self) -> &BTreeMap<String, User> {
+        &self.users
+    }
+
+    /// Returns the key with which an Apollo application signs its requests.
+    pub fn access_key(&self, application: &str) -> Option<&str> {
+        self.access_keys.get(application).map(String::as_str)
+    }
+
+    /// Returns the Apollo applications that have a key.
+    pub fn signers(&self) -> impl Iterator<Item = &str> {
+        self.access_keys.keys().map(String::as_str)
+    }
+
+    /// Returns the access keys of the message queue. See [`UserChange::MessageKey`].
+    pub fn message_keys(&self) -> &BTreeMap<String, String> {
+        &self.message_keys
+    }
+
+    /// Returns true once every node supports revoked tokens, tokens with a nonce, and viewers with
+    /// namespaces. Release 4bc2629 supports none of them.
+    pub fn is_upgraded(&self) -> bool {
+        self.upgraded
+    }
+
+    /// Records that every node has been upgraded. See [`Users::is_upgraded`].
+    pub fn set_upgraded(&mut self) {
+        self.upgraded = true;
+    }
+
+    pub(crate) fn is_revoked(&self, name: &str, token_id: &str, expires: u64) -> bool {
+        self.revoked.get(name).is_some_and(|revoked| {
+            expires <= revoked.through || revoked.tokens.contains(&(expires, token_id.to_owned()))
+        })
+    }
+
+    /// Applies a change. `now` is the log's wall time in seconds since 1970.
+    ///
+    /// # Errors
+    /// The change names a user who does not exist.
+    pub fn apply(&mut self, change: UserChange, now: u64) -> Result<(), UnknownUser> {
+        match change {
+            UserChange::Put {
+                name,
+                password,
+                is_admin,
+                role,
+                namespaces,
+                secret,
+            } => {
+                if password.is_none() && !self.users.contains_key(&name) {
+                    return Err(UnknownUser(name));
+                }
+                self.init_secret(secret);
+                let user = self.users.entry(name).or_default();
+                (user.is_admin, user.role) = (is_admin, role);
+                if let Some(password) = password {
+                    user.password = password;
+                }
+                if let Some(namespaces) = namespaces {
+                    user.namespaces = namespaces;
+                }
+                if user.role() != Some(Role::Viewer) {
+                    user.namespaces.clear();
+                }
+            }
+            UserChange::Remove(name) => {
+                self.users.remove(&name).ok_or(UnknownUser(name))?;
+            }
+            UserChange::Grant(name, grant) => {
+                let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
+                user.revoke(&grant.namespace, &grant.group);
+                user.grants.push(grant);
+            }
+            UserChange::Revoke {
+                name,
+                namespace,
+                group,
+            } => {
+                let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
+                user.revoke(&namespace, &group);
+            }
+            UserChange::AccessKey {
+                application,
+                secret,
+            } => set_or_remove(&mut self.access_keys, application, secret),
+            UserChange::MessageKey { name, key } => {
+                set_or_remove(&mut self.message_keys, name, key);
+            }
+            UserChange::Secret(secret) => self.init_secret(secret),
+            UserChange::Logout {
+                name,
+                token_id,
+                expires,
+            } => self.revoke_token(name, (expires, token_id), now),
+        }
+        Ok(())
+    }
+
+    fn init_secret(&mut self, secret: String) {
+        if self.secret.is_empty() {
+            self.secret = secret;
+        }
+    }
+
+    fn revoke_token(&mut self, name: String, token: (u64, String), now: u64) {
+        // Another node's clock may lag, so an entry outlives its token.
+        let cutoff = now.saturating_sub(crate::TOKEN_SECONDS);
+        self.revoked.retain(|_, revoked| {
+            revoked.tokens.retain(|(expires, _)| *expires > cutoff);
+            !revoked.tokens.is_empty()
+        });
+        let revoked = self.revoked.entry(name).or_default();
+        revoked.tokens.insert(token);
+        if revoked.tokens.len() > REVOKED_MAX
+            && let Some((expires, _)) = revoked.tokens.pop_first()
+        {
+            revoked.through = revoked.through.max(expires);
+        }
+    }
+}
+
+fn set_or_remove(map: &mut BTreeMap<String, String>, name: String, value: Option<String>) {
+    match value {
+        Some(value) => map.insert(name, value),
+        None => map.remove(&name),
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logout(users: &mut Users, name: &str, expires: u64, now: u64) {
+        let change = UserChange::Logout {
+            name: name.to_owned(),
+            token_id: format!("id{expires}"),
+            expires,
+        };
+        users.apply(change, now).unwrap();
+    }
+
+    #[test]
+    fn revocations_are_bounded_and_a_full_set_revives_no_token() {
+        let mut users = Users::default();
+        (1..=3_000).for_each(|expires| logout(&mut users, "ann", expires, 0));
+        assert_eq!(users.revoked["ann"].tokens.len(), REVOKED_MAX);
+        assert!((1..=3_000).all(|at| users.is_revoked("ann", &format!("id{at}"), at)));
+        assert!(!users.is_revoked("ann", "other", 3_000));
+        assert!(!users.is_revoked("bob", "id1", 1));
+
+        logout(&mut users, "bob", 200_000, 100_000);
+        assert_eq!(users.revoked.keys().collect::<Vec<_>>(), ["bob"]);
+    }
+
+    #[test]
+    fn a_new_password_keeps_the_namespace_limit_and_a_new_role_removes_it() {
+        let mut users = Users::default();
+        let mut put = |role, namespaces: Option<&[&str]>| {
+            let change = UserChange::Put {
+                name: "ann".to_owned(),
+                password: Some("hash".to_owned()),
+                is_admin: false,
+                role: Some(role),
+                namespaces: namespaces.map(|all| all.iter().map(ToString::to_string).collect()),
+                secret: "secret".to_owned(),
+            };
+            users.apply(change, 0).unwrap();
+            users.get("ann").unwrap().namespaces.len()
+        };
+        assert_eq!(put(Role::Viewer, Some(&["dev", "test"])), 2);
+        assert_eq!(put(Role::Viewer, None), 2);
+        assert_eq!(put(Role::Viewer, Some(&[])), 0);
+        assert_eq!(put(Role::Viewer, Some(&["dev"])), 1);
+        assert_eq!(put(Role::Operator, None), 0);
+    }
+
+    #[test]
+    fn the_released_format_is_written_back_unchanged() {
+        let text = r#"{"secret":"s","users":{"ann":{"password":"h","is_admin":false,"role":"viewer","grants":[]}},"access_keys":{},"message_keys":{}}"#;
+        let users: Users = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&users).unwrap(), text);
+    }
+}

@@ -1,0 +1,178 @@
+//! The only access to the replicated configurations.
+//!
+//! The field of [`Store`] is private to this module. Every function that returns or changes a
+//! configuration takes a [`Readable`] permit or the caller's [`Principal`], so a protocol handler
+//! cannot reach a value without a permission check on its parsed name.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use diwan_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, UserStore, Users};
+use diwan_host::Host;
+use tokio::time::{Instant, timeout_at};
+
+use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
+use crate::form::check;
+use crate::state::{Client, Command, Configs, Item, Key, Release};
+
+/// A change waits this long for a leader, and then for this node to apply it.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of configurations that a scan copies each time it takes the state lock.
+const SCAN_CHUNK: usize = 256;
+
+#[derive(Clone)]
+pub(super) struct Store(Host<Configs>);
+
+impl Store {
+    pub(super) fn new(host: Host<Configs>) -> Self {
+        Self(host)
+    }
+
+    async fn commit(&self, command: Command) -> Result<u64, ChangeError> {
+        if let Command::Users(change) = &command
+            && change.needs_upgrade()
+            && !self.users().is_upgraded()
+        {
+            // The state learns the log's version from the next command.
+            self.submit(Command::Tick).await?;
+            let is_upgraded = |all: &Configs| all.users().is_upgraded();
+            if !self.0.read(CHANGE_TIMEOUT).await || !is_upgraded(&self.0.state().lock()) {
+                return Err(ChangeError::NotUpgraded);
+            }
+        }
+        self.submit(command).await
+    }
+
+    async fn submit(&self, command: Command) -> Result<u64, ChangeError> {
+        let revision = self.0.submit_once(command, CHANGE_TIMEOUT).await??;
+        if self.wait_applied(revision).await {
+            Ok(revision)
+        } else {
+            Err(ChangeError::Behind)
+        }
+    }
+
+    async fn wait_applied(&self, revision: u64) -> bool {
+        let applied = self.wait_until(|all| all.revision() >= revision);
+        timeout_at(Instant::now() + CHANGE_TIMEOUT, applied)
+            .await
+            .is_ok()
+    }
+
+    async fn wait_until(&self, condition: impl Fn(&Configs) -> bool) {
+        loop {
+            let mut changed = pin!(self.0.state().changed());
+            changed.as_mut().enable();
+            if condition(&self.0.state().lock()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl UserStore for Store {
+    fn users(&self) -> Arc<Users> {
+        self.0.state().lock().users().clone()
+    }
+
+    fn changed<'a>(&'a self, known: &'a Arc<Users>) -> BoxFuture<'a, ()> {
+        Box::pin(self.wait_until(|all| !Arc::ptr_eq(all.users(), known)))
+    }
+
+    fn change(&self, change: UserChange) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            let committed = self.commit(Command::Users(change)).await;
+            committed
+                .map(drop)
+                .map_err(|error| StoreError(error.to_string()))
+        })
+    }
+}
+
+impl Configuration {
+    /// Commits a change for `caller` and waits until this node has applied it. Returns its revision.
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn change(&self, caller: &Principal, command: Command) -> Result<u64, ChangeError> {
+        let command = caller.write(command)?.into_inner();
+        if let Command::Publish(publish) = &command {
+            if publish.content.len() > CONTENT_BYTES_MAX {
+                return Err(ChangeError::TooLarge);
+            }
+            // The format of an encrypted value cannot be checked.
+            if self.checks_forms && publish.about.encrypted_data_key.is_empty() {
+                check(&publish.about.kind, &publish.content)?;
+            }
+        }
+        self.store.commit(command).await
+    }
+
+    /// Returns a configuration with its history, even if its value was deleted.
+    pub fn item(&self, key: &Readable<Key>) -> Option<Arc<Item>> {
+        self.store.0.state().lock().item(key).cloned()
+    }
+
+    /// Returns the release that a client receives.
+    pub fn release(&self, key: &Readable<Key>, client: &Client) -> Option<Release> {
+        self.item(key)?.release_for(key, client).cloned()
+    }
+
+    /// Returns the MD5 of the release that a client receives, or an empty string without one.
+    pub fn md5(&self, key: &Readable<Key>, client: &Client) -> String {
+        let md5 = |item: Arc<Item>| Some(item.release_for(key, client)?.md5.clone());
+        self.item(key).and_then(md5).unwrap_or_default()
+    }
+
+    /// Returns the revision of a configuration's last change, or 0 for an unknown configuration.
+    pub(super) fn revision_of(&self, key: &Readable<Key>) -> u64 {
+        self.item(key).map_or(0, |item| item.revision)
+    }
+
+    /// Iterates in key order over the configurations that `caller` may read.
+    ///
+    /// The Raft thread needs the state lock, so the scan takes it for one chunk at a time. A frozen
+    /// clone would instead make the next write copy the whole map under that lock. A configuration
+    /// that changes during the scan appears at most once, in its old or its new state.
+    pub fn scan(&self, caller: &Principal) -> impl Iterator<Item = (Key, Arc<Item>)> {
+        let mut last: Option<Key> = None;
+        let chunks = std::iter::from_fn(move || {
+            let chunk: Vec<_> = {
+                let all = self.store.0.state().lock();
+                let items = all.items_after(last.as_ref()).take(SCAN_CHUNK);
+                items
+                    .map(|(key, item)| (key.clone(), item.clone()))
+                    .collect()
+            };
+            last = Some(chunk.last()?.0.clone());
+            Some(chunk)
+        });
+        chunks.flatten().filter(|(key, _)| caller.may_read(key))
+    }
+
+    /// Returns the number of changes since the first one.
+    pub fn revision(&self) -> u64 {
+        self.store.0.state().lock().revision()
+    }
+
+    /// Waits until this node has applied every committed change. Returns false on timeout.
+    pub async fn read(&self, timeout: Duration) -> bool {
+        self.store.0.read(timeout).await
+    }
+
+    /// Waits up to 3 s until this node has applied `revision`. Returns false on timeout.
+    pub async fn wait_applied(&self, revision: u64) -> bool {
+        self.store.wait_applied(revision).await
+    }
+
+    /// Returns the status of the archive of old releases.
+    pub fn archive_status(&self) -> Option<diwan_archive::Status> {
+        Some(self.store.0.state().archive()?.status())
+    }
+
+    /// Returns the storage of users, for the node's [`Authenticator`](diwan_auth::Authenticator).
+    pub fn user_store(&self) -> impl UserStore + use<> {
+        self.store.clone()
+    }
+}
