@@ -16,7 +16,7 @@ use crate::server_worker::ServerWorker;
 use crate::session::Protocol;
 use crate::stats::Stats;
 use crate::workers::LoadGuard;
-use crate::{Listening, ServerTls, Workers};
+use crate::{Binding, Listening, PortPolicy, ServerTls, Workers};
 
 /// How a [`Server`] listens and what it allows.
 #[derive(Clone, Debug)]
@@ -40,6 +40,8 @@ pub struct ServerOptions {
     pub workers: Option<usize>,
     /// Limits that this server shares with other servers of the process.
     pub admission: Option<Admission>,
+    /// The port's allow list and TLS. If the policy has TLS, it replaces `tls` and `without_tls`.
+    pub policy: PortPolicy,
 }
 
 /// What becomes of who speaks without TLS on a port that has it.
@@ -65,6 +67,7 @@ impl Default for ServerOptions {
             reuse_port: false,
             workers: None,
             admission: None,
+            policy: PortPolicy::default(),
         }
     }
 }
@@ -72,7 +75,7 @@ impl Default for ServerOptions {
 /// A listening port that serves one or more protocols, told apart by the first bytes of a connection.
 #[derive(Debug)]
 pub struct Server {
-    local_addr: SocketAddr,
+    binding: Binding,
     shared: Arc<Shared>,
     connections: Arc<AtomicUsize>,
     phase: watch::Sender<Phase>,
@@ -205,6 +208,7 @@ impl Server {
                 connections_max: options.connections_max,
                 pool: options.admission.map(|admission| admission.connections),
                 stats: shared.stats.clone(),
+                policy: options.policy.clone(),
             };
             let phase = phase_seen.clone();
             workers.spawn(index, move || acceptor.run(listener, phase));
@@ -217,10 +221,11 @@ impl Server {
             connections_max: options.connections_max,
             pool: options.admission.map(|admission| admission.connections),
             stats: shared.stats.clone(),
+            policy: options.policy.clone(),
         };
         Ok(Self {
             adopter,
-            local_addr,
+            binding: options.policy.register(local_addr),
             shared,
             connections,
             phase,
@@ -231,7 +236,7 @@ impl Server {
 
     /// The address it listens on, with the port the system chose.
     pub fn local_addr(&self) -> SocketAddr {
-        self.local_addr
+        self.binding.address()
     }
 
     /// The counters of this server.
@@ -369,6 +374,7 @@ struct Acceptor {
     connections_max: usize,
     pool: Option<&'static ConnectionPool>,
     stats: Arc<Stats>,
+    policy: PortPolicy,
 }
 
 impl Acceptor {
@@ -384,7 +390,9 @@ impl Acceptor {
             };
             match accepted {
                 Ok((stream, remote)) => {
-                    self.hand_over(remote, Released::new(stream, Vec::new()), false);
+                    if self.policy.admits(remote, || stream.local_addr().ok()) {
+                        self.hand_over(remote, Released::new(stream, Vec::new()), false);
+                    }
                 }
                 Err(error) => {
                     // Out of file descriptors, most often: the ones in use must end first.

@@ -1,5 +1,5 @@
 use std::cell::{Cell, RefCell};
-use std::net::TcpStream as StdTcpStream;
+use std::net::{SocketAddr, TcpStream as StdTcpStream};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Context;
@@ -17,7 +17,7 @@ use crate::server::{Accepted, Phase, Released};
 use crate::session::{Protocol, ProtocolWorker, Received, Recognition, Session};
 use crate::stats::Stats;
 use crate::stream::Stream;
-use crate::{CloseReason, LateAnswers, ServerOptions, Serving, Socket, WithoutTls};
+use crate::{CloseReason, Encryption, LateAnswers, ServerOptions, Serving, Socket, WithoutTls};
 
 /// A connection from which nothing came for so long is taken to have nothing on its way: its peer may be a program that hardly gets a
 /// processor.
@@ -157,7 +157,7 @@ impl ServerWorker {
         } = accepted;
         let stats = &self.shared.stats;
         Stats::add(&stats.connections_opened, 1);
-        let reason = match self.prepare(stream, was_open).await {
+        let reason = match self.prepare(stream, remote, was_open).await {
             Err(reason) => {
                 Stats::add(&stats.connections_closed, 1);
                 match reason {
@@ -201,10 +201,21 @@ impl ServerWorker {
         }
     }
 
-    async fn prepare(&self, stream: StdTcpStream, is_open: bool) -> Result<Stream, CloseReason> {
+    async fn prepare(
+        &self,
+        stream: StdTcpStream,
+        remote: SocketAddr,
+        is_open: bool,
+    ) -> Result<Stream, CloseReason> {
         stream.set_nonblocking(true)?;
         let stream = TcpStream::from_std(stream)?;
         set_nodelay(&stream)?;
+        let policy = &self.options.policy;
+        if !is_open && !matches!(policy.encryption(), Encryption::Off) {
+            // The policy counts and logs the connections that it rejects.
+            let negotiated = policy.negotiate(stream, remote, self.options.handshake_timeout);
+            return negotiated.await.ok_or(CloseReason::Peer);
+        }
         let Some(tls) = self.options.tls.as_ref().filter(|_| !is_open) else {
             return Ok(Stream::Plain(stream));
         };

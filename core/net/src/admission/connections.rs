@@ -91,15 +91,21 @@ impl ConnectionPool {
     /// Accepts the next connection that fits into the pool, and closes those that do not.
     pub async fn accept(&'static self, listener: &TcpListener) -> (AdmittedStream, SocketAddr) {
         loop {
+            let (stream, remote) = self.accept_unchecked(listener).await;
+            // Every protocol here has clients that wait for small responses.
+            if let Some(_slot) = self.admit(remote)
+                && stream.set_nodelay(true).is_ok()
+            {
+                return (AdmittedStream { stream, _slot }, remote);
+            }
+        }
+    }
+
+    /// Accepts the next connection without taking a slot. Retries after errors.
+    pub(crate) async fn accept_unchecked(&self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
+        loop {
             match listener.accept().await {
-                Ok((stream, remote)) => {
-                    // Every protocol here has clients that wait for small responses.
-                    if let Some(_slot) = self.admit(remote)
-                        && stream.set_nodelay(true).is_ok()
-                    {
-                        return (AdmittedStream { stream, _slot }, remote);
-                    }
-                }
+                Ok(accepted) => return accepted,
                 Err(error) => {
                     tracing::warn!(%error, pool = self.name, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;

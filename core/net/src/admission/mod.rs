@@ -48,7 +48,7 @@ impl Admission {
 
 /// Increments `counter`. Returns the new count if the event should be logged: a flood must not
 /// fill the disk with log lines, so only powers of two are.
-fn count_for_log(counter: &AtomicU64) -> Option<u64> {
+pub(crate) fn count_for_log(counter: &AtomicU64) -> Option<u64> {
     let count = counter.fetch_add(1, Relaxed) + 1;
     count.is_power_of_two().then_some(count)
 }

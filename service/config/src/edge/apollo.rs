@@ -11,8 +11,9 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use diwan_auth::{AuthError, Principal, Readable};
+use diwan_net::OverTls;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
@@ -50,7 +51,8 @@ pub fn apollo(configuration: Configuration) -> Router {
 }
 
 /// This server is all that there are.
-async fn services(headers: HeaderMap) -> Response {
+async fn services(tls: Option<Extension<OverTls>>, headers: HeaderMap) -> Response {
+    let scheme = if tls.is_some() { "https" } else { "http" };
     let host = headers
         .get(header::HOST)
         .and_then(|host| host.to_str().ok());
@@ -58,7 +60,7 @@ async fn services(headers: HeaderMap) -> Response {
     Json(json!([{
         "appName": "APOLLO-CONFIGSERVICE",
         "instanceId": format!("{host}:apollo-configservice"),
-        "homepageUrl": format!("http://{host}/"),
+        "homepageUrl": format!("{scheme}://{host}/"),
     }]))
     .into_response()
 }

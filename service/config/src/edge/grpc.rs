@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use diwan_auth::Principal;
 use diwan_nacos::{Code, Failure, Payload, Request, RequestError, push, response};
+use diwan_net::Listener;
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -116,17 +116,23 @@ struct Service {
 /// # Errors
 /// The listener fails.
 pub async fn serve(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     configuration: Configuration,
     naming: Option<Arc<dyn Naming>>,
 ) -> Result<(), tonic::transport::Error> {
+    let listener = listener.into();
     let (admitted, accepted) = mpsc::channel(1);
     tokio::spawn(async move {
-        while admitted
-            .send(Ok(CLIENT_CONNECTIONS.accept(&listener).await))
-            .await
-            .is_ok()
-        {}
+        while !admitted.is_closed() {
+            let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
+            let admitted = admitted.clone();
+            tokio::spawn(async move {
+                if let Some(connection) = incoming.negotiate().await {
+                    // The send fails only after the server has stopped.
+                    let _ = admitted.send(Ok(connection)).await;
+                }
+            });
+        }
     });
     serve_streams(ReceiverStream::new(accepted), configuration, naming).await
 }

@@ -38,7 +38,7 @@ use bytes::Bytes;
 use diwan_host::{Host, OnChange, Options, SubmitError};
 use diwan_log::ProposalError;
 use diwan_net::admission::Admission;
-use diwan_net::{Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
+use diwan_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
@@ -75,6 +75,17 @@ pub struct EntryLog {
     pub truncation_points: Arc<dyn Fn() -> TruncationPoints + Send + Sync>,
     /// Returns the disk space of a range of entries.
     pub disk_bytes: Arc<dyn Fn(Range<u64>) -> u64 + Send + Sync>,
+}
+
+/// The allow list and TLS of each port of the queue.
+#[derive(Clone, Debug, Default)]
+pub struct PortPolicies {
+    /// Policy of the name server's port.
+    pub name_server: PortPolicy,
+    /// Policy of the broker's remoting port.
+    pub broker: PortPolicy,
+    /// Policy of the gRPC port.
+    pub grpc: PortPolicy,
 }
 
 /// How a node serves messages.
@@ -259,23 +270,36 @@ impl Messages {
     /// # Errors
     /// There are no threads for it.
     pub fn listen(&self) -> io::Result<Vec<io::Result<()>>> {
+        self.listen_with(PortPolicies::default())
+    }
+
+    /// Like [`listen`](Self::listen), with a policy for each port.
+    /// # Errors
+    /// The worker threads cannot be started.
+    pub fn listen_with(&self, policies: PortPolicies) -> io::Result<Vec<io::Result<()>>> {
         let workers = Workers::start("diwan-mq", None)?;
         let mut options = ServerOptions::default();
         options.limits.idle_timeout = IDLE;
         options.admission = Some(Admission::CLIENT);
         let settings = &self.0.settings;
         let remoting = || remoting::protocol(self.clone());
-        let names = settings.name_server.map(|addr| (addr, remoting()));
+        let names = settings
+            .name_server
+            .map(|addr| (addr, remoting(), policies.name_server));
         let ports = [
-            (settings.broker, remoting()),
-            (settings.grpc, grpc::protocol(self.clone())),
+            (settings.broker, remoting(), policies.broker),
+            (settings.grpc, grpc::protocol(self.clone()), policies.grpc),
         ];
         options.tls = settings.tls.clone();
         // Clients may speak TLS, and need not.
         options.without_tls = WithoutTls::Serve;
-        let serve = |(addr, protocol)| {
+        let serve = |(addr, protocol, policy)| {
+            let options = ServerOptions {
+                policy,
+                ..options.clone()
+            };
             let listener = listen(addr, false)?;
-            let server = Server::start_on(&workers, listener, vec![protocol], options.clone())?;
+            let server = Server::start_on(&workers, listener, vec![protocol], options)?;
             self.servers().push(server);
             Ok(())
         };

@@ -24,7 +24,6 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use diwan_host::{Host, Signal, SubmitError};
 use diwan_sentinel::Status;
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
@@ -248,8 +247,8 @@ impl Quota {
     }
 
     /// Gives tokens to the clients that connect.
-    pub fn serve_tokens(&self, listener: TcpListener) {
-        tokio::spawn(tokens::serve(self.clone(), listener));
+    pub fn serve_tokens(&self, listener: impl Into<diwan_net::Listener>) {
+        tokio::spawn(tokens::serve(self.clone(), listener.into()));
     }
 
     /// Makes a change on whichever node leads.

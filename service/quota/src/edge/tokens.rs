@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_net::admission::{AdmittedStream, CLIENT_CONNECTIONS};
+use diwan_net::admission::CLIENT_CONNECTIONS;
+use diwan_net::{ClientStream, Listener};
 use diwan_sentinel::{Body, FRAME_MAX, Status, read, write_answer, write_pong};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -21,15 +21,18 @@ const IDLE: Duration = Duration::from_secs(600);
 /// How long a client may take to read its answers.
 const WRITE: Duration = Duration::from_secs(10);
 
-pub(super) async fn serve(quota: Quota, listener: TcpListener) {
+pub(super) async fn serve(quota: Quota, listener: Listener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else {
             return;
         };
-        let (stream, _) = CLIENT_CONNECTIONS.accept(&listener).await;
+        let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
         let quota = quota.clone();
         tokio::spawn(async move {
+            let Some((stream, _)) = incoming.negotiate().await else {
+                return;
+            };
             let mut client = Client {
                 quota,
                 namespace: None,
@@ -57,7 +60,7 @@ struct Client {
 }
 
 impl Client {
-    async fn run(&mut self, mut stream: AdmittedStream) -> std::io::Result<()> {
+    async fn run(&mut self, mut stream: ClientStream) -> std::io::Result<()> {
         let mut buffer = Vec::new();
         let mut out = Vec::new();
         loop {

@@ -1,0 +1,163 @@
+//! A listener that applies a [`PortPolicy`], for protocols that another library implements.
+
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::admission::{ConnectionPool, ConnectionSlot};
+use crate::stream::Stream;
+use crate::{Binding, PortPolicy, listen};
+
+/// Time allowed for a client's first byte, and again for its TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A TCP listener with an allow list and TLS.
+#[derive(Debug)]
+pub struct Listener {
+    tcp: TcpListener,
+    policy: PortPolicy,
+    _binding: Option<Binding>,
+}
+
+/// Wraps a listener with the default policy: plaintext from every address.
+impl From<TcpListener> for Listener {
+    fn from(tcp: TcpListener) -> Self {
+        Self {
+            tcp,
+            policy: PortPolicy::default(),
+            _binding: None,
+        }
+    }
+}
+
+impl Listener {
+    /// Listens on `address`. Must be called inside a Tokio runtime.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub fn bind(address: SocketAddr, policy: PortPolicy) -> io::Result<Self> {
+        let tcp = TcpListener::from_std(listen(address, false)?)?;
+        let _binding = Some(policy.register(tcp.local_addr()?));
+        Ok(Self {
+            tcp,
+            policy,
+            _binding,
+        })
+    }
+
+    /// Returns the bound address.
+    ///
+    /// # Errors
+    /// The operating system does not report it.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.tcp.local_addr()
+    }
+
+    /// Accepts the next connection that the allow list admits and that fits into `pool`.
+    pub async fn accept(&self, pool: &'static ConnectionPool) -> Incoming {
+        loop {
+            let (stream, remote) = pool.accept_unchecked(&self.tcp).await;
+            if self.policy.admits(remote, || stream.local_addr().ok())
+                && let Some(slot) = pool.admit(remote)
+                && stream.set_nodelay(true).is_ok()
+            {
+                return Incoming {
+                    stream,
+                    remote,
+                    slot,
+                    policy: self.policy.clone(),
+                };
+            }
+        }
+    }
+}
+
+/// An accepted connection before its TLS handshake.
+#[derive(Debug)]
+pub struct Incoming {
+    stream: TcpStream,
+    remote: SocketAddr,
+    slot: ConnectionSlot,
+    policy: PortPolicy,
+}
+
+impl Incoming {
+    /// Performs the TLS handshake if there is one. Returns `None` if the client has disconnected
+    /// or was rejected. This waits for the client, so it belongs in the connection's own task.
+    pub async fn negotiate(self) -> Option<(ClientStream, SocketAddr)> {
+        let Self { remote, policy, .. } = self;
+        let stream = policy.negotiate(self.stream, remote, HANDSHAKE_TIMEOUT);
+        let stream = ClientStream {
+            stream: stream.await?,
+            _slot: self.slot,
+        };
+        Some((stream, remote))
+    }
+}
+
+/// Request extension that marks an HTTP request as received over TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct OverTls;
+
+/// A plaintext or TLS connection that holds a slot of a [`ConnectionPool`] until it is dropped.
+#[derive(Debug)]
+pub struct ClientStream {
+    stream: Stream,
+    _slot: ConnectionSlot,
+}
+
+impl ClientStream {
+    /// Returns true if the connection uses TLS.
+    pub fn is_tls(&self) -> bool {
+        matches!(self.stream, Stream::Tls(_))
+    }
+
+    fn stream(self: Pin<&mut Self>) -> Pin<&mut Stream> {
+        Pin::new(&mut self.get_mut().stream)
+    }
+}
+
+impl AsyncRead for ClientStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.stream().poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.stream().poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream().poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,215 @@
+//! The transport rules of a port: the admitted client addresses, and TLS.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::ServerTls;
+use crate::admission::count_for_log;
+use crate::stream::Stream;
+
+/// Record type of a TLS handshake, which is the first byte that a TLS client sends (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+/// Response to a plaintext HTTP request on a TLS-only port.
+const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
+    Content-Length: 38\r\nConnection: close\r\n\r\nThis port requires TLS. Use https://.\n";
+/// Limits on reading the rest of a rejected plaintext request.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCARD_BYTES_MAX: u64 = 64 << 10;
+
+/// Returns true for the client addresses that may connect.
+pub type AddressFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+
+/// The kinds of connection that a port accepts.
+#[derive(Clone, Debug, Default)]
+pub enum Encryption {
+    /// Plaintext only.
+    #[default]
+    Off,
+    /// TLS and plaintext. The client's first byte selects one of them.
+    Optional(ServerTls),
+    /// TLS only.
+    Required(ServerTls),
+}
+
+/// Connection counters of a [`PortPolicy`].
+#[derive(Debug, Default)]
+pub struct PortCounters {
+    /// Accepted connections that use TLS.
+    pub tls: AtomicU64,
+    /// Accepted plaintext connections, on a port that also offers TLS.
+    pub plaintext: AtomicU64,
+    /// Connections from an address outside the allow list.
+    pub rejected_address: AtomicU64,
+    /// Plaintext connections to a TLS-only port.
+    pub rejected_plaintext: AtomicU64,
+    /// TLS handshakes that failed or timed out.
+    pub rejected_handshake: AtomicU64,
+}
+
+/// The transport rules of a port, with its counters. It is cheap to clone.
+///
+/// The default policy accepts plaintext connections from every address.
+#[derive(Clone, Default)]
+pub struct PortPolicy(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    name: &'static str,
+    filter: Option<AddressFilter>,
+    encryption: Encryption,
+    counters: PortCounters,
+    bindings: Mutex<Vec<Weak<SocketAddr>>>,
+}
+
+/// Keeps an address in [`PortPolicy::addresses`] until it is dropped.
+#[derive(Debug)]
+pub struct Binding(Arc<SocketAddr>);
+
+impl Binding {
+    /// Returns the bound address.
+    pub fn address(&self) -> SocketAddr {
+        *self.0
+    }
+}
+
+impl fmt::Debug for PortPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PortPolicy").field(&self.0.name).finish()
+    }
+}
+
+impl PortPolicy {
+    /// Creates a policy. `name` appears in logs.
+    ///
+    /// Clients at 127.0.0.1, at ::1 and at the port's own address bypass `filter`, because a node
+    /// connects to some of its own ports.
+    pub fn new(name: &'static str, filter: Option<AddressFilter>, encryption: Encryption) -> Self {
+        Self(Arc::new(Inner {
+            name,
+            filter,
+            encryption,
+            ..Inner::default()
+        }))
+    }
+
+    /// Returns the kinds of connection that the port accepts.
+    pub fn encryption(&self) -> &Encryption {
+        &self.0.encryption
+    }
+
+    /// Returns the connection counters.
+    pub fn counters(&self) -> &PortCounters {
+        &self.0.counters
+    }
+
+    /// Records that a listener with this policy is bound to `address`.
+    #[must_use = "the address is removed when the binding is dropped"]
+    pub fn register(&self, address: SocketAddr) -> Binding {
+        let address = Arc::new(address);
+        let bindings = self.0.bindings.lock();
+        let mut bindings = bindings.unwrap_or_else(PoisonError::into_inner);
+        bindings.push(Arc::downgrade(&address));
+        Binding(address)
+    }
+
+    /// Returns the addresses of the open listeners that have this policy.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let bindings = self.0.bindings.lock();
+        let bindings = bindings.unwrap_or_else(PoisonError::into_inner);
+        let open = bindings.iter().filter_map(Weak::upgrade);
+        open.map(|address| *address).collect()
+    }
+
+    /// Checks a client's address. `local` returns the address to which the client has connected.
+    pub(crate) fn admits(
+        &self,
+        remote: SocketAddr,
+        local: impl FnOnce() -> Option<SocketAddr>,
+    ) -> bool {
+        let Some(filter) = &self.0.filter else {
+            return true;
+        };
+        let ip = remote.ip().to_canonical();
+        let is_admitted = filter(ip)
+            || ip == Ipv4Addr::LOCALHOST
+            || ip == Ipv6Addr::LOCALHOST
+            || local().is_some_and(|local| local.ip().to_canonical() == ip);
+        if !is_admitted {
+            let reason = "the address is not in the port's allow list";
+            self.reject(&self.0.counters.rejected_address, remote, &reason);
+        }
+        is_admitted
+    }
+
+    /// Performs the TLS handshake if the client starts one. Returns `None` if the client has
+    /// disconnected or was rejected.
+    pub(crate) async fn negotiate(
+        &self,
+        mut stream: TcpStream,
+        remote: SocketAddr,
+        handshake_timeout: Duration,
+    ) -> Option<Stream> {
+        let (tls, is_required) = match &self.0.encryption {
+            Encryption::Off => return Some(Stream::Plain(stream)),
+            Encryption::Optional(tls) => (tls, false),
+            Encryption::Required(tls) => (tls, true),
+        };
+        let counters = &self.0.counters;
+        let mut first = [0];
+        let failure = match timeout(handshake_timeout, stream.peek(&mut first)).await {
+            // TCP health checks disconnect without sending anything.
+            Ok(Ok(0) | Err(_)) => return None,
+            Ok(Ok(_)) if first == [TLS_HANDSHAKE] => {
+                // The state of a handshake is large, and plaintext connections should not carry it.
+                match timeout(handshake_timeout, Box::pin(tls.accept(stream))).await {
+                    Ok(Ok(stream)) => {
+                        counters.tls.fetch_add(1, Relaxed);
+                        return Some(Stream::Tls(Box::new(stream.into())));
+                    }
+                    Ok(Err(error)) => format!("TLS handshake failed: {error}"),
+                    Err(_) => "TLS handshake timed out".to_owned(),
+                }
+            }
+            // A TLS client never waits before its handshake, so an idle client uses plaintext.
+            _ if !is_required => {
+                counters.plaintext.fetch_add(1, Relaxed);
+                return Some(Stream::Plain(stream));
+            }
+            Ok(Ok(_)) => {
+                let reason = "the port requires TLS and the client sent plaintext";
+                self.reject(&counters.rejected_plaintext, remote, &reason);
+                // Only an HTTP method starts with a capital letter.
+                if first[0].is_ascii_uppercase() {
+                    let _ = timeout(DISCARD_TIMEOUT, explain_rejection(&mut stream)).await;
+                }
+                return None;
+            }
+            Err(_) => "the client did not start a TLS handshake".to_owned(),
+        };
+        self.reject(&counters.rejected_handshake, remote, &failure);
+        None
+    }
+
+    fn reject(&self, counter: &AtomicU64, remote: SocketAddr, reason: &dyn fmt::Display) {
+        let port = self.0.name;
+        if let Some(rejected) = count_for_log(counter) {
+            tracing::warn!(port, %remote, rejected, "connection rejected: {reason}");
+        } else {
+            tracing::debug!(port, %remote, "connection rejected: {reason}");
+        }
+    }
+}
+
+async fn explain_rejection(stream: &mut TcpStream) -> std::io::Result<u64> {
+    stream.write_all(TLS_REQUIRED).await?;
+    stream.shutdown().await?;
+    // Closing a socket that has unread data resets the connection, and the client loses the response.
+    tokio::io::copy(&mut stream.take(DISCARD_BYTES_MAX), &mut tokio::io::sink()).await
+}
