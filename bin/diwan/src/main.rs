@@ -37,6 +37,7 @@ mod method;
 mod new;
 mod operator;
 mod raft;
+mod security;
 mod server;
 mod sim;
 mod table;
@@ -120,6 +121,9 @@ enum Command {
     /// Say who may log in at the console, and do what there
     #[command(after_help = user::HELP)]
     User(user::UserArguments),
+    /// Check the authentication and encryption of a running node's ports
+    #[command(after_help = security::HELP)]
+    Security(security::SecurityArguments),
     /// Make certificates to begin with
     #[command(subcommand, after_help = cert::HELP)]
     Cert(cert::Cert),
@@ -240,6 +244,7 @@ fn run(matches: ArgMatches) -> Result<ExitCode, Box<dyn std::error::Error>> {
         Command::Clock(arguments) => return clock::run(&arguments),
         Command::New(arguments) => return new::run(&arguments),
         Command::Cert(command) => return cert::run(&command),
+        Command::Security(arguments) => return security::run(&arguments),
         Command::Audit(arguments) => return audit::run(&arguments),
         Command::User(arguments) => return user::run(&arguments),
         Command::Raft(arguments) => return raft::run(arguments),

@@ -30,6 +30,7 @@ mod saga;
 mod server;
 mod start;
 mod support;
+mod tls;
 mod tx;
 mod tx_client;
 mod upgrade;

@@ -154,7 +154,7 @@ fn certificates_are_read_again_when_their_files_change() {
     for file in ["pem", "key"].map(|kind| format!("{}.{kind}", hosts[0])) {
         fs::copy(foreign.join(&file), format!("{certificates}/{file}")).unwrap();
     }
-    nodes[0].until_logged("the old certificates go on", 1);
+    nodes[0].until_logged("keeping the old certificate", 1);
     let metrics = nodes[0].until("GET /metrics", "");
     assert!(metrics.contains("diwan_certificate_days_left 36"));
 
@@ -168,7 +168,7 @@ fn certificates_are_read_again_when_their_files_change() {
     fs::remove_file(format!("{certificates}/ca.pem")).unwrap();
     make();
     for node in &nodes {
-        node.until_logged("new certificates count", 1);
+        node.until_logged("reloaded the certificate", 1);
     }
     nodes[0].done(&["cluster", "add", &nodes[1].name()]);
     nodes[1].until_ready();
@@ -225,7 +225,7 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
     };
     refused("certificate expired");
     let renew = |files: &dyn Fn()| {
-        let said = "new certificates count";
+        let said = "reloaded the certificate";
         let before = second.logged().matches(said).count();
         files();
         second.until_logged(said, before + 1);

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderValue, header};
 use axum::middleware::from_fn_with_state;
 use diwan_net::admission::{CLIENT_CONNECTIONS, ConnectionPool};
+use diwan_net::{Listener, OverTls};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -37,10 +39,20 @@ pub(crate) fn with_body_rules(router: Router, rules: BodyRules) -> Router {
 
 /// Serves the connections that fit into `pool` until the process ends. `router` must come from
 /// [`with_body_rules`] or read its bodies within the memory budget itself.
-pub(crate) async fn serve_in(pool: &'static ConnectionPool, listener: TcpListener, router: Router) {
+pub(crate) async fn serve_in(
+    pool: &'static ConnectionPool,
+    listener: impl Into<Listener>,
+    router: Router,
+) {
+    let listener = listener.into();
     loop {
-        let (stream, from) = pool.accept(&listener).await;
-        tokio::spawn(serve_connection(stream, from, router.clone()));
+        let (incoming, router) = (listener.accept(pool).await, router.clone());
+        tokio::spawn(async move {
+            if let Some((stream, from)) = incoming.negotiate().await {
+                let tls = stream.is_tls().then_some(OverTls);
+                serve_requests(stream, from, tls, router).await;
+            }
+        });
     }
 }
 
@@ -48,6 +60,15 @@ pub(crate) async fn serve_in(pool: &'static ConnectionPool, listener: TcpListene
 pub(crate) async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     from: SocketAddr,
+    router: Router,
+) {
+    serve_requests(stream, from, None, router).await;
+}
+
+async fn serve_requests(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    from: SocketAddr,
+    tls: Option<OverTls>,
     router: Router,
 ) {
     // Hyper's clock runs only once the first bytes have told the version of HTTP.
@@ -60,6 +81,10 @@ pub(crate) async fn serve_connection(
     }
     let service = service_fn(move |mut request: Request<_>| {
         request.extensions_mut().insert(ConnectInfo(from));
+        if let Some(tls) = tls {
+            request.extensions_mut().insert(tls);
+            add_host_header(&mut request);
+        }
         router.clone().oneshot(request)
     });
     let mut http = Builder::new(TokioExecutor::new());
@@ -72,6 +97,17 @@ pub(crate) async fn serve_connection(
         .keep_alive_interval(IDLE_MAX);
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
         tracing::debug!(%from, %error, "a connection has ended");
+    }
+}
+
+/// TLS clients often negotiate HTTP/2, which sends `:authority` instead of the `Host` header that
+/// handlers read.
+fn add_host_header<B>(request: &mut Request<B>) {
+    if !request.headers().contains_key(header::HOST)
+        && let Some(authority) = request.uri().authority()
+        && let Ok(host) = HeaderValue::from_str(authority.as_str())
+    {
+        request.headers_mut().insert(header::HOST, host);
     }
 }
 

@@ -32,6 +32,7 @@ use super::limits;
 use super::meta::{self, Registers};
 use super::metrics::{self, role_name};
 use super::role::{self, Running};
+use super::transport::{self, Transport};
 use super::{certificate, clock, cluster, conflict};
 use crate::listener::{serve_in, with_body_rules};
 use crate::raft::operation::{Answer, Operation};
@@ -49,6 +50,7 @@ pub(crate) struct Admin {
     pub(crate) roles: Arc<[Role]>,
     pub(crate) backups: Backups,
     pub(crate) certificate: certificate::End,
+    pub(crate) transport: Transport,
     pub(crate) audit: Audit,
     pub(crate) pages: Arc<PageCounts>,
     pub(crate) users: Authenticator,
@@ -95,6 +97,7 @@ GET  /clock                       the time that this node uses, and the clocks o
 POST /clock/confirm               accept a jump of this node's clock; /clock/repair: discard future times in the logs
 GET  /backup                      a backup of this node as a stream; ?traces=true
 GET  /audit                       who changed what here; ?limit=&contains=
+GET  /security/v1/ports           each open port with its authentication, encryption and allow list
 GET  /watch                       ?path=/cluster&path=..: the answers to these as events, again whenever they change
 GET  /log                         the logs that an engine keeps for this node
 POST /log/NAME/snapshot           a snapshot of one of them, at its owner
@@ -132,6 +135,7 @@ pub(super) fn router(admin: Admin) -> Router {
         .route("/clock/repair", post(clock::repair))
         .route("/backup", get(backup))
         .route("/audit", get(changes))
+        .route("/security/v1/ports", get(transport::ports))
         .route("/log", get(logs))
         .route("/log/{name}/snapshot", post(log_snapshot))
         .route("/meta/{key}", get(read).put(write));
@@ -386,6 +390,7 @@ pub(super) async fn prometheus(State(admin): State<Admin>, headers: HeaderMap) -
     metrics::read(&metrics, connections, &readings);
     limits::read_metrics(&readings);
     super::login::read_metrics(&readings);
+    admin.transport.read_metrics(&readings);
     admin.pages.read(&readings);
     if let Some(status) = admin.node.ask(|node| clock::Status::of(node)).await {
         status.read_metrics(&readings);

@@ -72,11 +72,11 @@ pub(super) async fn renew(files: Vec<PathBuf>, load: impl Fn() -> Result<(), Con
             Ok(()) => {
                 seen = now;
                 warn_of_ends(&files);
-                tracing::info!("new certificates count for new connections");
+                tracing::info!("reloaded the certificate, new connections use it");
             }
             // One file may be written before the others: it is tried again.
             Err(error) => {
-                tracing::warn!(%error, "the old certificates go on: the new files do not fit")
+                tracing::warn!(%error, "keeping the old certificate: the new files are invalid or do not match")
             }
         }
     }

@@ -17,6 +17,7 @@ use super::host;
 use super::probe::Access;
 use super::role::{Role, RoleConfig, TurnedOff};
 use super::security::Security;
+use super::transport::{self, NodePorts, Transport};
 use super::{ROLES, environment, remote};
 use crate::logs::Format;
 
@@ -90,6 +91,10 @@ pub(crate) struct Settings {
     pub(crate) jraft: Vec<JraftAddress>,
     pub(crate) security: Security,
     pub(super) tls: Tls,
+    /// The allow lists and TLS of the client ports.
+    pub(super) transport: Transport,
+    /// Keys whose default was changed by the `[security]` table, as `table.key`.
+    pub(super) implied: BTreeSet<String>,
     pub(crate) wal: Wal,
     pub(crate) limits: Limits,
     /// All there are, with the tables of those that it is to have.
@@ -188,6 +193,19 @@ section! { File {
     engine: Engine = Engine::default(),
     probe: Probe = Probe::default(),
     console: Console = Console::default(),
+    security: ClientSecurity = ClientSecurity::default(),
+} }
+
+section! { ClientSecurity {
+    strict: bool = false,
+    allow: Vec<String> = Vec::new(),
+    certificate: Option<PathBuf> = None,
+    key: Option<PathBuf> = None,
+    tls_only: bool = false,
+    tls_only_except: Vec<String> = Vec::new(),
+    client_ca: Option<PathBuf> = None,
+    require_client_certificate: bool = true,
+    client_certificate_except: Vec<String> = Vec::new(),
 } }
 
 section! { Console {
@@ -263,7 +281,7 @@ section! { Tls {
 } }
 
 /// The tables of the file and their keys, beside those of the roles; the first one is the file itself.
-const TABLES: [(&str, Keys); 12] = [
+const TABLES: [(&str, Keys); 13] = [
     ("", File::KEYS),
     ("log", Log::KEYS),
     ("raft", Raft::KEYS),
@@ -276,6 +294,7 @@ const TABLES: [(&str, Keys); 12] = [
     ("engine", Engine::KEYS),
     ("probe", Probe::KEYS),
     ("console", Console::KEYS),
+    ("security", ClientSecurity::KEYS),
 ];
 
 /// All tables of the file with their keys; the first one is the file itself, which has the others among its keys.
@@ -344,22 +363,25 @@ impl Settings {
     pub(super) fn from(arguments: &ServerArguments, text: &str) -> Result<Self, ConfigError> {
         let (mut file, mut given) = parse(text)?;
         let mut table: Table = toml::from_str(text).map_err(malformed)?;
-        let mut kept_local = Vec::new();
-        let moved;
+        // Logins decide which ports `host` moves off loopback, so their defaults come first.
+        let implied = transport::add_defaults(&mut table, &file.security);
         let host = arguments.host.or(file.host);
-        let text = match host {
-            None => text,
+        let kept_local = match host {
+            None => Vec::new(),
             Some(host) if host.is_unspecified() => {
                 return Err(ConfigError(format!(
                     "host = {host}: others are sent there, so it must be an address of this machine that they reach"
                 )));
             }
-            Some(host) => {
-                kept_local = host::add(&mut table, host);
-                moved = table.to_string();
-                file = toml::from_str(&moved).map_err(malformed)?;
-                &moved
-            }
+            Some(host) => host::add(&mut table, host),
+        };
+        let completed;
+        let text = if host.is_some() || !implied.is_empty() {
+            completed = table.to_string();
+            file = toml::from_str(&completed).map_err(malformed)?;
+            &completed
+        } else {
+            text
         };
         let wrong = |what: &dyn fmt::Display| ConfigError(what.to_string());
         // systemd names the directory of a service.
@@ -499,10 +521,25 @@ impl Settings {
             }
             roles.push((role, is_on.then_some(config)));
         }
+        if file.console.certificate.is_none() && file.console.key.is_none() {
+            file.console.certificate = file.security.certificate.clone();
+            file.console.key = file.security.key.clone();
+        }
         let console = remote::Port::read(&file.console, &file.tls)?;
         let access = Access::read(&file.probe)?;
         let probe = arguments.probe.or(file.probe.listen);
+        let own_ports = NodePorts {
+            node: &node,
+            listen: file.listen,
+            admin,
+            probe,
+        };
+        let on = roles.iter().filter(|(_, config)| config.is_some());
+        let on: Vec<&str> = on.map(|(role, _)| role.name).collect();
+        let transport = Transport::new(&file.security, &table, &own_ports, &on)?;
         Ok(Self {
+            transport,
+            implied,
             given,
             table,
             kept_local,

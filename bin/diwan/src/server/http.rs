@@ -11,22 +11,32 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
+use diwan_net::{Binding, Listener};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
 use super::audit::Audit;
 use super::config::Settings;
 use super::limits::client_body_rules;
-use super::ports::{listen, of_roles};
+use super::ports::of_roles;
+use super::transport::Transport;
 use crate::listener::{serve_in, with_body_rules};
 
 /// What is served at one port, each beginning of a path by one role.
 type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
 
+/// A bound port.
+struct SharedPort {
+    sites: Sites,
+    /// Lists the port under the settings of the roles that did not bind it themselves.
+    bindings: Vec<Binding>,
+}
+
 /// Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct HttpPorts {
-    all: Arc<Mutex<HashMap<SocketAddr, Sites>>>,
+    all: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
+    transport: Transport,
     audit: Option<Audit>,
     /// Keys whose port is that of all addresses, whether they are served already or not.
     everywhere: Vec<(String, SocketAddr)>,
@@ -39,6 +49,7 @@ impl HttpPorts {
         let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
             audit: Some(audit),
+            transport: settings.transport.clone(),
             everywhere: everywhere.map(|(key, addr, _)| (key, addr)).collect(),
             ..Self::default()
         }
@@ -50,25 +61,36 @@ impl HttpPorts {
     }
 
     /// Serves everything at an address that no other role serves there.
-    pub(super) async fn serve(&self, addr: SocketAddr, router: Router) -> io::Result<()> {
-        self.serve_under(addr, &["/"], router).await.map(drop)
+    pub(super) async fn serve(
+        &self,
+        key: &str,
+        addr: SocketAddr,
+        router: Router,
+    ) -> io::Result<()> {
+        self.serve_under(key, addr, &["/"], router).await.map(drop)
     }
 
-    /// Serves what begins with one of `paths`; the longest that fits counts. Where it listens.
+    /// Serves the requests whose path starts with one of `paths`, and returns the bound address.
+    /// The longest matching path wins. `key` is the setting that contains `addr`.
     pub(super) async fn serve_under(
         &self,
+        key: &str,
         addr: SocketAddr,
         paths: &[&'static str],
         router: Router,
     ) -> io::Result<SocketAddr> {
         let mut ports = self.all.lock().await;
-        if let Some(sites) = ports.get(&addr) {
+        let policy = self.transport.policy(key);
+        if let Some(SharedPort { sites, bindings }) = ports.get_mut(&addr) {
             let mut sites = sites.write().unwrap_or_else(PoisonError::into_inner);
             if let Some((path, _)) = sites.iter().find(|(path, _)| paths.contains(path)) {
                 let why = format!("another role of this node serves {path} there");
                 return Err(io::Error::new(ErrorKind::AddrInUse, why));
             }
             sites.extend(paths.iter().map(|path| (*path, router.clone())));
+            if !policy.addresses().contains(&addr) {
+                bindings.push(policy.register(addr));
+            }
             return Ok(addr);
         }
         let covers = |wide: SocketAddr| {
@@ -78,11 +100,15 @@ impl HttpPorts {
             let why = format!("{key} of this node has it: set both to {wide} to share it");
             return Err(io::Error::new(ErrorKind::AddrInUse, why));
         }
-        let listener = listen(addr)?;
+        let listener = Listener::bind(addr, policy)?;
         let addr = listener.local_addr()?;
         let sites = paths.iter().map(|path| (*path, router.clone()));
         let sites = Sites::new(RwLock::new(sites.collect()));
-        ports.insert(addr, sites.clone());
+        let port = SharedPort {
+            sites: sites.clone(),
+            bindings: Vec::new(),
+        };
+        ports.insert(addr, port);
         let state = (sites, self.audit.as_ref().map(|audit| audit.at(addr)));
         let service = Router::new().fallback(dispatch).with_state(state);
         let service = with_body_rules(service, client_body_rules);
@@ -127,24 +153,33 @@ mod tests {
 
     #[tokio::test]
     async fn roles_share_a_port_by_path() {
+        const KEY: &str = "job.listen";
         let says = |word: &'static str| Router::new().fallback(get(async move || word));
-        let ports = HttpPorts::default();
+        let ports = HttpPorts {
+            transport: Settings::from(&Default::default(), "").unwrap().transport,
+            ..HttpPorts::default()
+        };
         let any = "127.0.0.1:0".parse().unwrap();
-        let addr = ports.serve_under(any, &["/configs/"], says("1")).await;
+        let addr = ports.serve_under(KEY, any, &["/configs/"], says("1")).await;
         let addr = addr.unwrap();
         let jobs = ["/api/", "/configs/jobs/"];
-        ports.serve_under(addr, &jobs, says("2")).await.unwrap();
+        ports
+            .serve_under(KEY, addr, &jobs, says("2"))
+            .await
+            .unwrap();
         let ask = async |path| http::get(addr, path, Duration::from_secs(10)).await;
         assert_eq!(ask("/configs/app/default").await.unwrap(), 1);
         assert_eq!(ask("/configs/jobs/7").await.unwrap(), 2);
         assert_eq!(ask("/api/registry").await.unwrap(), 2);
         assert!(ask("/else").await.is_err());
-        let taken = ports.serve_under(addr, &["/x/", "/api/"], says("3")).await;
+        let taken = ports
+            .serve_under(KEY, addr, &["/x/", "/api/"], says("3"))
+            .await;
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
         assert!(ask("/x/").await.is_err());
         // Whoever wants a whole port shares it with nobody who does, too.
-        ports.serve(addr, says("4")).await.unwrap();
+        ports.serve(KEY, addr, says("4")).await.unwrap();
         assert_eq!(ask("/else").await.unwrap(), 4);
-        assert!(ports.serve(addr, says("5")).await.is_err());
+        assert!(ports.serve(KEY, addr, says("5")).await.is_err());
     }
 }

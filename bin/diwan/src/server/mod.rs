@@ -38,6 +38,7 @@ mod saga;
 mod security;
 mod service_manager;
 mod summary;
+pub(crate) mod transport;
 mod tx;
 
 use std::io::{IsTerminal as _, Read as _};
@@ -254,10 +255,18 @@ async fn serve(
     let listener = ports::administration(&mut settings)?;
     let listener = TcpListener::from_std(listener).map_err(io("administration"))?;
     let admin_at = settings.admin;
+    let transport = settings.transport.clone();
+    transport.start();
+    // These two ports have accept loops of their own.
+    let console_at = settings.console.as_ref().map(|port| port.at);
+    let _bindings = (
+        transport.policy("admin").register(admin_at),
+        console_at.map(|at| transport.policy("console.listen").register(at)),
+    );
     let probe = match settings.probe.take() {
         None => None,
         Some((at, access)) => {
-            let listener = TcpListener::bind(at).await;
+            let listener = transport.listen("probe.listen", at);
             Some((
                 listener.map_err(io(format!("probes at {at} (probe.listen)")))?,
                 access,
@@ -306,6 +315,7 @@ async fn serve(
         http: http::HttpPorts::new(&settings, audit.clone()),
         registry: Default::default(),
         ports: Arc::new(ports::Ports::new(settings.given.clone())),
+        transport: transport.clone(),
         archives: Default::default(),
         users: Default::default(),
         has_login: login::is_configured(&settings),
@@ -363,6 +373,7 @@ async fn serve(
         stopping: stopping.clone(),
         roles: roles.clone(),
         certificate,
+        transport,
         audit,
         pages: std::sync::Arc::default(),
         users: own.users.clone(),
@@ -490,6 +501,7 @@ fn start_node(
         Some(settings.limits.snapshot_bytes_per_second).filter(|bytes| *bytes > 0);
     options.limits.cache_bytes_max = settings.limits.cache_bytes_max;
     options.server.admission = Some(diwan_net::admission::Admission::PEER);
+    options.server.policy = settings.transport.policy("node");
     options.server.in_flight_max = settings.limits.in_flight_max;
     diwan_runtime::start(options, groups)
 }

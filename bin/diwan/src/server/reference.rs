@@ -10,7 +10,7 @@ use super::config::{ConfigError, ServerArguments, Settings, tables};
 use super::environment::variable_of;
 
 /// Keys by table. Of a port it says who connects there.
-const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
+const MEANINGS: [(&str, &[(&str, &str)]); 22] = [
     (
         "",
         &[
@@ -201,9 +201,47 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
             ),
             (
                 "certificate",
-                "its certificate chain, PEM; that of the table `tls` if left out",
+                "its certificate chain, PEM; that of the table `security` or `tls` if left out",
             ),
             ("key", "its key"),
+        ],
+    ),
+    (
+        "security",
+        &[
+            (
+                "strict",
+                "turn the logins on, and refuse to start if a port outside loopback has neither authentication nor an allow list",
+            ),
+            (
+                "allow",
+                "networks that may connect to the client ports, such as 10.0.0.0/8; all if left out",
+            ),
+            (
+                "certificate",
+                "certificate chain of the client ports, PEM; they accept TLS if it is set",
+            ),
+            ("key", "private key of the certificate, PEM"),
+            (
+                "tls_only",
+                "reject plaintext clients; true by default in strict mode and with required client certificates",
+            ),
+            (
+                "tls_only_except",
+                "ports that accept plaintext even with tls_only, such as probe.listen",
+            ),
+            (
+                "client_ca",
+                "authorities that issue the clients' certificates, PEM",
+            ),
+            (
+                "require_client_certificate",
+                "with client_ca, reject TLS clients that present no certificate",
+            ),
+            (
+                "client_certificate_except",
+                "ports that do not request a client certificate, such as mq.grpc",
+            ),
         ],
     ),
     (
@@ -211,6 +249,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
         &[
             ("enabled", "be a service registry"),
             ("listen", "clients of SOFARegistry"),
+            (
+                "allow",
+                "networks that may connect to this role's ports; overrides security.allow",
+            ),
             (
                 "session_http",
                 "clients that ask where the registry is, over HTTP",
@@ -241,6 +283,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
         &[
             ("enabled", "coordinate distributed transactions"),
             ("listen", "Seata's clients"),
+            (
+                "allow",
+                "networks that may connect to this role's ports; overrides security.allow",
+            ),
             (
                 "advertise",
                 "where clients are sent to, if it is not where it listens",
@@ -320,6 +366,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 21] = [
         &[
             ("enabled", "share limits"),
             ("listen", "Sentinel's clients that want tokens"),
+            (
+                "allow",
+                "networks that may connect to this role's ports; overrides security.allow",
+            ),
             (
                 "commands",
                 "Sentinel's applications and dashboard, over HTTP",
@@ -531,6 +581,7 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
                         () if std::env::var_os(&variable).is_some() => variable,
                         () if std::env::var_os(&of_table).is_some() => of_table,
                         () if of(&file).is_some() => file_name.clone().unwrap_or_default(),
+                        () if settings.implied.contains(&full) => "[security]".to_owned(),
                         () if arguments.host.is_some() => "--host".to_owned(),
                         () => "host".to_owned(),
                     };

@@ -23,6 +23,7 @@ use super::group::{barrier, opened, proposer, until_member};
 use super::http::HttpPorts;
 use super::ports::Ports;
 use super::registry::LocalRegistry;
+use super::transport::Transport;
 use super::{ROLES, ServeError, io};
 
 pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -81,6 +82,7 @@ pub(super) struct Node {
     pub(super) http: HttpPorts,
     pub(super) registry: Arc<LocalRegistry>,
     pub(super) ports: Arc<Ports>,
+    pub(super) transport: Transport,
     /// Those that were made, for backups.
     pub(super) archives: Archives,
     /// Authenticates the users of the `config` log.

@@ -28,7 +28,6 @@ use super::ServeError;
 use super::command::Operator;
 use super::config::{ConfigError, role_section};
 use super::group::{caller, members, watch_members};
-use super::ports::listen;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 
 /// The group whose log holds the releases.
@@ -139,7 +138,7 @@ impl Config {
         let apollo = edge::apollo(configuration.clone());
         let apollo = own
             .http
-            .serve_under(self.apollo, &APOLLO_PATHS, apollo)
+            .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
             .await;
         for (key, addr, listens) in [
             ("config.nacos", self.nacos, nacos),
@@ -155,15 +154,17 @@ impl Config {
 impl Config {
     /// Both ports of Nacos' clients, for configurations and for services.
     async fn serve_nacos(&self, own: &Node, configuration: &Configuration) -> std::io::Result<()> {
-        let listener = listen(grpc(self.nacos))?;
+        let listener = own.transport.listen("config.nacos", grpc(self.nacos))?;
         let files = from_fn_with_state(configuration.clone(), exchange::exchange);
         let http = edge::nacos(configuration.clone()).layer(files);
         let http = edge::guarded(configuration.clone(), http);
-        own.http.serve_under(self.nacos, &["/nacos/"], http).await?;
+        own.http
+            .serve_under("config.nacos", self.nacos, &["/nacos/"], http)
+            .await?;
         let services = naming::routes(own.registry.clone());
         let services = edge::guarded(configuration.clone(), services);
         own.http
-            .serve_under(self.nacos, &NAMING_PATHS, services)
+            .serve_under("config.nacos", self.nacos, &NAMING_PATHS, services)
             .await?;
         let naming = Arc::new(naming::Registry(own.registry.clone()));
         tokio::spawn(edge::serve(listener, configuration.clone(), Some(naming)));

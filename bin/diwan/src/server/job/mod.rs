@@ -97,7 +97,10 @@ impl Config {
         let jobs = jobs.map_err(io("the scheduler's thread"))?;
         let api = access::guard(jobs.clone().operator(), &self, &own.users);
         let router = edge::admin(jobs.clone()).merge(api);
-        let listens = own.http.serve_under(addr, &PATHS, router).await;
+        let listens = own
+            .http
+            .serve_under("job.listen", addr, &PATHS, router)
+            .await;
         let listens = listens.map(drop);
         own.ports
             .served("executors", ("job.listen", addr), listens)?;

@@ -13,7 +13,7 @@ use axum::Router;
 use diwan_auth::Authenticator;
 use diwan_host::Options;
 use diwan_meter::Readings;
-use diwan_mq::edge::{EntryLog, Messages, Settings, Users};
+use diwan_mq::edge::{EntryLog, Messages, PortPolicies, Settings, Users};
 use diwan_mq::state::{Addresses, Broker, Checks};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 use diwan_runtime::NodeHandle;
@@ -260,7 +260,15 @@ impl Queue {
 
     fn listen(&self, own: &Node, logs: &[Messages]) -> Result<(), ServeError> {
         let table = &self.table;
-        let listen = |log: &Messages| log.listen().map_err(io("the message queue's threads"));
+        let policies = PortPolicies {
+            name_server: own.transport.policy("mq.name_server"),
+            broker: own.transport.policy("mq.broker"),
+            grpc: own.transport.policy("mq.grpc"),
+        };
+        let listen = |log: &Messages| {
+            log.listen_with(policies.clone())
+                .map_err(io("the message queue's threads"))
+        };
         let listens: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
         for (port, listens) in table.ports().into_iter().zip(listens.into_iter().flatten()) {
             own.ports.served("message queue", port, listens)?;

@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use super::command::Operator;
 use super::config::{ConfigError, role_section, within};
 use super::group::caller;
-use super::ports::listen;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
+use super::transport::OWN_TRACES;
 use super::{ServeError, all_logs, io as failed};
 use crate::listener::serve_in;
 use access::Access;
@@ -118,38 +118,43 @@ impl Config {
         let observe = Observe::new(store.map_err(failed(what))?);
         let observe = among_nodes(observe, own.name.to_string(), &node);
         let access = Access::new(&self, &own.users).map_err(ServeError::Config)?;
-        let http = |addr, router| own.http.serve(addr, access.guard(router));
+        let http = |key, addr, router| own.http.serve(key, addr, access.guard(router));
         let ports = [
             (
                 "observe.otlp_grpc",
                 self.otlp_grpc,
-                grpc(self.otlp_grpc, access.guard(observe.otlp_grpc())).await,
+                grpc(&own, self.otlp_grpc, access.guard(observe.otlp_grpc())),
             ),
             (
                 "observe.otlp_http",
                 self.otlp_http,
-                http(self.otlp_http, observe.otlp()).await,
+                http("observe.otlp_http", self.otlp_http, observe.otlp()).await,
             ),
             (
                 "observe.zipkin",
                 self.zipkin,
-                http(self.zipkin, observe.zipkin()).await,
+                http("observe.zipkin", self.zipkin, observe.zipkin()).await,
             ),
             (
                 "observe.jaeger",
                 self.jaeger,
-                http(self.jaeger, observe.jaeger()).await,
+                http("observe.jaeger", self.jaeger, observe.jaeger()).await,
             ),
             (
                 "observe.lookout",
                 self.lookout,
-                http(self.lookout, observe.lookout()).await,
+                http("observe.lookout", self.lookout, observe.lookout()).await,
             ),
         ];
         for (key, addr, listens) in ports {
             own.ports.served("traces", (key, addr), listens)?;
         }
-        if !own.ports.taken().contains("observe.otlp_http") {
+        if own.transport.requires_tls("observe.otlp_http") {
+            // The node's own exporter has no TLS, so it gets a separate port on loopback.
+            let router = access.guard(observe.otlp());
+            let served = own.http.serve_under(OWN_TRACES, local(0), &["/"], router);
+            trace_own_calls(served.await.map_err(failed(OWN_TRACES))?);
+        } else if !own.ports.taken().contains("observe.otlp_http") {
             trace_own_calls(self.otlp_http);
         }
         tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "traces");
@@ -217,8 +222,8 @@ async fn watch_others(own: String, node: NodeHandle, tell: watch::Sender<Vec<Str
     }
 }
 
-async fn grpc(addr: SocketAddr, router: Router) -> io::Result<()> {
-    let listener = listen(addr)?;
+fn grpc(own: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
+    let listener = own.transport.listen("observe.otlp_grpc", addr)?;
     tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }

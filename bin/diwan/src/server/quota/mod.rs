@@ -24,7 +24,6 @@ use super::access::reject_foreign_pages;
 use super::command::Operator;
 use super::config::{ConfigError, role_section};
 use super::group::{advertised, caller, members, watch_members};
-use super::ports::listen;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 
 /// The group whose log holds the rules.
@@ -57,6 +56,7 @@ role_section! { quota: Config {
     listen: SocketAddr = LISTEN,
     commands: SocketAddr = COMMANDS,
     advertise: Option<String> = None,
+    allow: Vec<String> = Vec::new(),
     open: bool = false,
     trust_addresses: bool = false,
 } }
@@ -108,7 +108,7 @@ impl Config {
                 received.received(content, |answer| reply.send(answer));
             }),
         );
-        let tokens = listen(self.listen);
+        let tokens = own.transport.listen("quota.listen", self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
         // Sentinel's commands make changes on GET, so even an image in a web page could send one.
         let policy = BrowserPolicy {
@@ -119,7 +119,7 @@ impl Config {
             .clone()
             .commands()
             .layer(from_fn_with_state(policy, reject_foreign_pages));
-        let commands = own.http.serve(self.commands, commands);
+        let commands = own.http.serve("quota.commands", self.commands, commands);
         for (key, addr, listens) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),

@@ -12,6 +12,7 @@ use axum::Router;
 use diwan_auth::Login;
 use diwan_host::Signals;
 use diwan_meter::Readings;
+use diwan_net::ServerOptions;
 use diwan_registry::edge::{self, AccessKeys, Http, Nodes, OPERATE_CLASS, Operators};
 use diwan_registry::settings::{Settings, Table};
 use diwan_registry::state;
@@ -53,6 +54,7 @@ role_section! { registry: Registry {
     session_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9603)),
     meta_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9615)),
     advertise: Option<String> = None,
+    allow: Vec<String> = Vec::new(),
     mosn: Option<SocketAddr> = None,
     access_keys_file: Option<PathBuf> = None,
     grace_ms: u64 = 1500,
@@ -89,7 +91,7 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
 /// This node's registry, for its other roles.
 #[derive(Default)]
 pub(super) struct LocalRegistry {
-    /// Where it is asked over HTTP; none if this node is none.
+    /// The registry's Bolt address. It is not set if the role is off.
     pub(super) address: OnceLock<SocketAddr>,
     /// Once it runs.
     pub(super) http: OnceLock<Http>,
@@ -110,7 +112,7 @@ impl RoleConfig for Config {
     fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
         let (settings, signals) = Settings::new();
         let (node, replica) = (node.clone(), settings.clone());
-        let _ = node.registry.address.set(self.table.session_http);
+        let _ = node.registry.address.set(self.table.listen);
         let group = GroupOptions::new(GROUP, node.members.clone(), move || replica.machine());
         Ok(Prepared {
             groups: vec![group],
@@ -159,7 +161,10 @@ impl Config {
                 seed: diwan_runtime::random(),
                 ..state::Config::default()
             },
-            server: Default::default(),
+            server: ServerOptions {
+                policy: own.transport.policy("registry.listen"),
+                ..ServerOptions::default()
+            },
             settings,
             nodes: Some(Nodes {
                 name: own.name.to_string(),
@@ -222,7 +227,7 @@ impl Config {
             ));
         }
         for (key, addr, router) in ports {
-            let served = own.http.serve(addr, router).await;
+            let served = own.http.serve(key, addr, router).await;
             own.ports
                 .served("registry over HTTP", (key, addr), served)?;
         }

@@ -30,7 +30,7 @@ const WAITED: &str = "too many calls waited before it";
 /// The services that sagas call. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Participants {
-    /// Where the registry is asked that participants are found through.
+    /// The Bolt address of this node's registry, in which participants are looked up.
     registry: Option<SocketAddr>,
     /// Its client, from the first participant on: a node's own registry begins after its sagas.
     client: Arc<Mutex<Option<Arc<RegistryClient>>>>,
@@ -96,7 +96,7 @@ impl Participants {
         }
         let started = RegistryClient::start(RegistryOptions {
             app: Some("diwan-saga".to_owned()),
-            ..RegistryOptions::new(Servers::Ask(vec![registry.to_string()]))
+            ..RegistryOptions::new(Servers::Fixed(vec![registry.to_string()]))
         });
         let started = Arc::new(started.map_err(|error| error.to_string())?);
         Ok(client.insert(started).clone())

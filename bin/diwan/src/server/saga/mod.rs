@@ -188,7 +188,7 @@ impl Config {
             tracing::warn!(listen = %addr, "whoever reaches this port starts sagas and decides about them: set saga.login, or name users in saga.users_file");
         }
         let router = login.require_by_method(router(&hosts).layer(questions));
-        let served = own.http.serve(addr, router).await;
+        let served = own.http.serve("saga.listen", addr, router).await;
         served.map_err(io(format!(
             "sagas at {addr} (saga.listen; --no-saga if this node is to run none)"
         )))?;

@@ -17,6 +17,7 @@ use diwan_auth::{Login, PasswordFile};
 use diwan_host::SubmitError;
 use diwan_log::ProposalError;
 use diwan_meter::Readings;
+use diwan_net::ServerOptions;
 use diwan_runtime::{GroupOptions, NodeHandle};
 use diwan_tx::edge::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
 use diwan_tx::state::{self, Coordinator, Shared, Signal};
@@ -55,6 +56,7 @@ role_section! { tx: Tx {
     enabled: bool = true,
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8091)),
     advertise: Option<String> = None,
+    allow: Vec<String> = Vec::new(),
     http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7091)),
     users_file: Option<PathBuf> = None,
     login: bool = false,
@@ -123,7 +125,10 @@ impl Config {
             listen,
             control: control(&advertise, http),
             advertise,
-            server: edge::server_options(),
+            server: ServerOptions {
+                policy: own.transport.policy("tx.listen"),
+                ..edge::server_options()
+            },
             shared,
             signals,
             propose: proposer(node.clone()),
@@ -148,7 +153,7 @@ impl Config {
         let questions = middleware::from_fn_with_state(Groups::new(node, &[GROUP]), ask_console);
         let login = Login::new(users, table.login.then(|| own.users.clone()));
         let console = coordinator.clone().console(login).layer(questions);
-        let served = own.http.serve(http, console).await;
+        let served = own.http.serve("tx.http", http, console).await;
         own.ports
             .served("coordinator over HTTP", ("tx.http", http), served)?;
         tracing::info!(%listen, %http, "coordinator of transactions");

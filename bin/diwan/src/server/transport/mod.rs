@@ -1,0 +1,247 @@
+//! The `[security]` table: TLS and allow lists on the client ports, and strict mode.
+//!
+//! Every listener of a node gets its [`PortPolicy`] from [`Transport`]. The policies record the
+//! bound addresses, so the port report describes the sockets that are really open.
+
+mod catalog;
+mod certificate;
+mod defaults;
+mod exposure;
+mod port;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use axum::Json;
+use axum::extract::State;
+use diwan_meter::Readings;
+use diwan_net::{Listener, PortPolicy};
+use diwan_raft::PeerId;
+use toml::{Table, Value};
+
+pub(super) use catalog::OWN_TRACES;
+pub(super) use defaults::add_defaults;
+pub(crate) use exposure::{PortReport, Report, Tls};
+
+use super::admin::Admin;
+use super::config::{ClientSecurity, ConfigError, tables};
+use catalog::{PORTS, TlsSupport};
+use certificate::Certificate;
+use exposure::{Status, assess};
+use port::{Port, setting};
+
+/// The addresses that the command line can override.
+pub(super) struct NodePorts<'a> {
+    pub(super) node: &'a PeerId,
+    pub(super) listen: Option<SocketAddr>,
+    pub(super) admin: SocketAddr,
+    pub(super) probe: Option<SocketAddr>,
+}
+
+/// The transport policies of all ports of a node. It is cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Transport {
+    ports: Arc<[Port]>,
+    certificate: Option<Certificate>,
+    is_strict: bool,
+    /// Ports that strict mode tolerates although they are not encrypted.
+    warnings: Arc<[PortReport]>,
+}
+
+impl Transport {
+    /// Derives the policies from `file`, the complete configuration. `roles` are the enabled roles.
+    ///
+    /// # Errors
+    /// The settings are invalid, or strict mode finds an open port.
+    pub(super) fn new(
+        security: &ClientSecurity,
+        file: &Table,
+        own: &NodePorts,
+        roles: &[&str],
+    ) -> Result<Self, ConfigError> {
+        check_port_names("tls_only_except", &security.tls_only_except)?;
+        check_port_names(
+            "client_certificate_except",
+            &security.client_certificate_except,
+        )?;
+        let certificate = Certificate::load(security)?;
+        let port = |kind| Port::new(kind, security, certificate.as_ref(), file);
+        let ports: Arc<[Port]> = PORTS.iter().map(port).collect::<Result<_, _>>()?;
+        let planned = |port| Some((port, planned_address(port, file, own, roles)?));
+        let planned: Vec<_> = ports.iter().filter_map(planned).collect();
+        check_shared_sockets(&planned)?;
+        let warnings = if security.strict {
+            check_strict(&planned)?
+        } else {
+            Vec::new()
+        };
+        Ok(Self {
+            ports,
+            certificate,
+            is_strict: security.strict,
+            warnings: warnings.into(),
+        })
+    }
+
+    /// Logs the warnings of strict mode, and starts watching the certificate files.
+    pub(super) fn start(&self) {
+        for port in &*self.warnings {
+            let fix = port.fix.as_deref().unwrap_or_default();
+            tracing::warn!(key = port.key, address = %port.address, "the port is not encrypted: {fix}");
+        }
+        if let Some(certificate) = self.certificate.clone() {
+            tokio::spawn(certificate.reload_on_change());
+        }
+    }
+
+    fn port(&self, key: &str) -> &Port {
+        let port = self.ports.iter().find(|port| port.kind.key == key);
+        // A default policy would silently leave the port unprotected.
+        port.unwrap_or_else(|| panic!("{key} is missing from the catalog of ports"))
+    }
+
+    /// Returns the policy of the port whose address is in the setting `key`.
+    pub(super) fn policy(&self, key: &str) -> PortPolicy {
+        self.port(key).policy.clone()
+    }
+
+    /// Listens on `address` with the policy of the setting `key`.
+    pub(super) fn listen(&self, key: &str, address: SocketAddr) -> io::Result<Listener> {
+        Listener::bind(address, self.policy(key))
+    }
+
+    /// Returns true if the port of the setting `key` rejects plaintext.
+    pub(super) fn requires_tls(&self, key: &str) -> bool {
+        self.port(key).tls == Tls::Required
+    }
+
+    /// Adds the connection counters of the ports that have TLS or an allow list.
+    pub(super) fn read_metrics(&self, readings: &Readings) {
+        for port in self.ports.iter().filter(|port| port.kind.is_for_clients()) {
+            let counters = port.policy.counters();
+            let add = |name, help, label, counter: &AtomicU64| {
+                let labels = [("port", port.kind.key), label];
+                readings.add(name, help, &labels, counter.load(Relaxed) as f64);
+            };
+            let rejected = |reason, counter| {
+                let help = "Connections rejected by a port's allow list or TLS settings";
+                add(
+                    "diwan_port_rejections_total",
+                    help,
+                    ("reason", reason),
+                    counter,
+                );
+            };
+            let accepted = |transport, counter| {
+                let help = "Connections accepted by a port that offers TLS";
+                add(
+                    "diwan_port_connections_total",
+                    help,
+                    ("transport", transport),
+                    counter,
+                );
+            };
+            if !port.allow.is_empty() {
+                rejected("allow_list", &counters.rejected_address);
+            }
+            if port.tls != Tls::Off {
+                rejected("plaintext", &counters.rejected_plaintext);
+                rejected("handshake", &counters.rejected_handshake);
+                accepted("tls", &counters.tls);
+                accepted("plaintext", &counters.plaintext);
+            }
+        }
+    }
+}
+
+/// Handles `GET /security/v1/ports`.
+pub(super) async fn ports(State(admin): State<Admin>) -> Json<Report> {
+    let bound = admin.transport.ports.iter().flat_map(|port| {
+        let mut addresses = port.policy.addresses();
+        addresses.sort();
+        addresses.into_iter().map(|address| assess(port, address))
+    });
+    Json(Report {
+        strict: admin.transport.is_strict,
+        ports: bound.collect(),
+    })
+}
+
+/// Returns the address that the node will bind for `port`, or `None` if the port is off.
+fn planned_address(
+    port: &Port,
+    file: &Table,
+    own: &NodePorts,
+    roles: &[&str],
+) -> Option<SocketAddr> {
+    let (key, table) = (port.kind.key, port.kind.table());
+    match key {
+        "node" => own.listen.or_else(|| {
+            // A host name may not resolve yet, so it counts as an address outside loopback.
+            let ip = match own.node.host().trim_matches(['[', ']']) {
+                "localhost" => Ipv4Addr::LOCALHOST.into(),
+                host => host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            };
+            Some(SocketAddr::new(ip, own.node.port()))
+        }),
+        "admin" => Some(own.admin),
+        "probe.listen" => own.probe,
+        _ if table == "console" || roles.contains(&table) => {
+            let defaults = (tables().find(|(name, _)| *name == table)?.1.defaults)();
+            let default = defaults.get(key.split_once('.')?.1);
+            let value = setting(file, key).or(default);
+            value.and_then(Value::as_str)?.parse().ok()
+        }
+        _ => None,
+    }
+}
+
+fn check_port_names(setting: &str, names: &[String]) -> Result<(), ConfigError> {
+    let with_tls = PORTS
+        .iter()
+        .filter(|port| matches!(port.tls, TlsSupport::Full | TlsSupport::Offered));
+    let valid: Vec<&str> = with_tls.map(|port| port.key).collect();
+    match names.iter().find(|name| !valid.contains(&name.as_str())) {
+        None => Ok(()),
+        Some(name) => Err(ConfigError(format!(
+            "security.{setting}: `{name}` is not a client port with TLS. Valid names: {}",
+            valid.join(", ")
+        ))),
+    }
+}
+
+/// Roles can share a socket, but a socket has only one policy.
+fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigError> {
+    let clients = planned
+        .iter()
+        .filter(|(port, address)| port.kind.is_for_clients() && address.port() != 0);
+    for (index, (one, address)) in clients.clone().enumerate() {
+        let mut sharing = clients.clone().take(index).filter(|(_, at)| at == address);
+        if let Some((other, _)) = sharing.find(|(other, _)| !one.has_same_transport(other)) {
+            return Err(ConfigError(format!(
+                "{} and {} share {address}, but their allow lists or TLS settings differ. Give them the same settings or different addresses",
+                other.kind.key, one.kind.key
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a port is open. Otherwise returns the ports that are authenticated but not encrypted.
+fn check_strict(planned: &[(&Port, SocketAddr)]) -> Result<Vec<PortReport>, ConfigError> {
+    let reports = planned.iter().map(|(port, address)| assess(port, *address));
+    let exposed = reports.filter(|report| report.status.is_exposed());
+    let (open, unencrypted): (Vec<_>, _) =
+        exposed.partition(|report| report.status == Status::Open);
+    if open.is_empty() {
+        return Ok(unencrypted);
+    }
+    let mut message = "security.strict: these ports are outside loopback and have neither authentication nor an allow list:".to_owned();
+    for port in open {
+        let fix = port.fix.unwrap_or_default();
+        message += &format!("\n  {} ({}): {fix}", port.key, port.address);
+    }
+    Err(ConfigError(message))
+}

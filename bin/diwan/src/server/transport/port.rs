@@ -1,0 +1,129 @@
+//! Derives the protection of one port from the configuration.
+
+use std::sync::Arc;
+
+use diwan_auth::AllowList;
+use diwan_net::{AddressFilter, Encryption, PortPolicy};
+use toml::{Table, Value};
+
+use super::catalog::{PortKind, TlsSupport};
+use super::certificate::Certificate;
+use super::exposure::Tls;
+use crate::server::config::{ClientSecurity, ConfigError};
+
+/// A port with its configured protection.
+#[derive(Debug)]
+pub(super) struct Port {
+    pub(super) kind: &'static PortKind,
+    pub(super) policy: PortPolicy,
+    pub(super) allow: AllowList,
+    pub(super) tls: Tls,
+    pub(super) is_tls_only_exempt: bool,
+    pub(super) requires_client_certificate: bool,
+    /// The settings that make every client authenticate. It is empty if there are none.
+    pub(super) authentication: Vec<&'static str>,
+    /// The settings that are still needed for that.
+    pub(super) missing_authentication: Vec<&'static str>,
+}
+
+impl Port {
+    pub(super) fn new(
+        kind: &'static PortKind,
+        security: &ClientSecurity,
+        certificate: Option<&Certificate>,
+        file: &Table,
+    ) -> Result<Self, ConfigError> {
+        let is_listed = |keys: &[String]| keys.iter().any(|key| key == kind.key);
+        let is_tls_only_exempt = is_listed(&security.tls_only_except);
+        let (encryption, requires_client_certificate) = match (kind.tls, certificate) {
+            (TlsSupport::Full | TlsSupport::Offered, Some(certificate)) => {
+                let verifies_clients = !is_listed(&security.client_certificate_except);
+                let (tls, is_required) = certificate.for_port(verifies_clients);
+                if security.tls_only && kind.tls == TlsSupport::Full && !is_tls_only_exempt {
+                    (Encryption::Required(tls), is_required)
+                } else {
+                    (Encryption::Optional(tls), is_required)
+                }
+            }
+            _ => (Encryption::Off, false),
+        };
+        let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
+        let tls = match encryption {
+            Encryption::Off if has_node_tls || kind.key == "console.listen" => Tls::Required,
+            Encryption::Off => Tls::Off,
+            Encryption::Optional(_) => Tls::Optional,
+            Encryption::Required(_) => Tls::Required,
+        };
+
+        let (mut authentication, mut missing_authentication) = (Vec::new(), Vec::new());
+        for alternatives in kind.authentication {
+            match alternatives.iter().find(|key| is_set(file, key)) {
+                Some(key) => authentication.push(*key),
+                None => missing_authentication.push(alternatives[0]),
+            }
+        }
+        if !missing_authentication.is_empty() {
+            authentication.clear();
+        }
+        if requires_client_certificate && tls == Tls::Required {
+            authentication.push("security.client_ca");
+        }
+        let node_requires = setting(file, "tls.require_client_certificate");
+        if has_node_tls && node_requires.and_then(Value::as_bool) != Some(false) {
+            authentication.push("tls.ca");
+        }
+
+        let (allow_key, allow) = allow_list(kind, file)?;
+        // The probe port checks its own list for each request, and responds with 403.
+        let filter = (!allow.is_empty() && allow_key != "probe.allow").then(|| {
+            let allow = allow.clone();
+            Arc::new(move |ip| allow.contains(ip)) as AddressFilter
+        });
+        Ok(Self {
+            kind,
+            policy: PortPolicy::new(kind.key, filter, encryption),
+            allow,
+            tls,
+            is_tls_only_exempt,
+            requires_client_certificate,
+            authentication,
+            missing_authentication,
+        })
+    }
+
+    /// Returns true if one socket can serve both ports.
+    pub(super) fn has_same_transport(&self, other: &Self) -> bool {
+        self.allow == other.allow
+            && self.tls == other.tls
+            && self.requires_client_certificate == other.requires_client_certificate
+    }
+}
+
+/// Returns the allow list that applies to a port, with the setting that contains it.
+fn allow_list(kind: &PortKind, file: &Table) -> Result<(&'static str, AllowList), ConfigError> {
+    let mut found = ("", AllowList::default());
+    if kind.is_for_clients() {
+        for key in ["security.allow"].into_iter().chain(kind.own_allow_key()) {
+            let entries = setting(file, key).and_then(Value::as_array);
+            let entries = entries.into_iter().flatten().filter_map(Value::as_str);
+            let list = AllowList::parse(entries);
+            let list = list.map_err(|error| ConfigError(format!("{key}: {error}")))?;
+            if !list.is_empty() {
+                found = (key, list);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the value of `table.key` in the file.
+pub(super) fn setting<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
+    let (table, key) = key.split_once('.')?;
+    file.get(table)?.get(key)
+}
+
+/// Returns true if the file gives `key` a value other than `false` or the empty string.
+fn is_set(file: &Table, key: &str) -> bool {
+    setting(file, key)
+        .is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some(""))
+}
