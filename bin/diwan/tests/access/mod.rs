@@ -1,5 +1,12 @@
 //! Who may do what at the ports of roles, and who did it: one store of users, one log of changes.
 
+mod bypasses;
+mod client;
+mod node;
+mod permissions;
+mod sessions;
+mod table;
+
 use std::fs;
 use std::io::Write as _;
 use std::process::Stdio;
@@ -9,9 +16,9 @@ use serde_json::{Value, json};
 use crate::config::free_nacos;
 use crate::support::{Node, diwan, free_address, http, said};
 
-fn command(node: &Node, arguments: &[&str], input: &str) -> String {
+fn command(admin: &str, arguments: &[&str], input: &str) -> String {
     let mut command = diwan();
-    let command = command.args(arguments).args(["--admin", &node.admin]);
+    let command = command.args(arguments).args(["--admin", admin]);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut running = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = running.stdin.take().unwrap();
@@ -48,7 +55,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     }
     for (name, role) in [("ann", "operator"), ("bob", "viewer")] {
         let add = ["user", "add", name, "--role", role];
-        command(&node, &add, "open sesame");
+        command(&node.admin, &add, "open sesame");
     }
     // ann:open sesame, bob:open sesame, bob:wrong
     let [ann, bob, wrong] = [
@@ -99,7 +106,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
 
     let stop = "PUT /api/v1/console/globalSession/stopGlobalSession?xid=7";
     ask(&tx, stop, &token, &Value::Null);
-    assert!(command(&node, &["audit", "xid=7"], "").contains("ann"));
+    assert!(command(&node.admin, &["audit", "xid=7"], "").contains("ann"));
 
     // A thousand who guess are counted, and keep nobody out who is in.
     let refused = || {
@@ -124,7 +131,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     let body = "dataId=shop.yaml&group=g&content=secret%3A%207";
     assert_eq!(http(&nacos, publish, &form, body).unwrap().0, 200);
 
-    let changes = command(&node, &["audit", "--json"], "");
+    let changes = command(&node.admin, &["audit", "--json"], "");
     let changes: Value = serde_json::from_str(&changes).unwrap();
     let changes = changes["changes"].as_array().unwrap();
     let found = |what: &str, who: Option<&str>, outcome: u64| {
@@ -147,7 +154,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     assert!(!format!("{changes:?}").contains("secret"));
 
     // Who is taken away is out at once.
-    command(&node, &["user", "remove", "ann"], "");
+    command(&node.admin, &["user", "remove", "ann"], "");
     assert_eq!(
         ask(&saga, "GET /saga/v1/sagas", &basic(ann), &Value::Null).0,
         401

@@ -1,0 +1,251 @@
+//! No spelling of a request, and no other port, gets around a login.
+
+use serde_json::json;
+
+use super::client::next_chunk;
+use super::node::{ALL_LOGINS, JOB_TOKEN, Node, apollo_signature, basic, bearer};
+
+#[tokio::test]
+async fn no_spelling_of_a_nacos_request_reaches_another_namespace() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), "config.login = true", &[]);
+    node.add_user("dev", json!({}), &["public", "dev"]);
+    node.publish("prod/g/d", "the secret");
+    let (nacos, dev) = (
+        node.connect("config.nacos").await,
+        bearer(&node.log_in("dev").await),
+    );
+    let common =
+        "group=g&dataId=d&content=changed&serviceName=s&ip=10.0.0.1&port=80&ephemeral=false";
+    let spellings = [
+        "",
+        "tenant=dev",
+        "namespaceId=dev",
+        "tenant=prod",
+        "namespaceId=prod",
+        "namespace=prod",
+        "%74enant=%70rod",
+        "TENANT=prod",
+        "tenant=dev&tenant=prod",
+        "tenant=prod&tenant=",
+        "tenant=*",
+        "tenant=dev/../prod",
+    ];
+    for request in [
+        "GET /nacos/v1/cs/configs?",
+        "GET /nacos/v1/cs/configs?show=all&",
+        "GET /nacos/v1/cs/configs?search=blur&",
+        "GET /nacos/v1/cs/history?search=blur&nid=3&",
+        "GET /nacos/v3/client/cs/config?",
+        "DELETE /nacos/v2/cs/config?",
+        "POST /nacos/v1/cs/configs?",
+        "POST /nacos/v1/ns/instance?",
+    ] {
+        for (query, form) in spellings
+            .iter()
+            .flat_map(|query| spellings.map(|form| (query, form)))
+        {
+            let request = format!("{request}{common}&{query}");
+            let response = nacos.send(&request, &dev, form).await;
+            assert!(
+                !response.text().contains("the secret"),
+                "{request} with {form}"
+            );
+        }
+    }
+    for name in ["tenant", "namespace", "namespaceId"] {
+        for request in [
+            "GET /nacos/v1/cs/configs?export=true",
+            "POST /nacos/v1/cs/configs?import=true",
+        ] {
+            let in_query = nacos
+                .send(&format!("{request}&{name}=prod"), &dev, "")
+                .await;
+            let in_form = nacos.send(request, &dev, format!("{name}=prod")).await;
+            assert_eq!(
+                (in_query.status, in_form.status),
+                (403, 403),
+                "{request} {name}"
+            );
+        }
+    }
+    // The log stores a persistent instance under the name `service#@#namespace#@#group`.
+    let injected = "POST /nacos/v1/ns/instance?namespaceId=dev&serviceName=s%23@%23prod&ip=10.0.0.1&port=80&ephemeral=false";
+    assert_eq!(nacos.send(injected, &dev, "").await.status, 400);
+
+    assert_eq!(
+        node.server.get("/config/v1/items/prod/g/d")["live"]["content"],
+        "the secret"
+    );
+    let services = node.server.get("/registry/v1/services").to_string();
+    assert!(
+        services.contains("#@#dev#@#") && !services.contains("#@#prod#@#"),
+        "{services}"
+    );
+}
+
+#[tokio::test]
+async fn apollo_checks_the_key_of_the_decoded_application() {
+    for login in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let node = Node::start(root.path(), &format!("config.login = {login}"), &[]);
+        for namespace in ["shop", "keyless", "public"] {
+            node.publish(&format!("{namespace}/default/db.yaml"), namespace);
+        }
+        let key = node.admin("PUT /config/v1/access-keys/shop", &json!({}));
+        let (apollo, secret) = (
+            node.connect("config.apollo").await,
+            key["secret"].as_str().unwrap(),
+        );
+        let without_key = if login { 401 } else { 200 };
+        for (application, status) in [
+            ("shop", 401),
+            ("%73hop", 401),
+            ("keyless", without_key),
+            ("public", without_key),
+        ] {
+            let request = format!("GET /configfiles/raw/{application}/default/db.yaml");
+            assert_eq!(
+                apollo.send(&request, &vec![], "").await.status,
+                status,
+                "{request} {login}"
+            );
+        }
+        let path = "/configfiles/raw/shop/default/db.yaml";
+        for (secret, age_ms, status) in
+            [(secret, 0, 200), (secret, 61_000, 401), ("guessed", 0, 401)]
+        {
+            let signature = apollo_signature("shop", secret, path, age_ms);
+            assert_eq!(
+                apollo
+                    .send(&format!("GET {path}"), &signature, "")
+                    .await
+                    .status,
+                status
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(
+        root.path(),
+        &format!("job.access_token = '{JOB_TOKEN}'"),
+        &[],
+    );
+    let jobs = node.connect("job.listen").await;
+    assert_eq!(
+        jobs.send("GET /job/v1/jobs", &bearer(JOB_TOKEN), "")
+            .await
+            .status,
+        200
+    );
+    assert_eq!(
+        jobs.send("GET /job/v1/jobs", &bearer("wrong"), "")
+            .await
+            .status,
+        401
+    );
+    drop(node);
+
+    let node = Node::start(root.path(), "", &[]);
+    let (meta, stop) = (
+        node.connect("registry.meta_http").await,
+        "GET /stopPushDataSwitch/open",
+    );
+    assert_eq!(meta.send(stop, &vec![], "").await.status, 200);
+    node.admin(
+        "POST /registry/v1/keys",
+        &json!({ "key": "shop", "secret": "0123456789abcdef" }),
+    );
+    node.server.until_says("GET /registry/v1/keys", "shop");
+    node.add_user("ann", json!({ "role": "operator" }), &[]);
+    assert_eq!(meta.send(stop, &vec![], "").await.status, 401);
+    assert_eq!(meta.send(stop, &basic("ann"), "").await.status, 200);
+    node.server
+        .until_says("GET /audit?contains=stopPush", "\"ann\"");
+}
+
+#[test]
+fn web_pages_cannot_use_sentinels_commands() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), "", &[]);
+    let address = node.address("quota.commands");
+    for (host, header, status) in [
+        (&*address, "Accept: */*", 200),
+        (&*address, "Sec-Fetch-Site: none", 200),
+        (&*address, "Sec-Fetch-Site: cross-site", 403),
+        (&*address, "Origin: https://shop.example", 403),
+        ("shop.example:8719", "Accept: */*", 403),
+    ] {
+        let headers = format!("Host: {host}\r\n{header}\r\n");
+        let response = crate::support::http(
+            &address,
+            "GET /setRules?type=flow&data=%5B%5D",
+            &headers,
+            "",
+        );
+        assert_eq!(response.unwrap().0, status, "{headers}");
+    }
+}
+
+#[tokio::test]
+async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), ALL_LOGINS, &[]);
+    let add = ["user", "add", "ann", "--namespace", "dev"];
+    super::command(&node.server.admin(), &add, super::node::PASSWORD);
+    // A new password must not remove the limit.
+    super::command(&node.server.admin(), &add[..3], super::node::PASSWORD);
+    node.add_user("admin", json!({ "role": "admin" }), &[]);
+    let (ann, admin) = (
+        bearer(&node.log_in("ann").await),
+        bearer(&node.log_in("admin").await),
+    );
+    let (nacos, console) = (
+        node.connect("config.nacos").await,
+        node.connect("console.listen").await,
+    );
+    for namespace in ["dev", "prod"] {
+        node.publish(&format!("{namespace}/g/d"), namespace);
+        let register = format!(
+            "POST /nacos/v1/ns/instance?namespaceId={namespace}&serviceName=s&ip=10.0.0.1&port=80"
+        );
+        assert_eq!(nacos.send(&register, &admin, "").await.status, 200);
+    }
+    for path in [
+        "/config/v1/items",
+        "/registry/v1/services",
+        "/registry/v1/instances?service=s",
+    ] {
+        let text = console.send(&format!("GET {path}"), &ann, "").await.text();
+        assert!(
+            text.contains("dev") && !text.contains("prod"),
+            "{path}: {text}"
+        );
+    }
+    let other = "GET /registry/v1/instances?service=s%23@%23prod%23@%23DEFAULT_GROUP";
+    assert_eq!(console.send(other, &admin, "").await.status, 200);
+    assert_eq!(console.send(other, &ann, "").await.status, 404);
+
+    // The administrator's open stream of the same path must not be shared with the viewer.
+    let mut streams = Vec::new();
+    for (caller, path, expected, sees_prod) in [
+        (&admin, "/config/v1/items", "\"status\":200", true),
+        (&ann, "/config/v1/items", "\"status\":200", false),
+        (&ann, "/mq/v1/topics", "\"status\":403", false),
+    ] {
+        let mut stream = console
+            .open(&format!("GET /watch?path={path}"), caller, None)
+            .await;
+        let mut events = String::new();
+        while !events.contains("\"status\"") {
+            events += &String::from_utf8_lossy(&next_chunk(&mut stream).await);
+        }
+        assert!(events.contains(expected), "{events}");
+        assert_eq!(events.contains("prod"), sees_prod, "{events}");
+        streams.push(stream);
+    }
+}

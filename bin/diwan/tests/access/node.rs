@@ -1,0 +1,176 @@
+//! A node with all roles, a console and the given logins.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use diwan_net::ClientTls;
+use ring::hmac;
+use serde_json::{Value, json};
+
+use super::client::{Client, Headers};
+use crate::support::{diwan, said};
+use crate::whole_node::{Server, free_host};
+
+pub const PASSWORD: &str = "open-sesame";
+pub const JOB_TOKEN: &str = "the-token-of-executors";
+pub const BEARER_TOKEN: &str = "the-token-of-exporters";
+
+/// Settings that turn on every login. `TOKEN_FILE` is replaced by a file with [`BEARER_TOKEN`].
+pub const ALL_LOGINS: &str = "
+    config.login = true
+    job = { login = true, access_token = 'the-token-of-executors', token_manages_jobs = false }
+    mq.login = true
+    observe = { login = true, write_token_file = 'TOKEN_FILE' }
+    probe = { listen = 'HOST:8791', metrics_token_file = 'TOKEN_FILE' }
+    registry.mosn = 'HOST:13330'
+    saga.login = true
+    tx.login = true
+    console = { listen = 'HOST:8443', certificate = 'CERTIFICATE.pem', key = 'CERTIFICATE.key' }
+";
+
+/// The port of each setting, with the names that docs/permissions.md uses.
+const PORTS: [(&str, u16); 20] = [
+    ("config.apollo", 8080),
+    ("config.nacos", 8848),
+    ("config.nacos + 1000", 9848),
+    ("console.listen", 8443),
+    ("job.listen", 8080),
+    ("mq.broker", 10911),
+    ("mq.grpc", 8081),
+    ("mq.name_server", 9876),
+    ("observe.jaeger", 16686),
+    ("observe.lookout", 7200),
+    ("observe.otlp_grpc", 4317),
+    ("observe.otlp_http", 4318),
+    ("observe.zipkin", 9411),
+    ("probe.listen", 8791),
+    ("quota.commands", 8719),
+    ("registry.meta_http", 9615),
+    ("registry.mosn", 13330),
+    ("registry.session_http", 9603),
+    ("saga.listen", 8792),
+    ("tx.http", 7091),
+];
+
+pub struct Node {
+    pub server: Server,
+    tls: ClientTls,
+}
+
+impl Node {
+    /// Starts a cluster of one node and waits until it is ready.
+    pub fn start(root: &Path, settings: &str, arguments: &[&str]) -> Self {
+        let node = Self::spawn(root, &free_host(), settings, arguments);
+        node.until_ready();
+        node
+    }
+
+    pub fn spawn(root: &Path, host: &str, settings: &str, arguments: &[&str]) -> Self {
+        let directory = root.join(format!("{host}-files"));
+        let mut certificate = diwan();
+        certificate
+            .args(["cert", "dev", "localhost", "--dir"])
+            .arg(&directory);
+        assert_eq!(said(certificate.output().unwrap()).0, 0);
+        let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
+        fs::write(path("token"), format!("{BEARER_TOKEN}\r\n")).unwrap();
+        fs::set_permissions(path("token"), fs::Permissions::from_mode(0o600)).unwrap();
+        let settings = settings
+            .replace("HOST", host)
+            .replace("TOKEN_FILE", &path("token"))
+            .replace("CERTIFICATE", &path("localhost"));
+        let config = path("diwan.toml");
+        fs::write(&config, settings).unwrap();
+        Self {
+            server: Server::start(root, host, &[&["--config", &config], arguments].concat()),
+            tls: ClientTls::from_files(&directory.join("ca.pem"), "localhost", None).unwrap(),
+        }
+    }
+
+    pub fn until_ready(&self) {
+        self.server.until("GET /readyz", "");
+        self.server.until_upgraded();
+    }
+
+    pub fn address(&self, setting: &str) -> String {
+        let port = PORTS.iter().find(|(name, _)| *name == setting);
+        format!("{}:{}", self.server.host, port.expect(setting).1)
+    }
+
+    pub async fn connect(&self, setting: &str) -> Client {
+        let tls = (setting == "console.listen").then_some(&self.tls);
+        Client::connect(&self.address(setting), tls).await
+    }
+
+    /// Sends a request to the admin port, where it must succeed.
+    pub fn admin(&self, request: &str, body: &Value) -> Value {
+        let (status, response) = self.server.ask(request, &body.to_string()).unwrap();
+        assert_eq!(status, 200, "{request}: {response}");
+        serde_json::from_str(&response).unwrap()
+    }
+
+    /// Creates a user with write grants on all groups of `namespaces`.
+    pub fn add_user(&self, name: &str, mut user: Value, namespaces: &[&str]) {
+        user["password"] = PASSWORD.into();
+        self.admin(&format!("PUT /config/v1/users/{name}"), &user);
+        for namespace in namespaces {
+            let grant = format!("PUT /config/v1/users/{name}/grants/{namespace}/*");
+            self.admin(&grant, &json!({ "write": true }));
+        }
+    }
+
+    pub fn publish(&self, name: &str, content: &str) {
+        self.admin(
+            &format!("PUT /config/v1/items/{name}"),
+            &json!({ "content": content }),
+        );
+    }
+
+    /// Logs in on Nacos' port, which accepts users without a role.
+    pub async fn log_in(&self, name: &str) -> String {
+        let request = format!("POST /nacos/v1/auth/login?username={name}&password={PASSWORD}");
+        let response = self
+            .connect("config.nacos")
+            .await
+            .send(&request, &vec![], "")
+            .await;
+        response.json()["accessToken"].as_str().unwrap().to_owned()
+    }
+
+    pub fn metric(&self, name: &str) -> u64 {
+        let metrics = self.server.until("GET /metrics", "");
+        let value = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.expect(name).parse().unwrap()
+    }
+}
+
+pub fn bearer(token: &str) -> Headers {
+    vec![("authorization", format!("Bearer {token}"))]
+}
+
+pub fn basic(name: &str) -> Headers {
+    let credentials = STANDARD.encode(format!("{name}:{PASSWORD}"));
+    vec![("authorization", format!("Basic {credentials}"))]
+}
+
+pub fn hmac_sha1(secret: &str, content: &[u8]) -> hmac::Tag {
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+    hmac::sign(&key, content)
+}
+
+/// Signs a request as Apollo's client does, `age_ms` in the past.
+pub fn apollo_signature(application: &str, secret: &str, path: &str, age_ms: u128) -> Headers {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let timestamp = (now.as_millis() - age_ms).to_string();
+    let signature = STANDARD.encode(hmac_sha1(secret, format!("{timestamp}\n{path}").as_bytes()));
+    vec![
+        ("authorization", format!("Apollo {application}:{signature}")),
+        ("timestamp", timestamp),
+    ]
+}

@@ -1,0 +1,506 @@
+//! Sends every request of docs/permissions.md as every kind of caller.
+//!
+//! The requests name the namespace `prod`, the topic `orders` and the consumer group `billing`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpStream;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use diwan_nacos::Payload;
+use diwan_rocketmq::codes::response::{NO_PERMISSION, REQUEST_CODE_NOT_SUPPORTED};
+use diwan_rocketmq::proto::{self, Code, StatusResponse};
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use super::client::{Client, Headers, Response, grpc_frame, next_chunk};
+use super::node::{ALL_LOGINS, BEARER_TOKEN, JOB_TOKEN, Node, PASSWORD};
+use super::node::{apollo_signature, bearer, hmac_sha1};
+use super::table::{Row, read, rows};
+use crate::support::remoting;
+
+/// The callers that each permission accepts. All others must be rejected.
+fn accepted(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
+    let names: &[&str] = match permission {
+        "none" => callers,
+        "login" => &[
+            "grantee",
+            "other-grantee",
+            "limited",
+            "other-limited",
+            "viewer",
+            "operator",
+            "admin",
+        ],
+        "read" => &["grantee", "limited", "viewer", "operator", "admin"],
+        "write" => &["grantee", "operator", "admin"],
+        "any role" => &["limited", "other-limited", "viewer", "operator", "admin"],
+        "namespace viewer" => &["limited", "viewer", "operator", "admin"],
+        "viewer" => &["viewer", "operator", "admin"],
+        "operator" => &["operator", "admin"],
+        "admin" => &["admin"],
+        "signature" => &["application"],
+        "job token" => &["executor"],
+        "bearer token" => &["exporter"],
+        "key" => &["other-key", "producer", "member", "consumer", "root"],
+        "send" => &["producer", "root"],
+        "group" => &["member", "consumer", "root"],
+        "consume" => &["consumer", "root"],
+        "admin key" => &["root"],
+        other => panic!("unknown permission {other}"),
+    };
+    names.iter().copied().collect()
+}
+
+const HTTP_CALLERS: [&str; 12] = [
+    "anonymous",
+    "grantee",
+    "other-grantee",
+    "limited",
+    "other-limited",
+    "viewer",
+    "operator",
+    "admin",
+    "application",
+    "other-application",
+    "executor",
+    "exporter",
+];
+/// The queue has access keys instead of users. A user's password must not work as a key.
+const QUEUE_CALLERS: [&str; 9] = [
+    "anonymous",
+    "viewer",
+    "operator",
+    "other-grantee",
+    "other-key",
+    "producer",
+    "member",
+    "consumer",
+    "root",
+];
+
+struct Fixture {
+    node: Node,
+    /// The token or secret of each caller.
+    secrets: BTreeMap<&'static str, String>,
+    mismatches: Vec<String>,
+    _root: tempfile::TempDir,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let node = Node::start(root.path(), ALL_LOGINS, &[]);
+        let mut secrets = BTreeMap::new();
+        let limited = |namespaces: &[&str]| json!({ "role": "viewer", "namespaces": namespaces });
+        for (name, user, grants) in [
+            ("grantee", json!({}), &["prod", "public"][..]),
+            ("other-grantee", json!({}), &["other"]),
+            ("limited", limited(&["prod", "public"]), &[]),
+            ("other-limited", limited(&["other"]), &[]),
+            ("viewer", json!({ "role": "viewer" }), &[]),
+            ("operator", json!({ "role": "operator" }), &[]),
+            ("admin", json!({ "role": "admin" }), &[]),
+        ] {
+            node.add_user(name, user, grants);
+            secrets.insert(name, node.log_in(name).await);
+        }
+        for (name, path, rights) in [
+            ("application", "access-keys/prod", ""),
+            ("other-application", "access-keys/other", ""),
+            (
+                "other-key",
+                "message-keys/other-key",
+                "send:other consume:other group:other",
+            ),
+            ("producer", "message-keys/producer", "send:orders"),
+            ("member", "message-keys/member", "group:billing"),
+            (
+                "consumer",
+                "message-keys/consumer",
+                "consume:orders group:billing",
+            ),
+            ("root", "message-keys/root", "admin"),
+        ] {
+            let rights = json!({ "may": rights.split(' ').collect::<Vec<_>>() });
+            let key = node.admin(&format!("PUT /config/v1/{path}"), &rights);
+            secrets.insert(name, key["secret"].as_str().unwrap().to_owned());
+        }
+        Self {
+            node,
+            secrets,
+            mismatches: Vec::new(),
+            _root: root,
+        }
+    }
+
+    fn credentials(&self, caller: &str, path: &str) -> Headers {
+        match caller {
+            "anonymous" => Vec::new(),
+            // The test needs the tokens afterwards.
+            _ if path.starts_with("/logout") => Vec::new(),
+            "application" => apollo_signature("prod", &self.secrets[caller], path, 0),
+            "other-application" => apollo_signature("other", &self.secrets[caller], path, 0),
+            "executor" => vec![("xxl-job-access-token", JOB_TOKEN.to_owned())],
+            "exporter" => bearer(BEARER_TOKEN),
+            user => bearer(&self.secrets[user]),
+        }
+    }
+
+    fn compare(
+        &mut self,
+        row: &Row,
+        request: &str,
+        callers: &[&'static str],
+        passed: &BTreeSet<&str>,
+    ) {
+        if *passed != accepted(&row.permission, callers) {
+            let Row {
+                port, permission, ..
+            } = row;
+            self.mismatches.push(format!(
+                "{port} {request}: needs {permission}, accepts {passed:?}"
+            ));
+        }
+    }
+
+    fn finish(self) {
+        assert!(self.mismatches.is_empty(), "{}", self.mismatches.join("\n"));
+    }
+}
+
+/// Fills in a route's path parameters, and adds the query that its handler needs.
+fn concrete_path(pattern: &str) -> String {
+    let segments = pattern.split('/').map(|segment| match segment {
+        "{namespace}" => "prod",
+        "{application}" if !pattern.starts_with("/config/") => "prod",
+        _ if segment.starts_with('{') => "x",
+        _ => segment,
+    });
+    let path = segments.collect::<Vec<_>>().join("/");
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!(
+        "{path}{separator}namespaceId=prod&group=g&groupName=g&dataId=d&content=c&serviceName=s&ip=10.0.0.1&port=80\
+         &Listening-Configs=d%02g%02%02prod%01&appId=prod&username=viewer&password={PASSWORD}"
+    )
+}
+
+async fn send_http(client: &Client, method: &str, path: &str, mut headers: Headers) -> Response {
+    let (content_type, body) = match path.split('?').next().unwrap() {
+        "/login" => (
+            "application/x-www-form-urlencoded",
+            format!("name=viewer&password={PASSWORD}"),
+        ),
+        "/api/v1/auth/login" => (
+            "application/json",
+            json!({ "username": "viewer", "password": PASSWORD }).to_string(),
+        ),
+        path if path.ends_with("/Export") => ("application/grpc", "\0\0\0\0\0".to_owned()),
+        _ => ("application/json", String::new()),
+    };
+    // SOFALookout's clients name their application.
+    headers.extend([
+        ("content-type", content_type.to_owned()),
+        ("app", "shop".to_owned()),
+    ]);
+    client
+        .send(&format!("{method} {path}"), &headers, body)
+        .await
+}
+
+fn is_rejected(response: &Response) -> bool {
+    matches!(response.status, 401 | 403)
+        || response
+            .headers
+            .get("grpc-status")
+            .is_some_and(|status| status == "16")
+        || response.text().contains("The access token is wrong.")
+}
+
+#[tokio::test]
+async fn http_routes_accept_exactly_the_listed_callers() {
+    let mut fixture = Fixture::start().await;
+    let rows = rows();
+    for row in &rows {
+        let Some((methods, pattern)) = row.route() else {
+            continue;
+        };
+        let (client, path) = (
+            fixture.node.connect(&row.port).await,
+            concrete_path(pattern),
+        );
+        for method in methods
+            .iter()
+            .map(|method| if *method == "ANY" { "POST" } else { method })
+        {
+            let mut passed = BTreeSet::new();
+            for caller in HTTP_CALLERS {
+                let response =
+                    send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
+                let is_unrouted =
+                    response.status == 405 || response.status == 404 && response.body.is_empty();
+                // Apollo reports a missing file without a body.
+                assert!(
+                    !is_unrouted || pattern.starts_with("/configfiles/"),
+                    "{row:?} is not served"
+                );
+                passed.extend((!is_rejected(&response)).then_some(caller));
+            }
+            fixture.compare(row, &format!("{method} {pattern}"), &HTTP_CALLERS, &passed);
+        }
+
+        let same_path = rows
+            .iter()
+            .filter(|other| other.port == row.port)
+            .filter_map(Row::route);
+        let same_path =
+            same_path.filter(|(_, other)| other.split('?').next() == pattern.split('?').next());
+        let listed: Vec<&str> = same_path.flat_map(|(methods, _)| methods).collect();
+        for method in ["GET", "POST", "PUT", "DELETE", "PATCH"] {
+            if listed.contains(&method) || listed == ["ANY"] || pattern == "/whoami" {
+                continue;
+            }
+            for caller in ["admin", "exporter", "executor"] {
+                let response =
+                    send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
+                let is_unrouted =
+                    response.status == 405 || response.status == 404 && response.body.is_empty();
+                if !is_unrouted && !is_rejected(&response) {
+                    fixture.mismatches.push(format!(
+                        "{} {method} {pattern} is served but not listed",
+                        row.port
+                    ));
+                }
+            }
+        }
+    }
+    fixture.finish();
+}
+
+fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {
+    let name = json!({ "tenant": "prod", "group": "g", "dataId": "d", "md5": "" });
+    let instance = json!({ "ip": "10.0.0.1", "port": 80 });
+    let body = json!({
+        "tenant": "prod", "group": "g", "dataId": "d", "content": "c", "listen": true, "configListenContexts": [name],
+        "namespace": "prod", "groupName": "g", "serviceName": "s", "instance": instance, "instances": [instance],
+        "type": if class.starts_with("Batch") { "batchRegisterInstance" } else { "registerInstance" },
+        "abilityTable": {},
+    });
+    let mut payload = Payload::new(class, body.to_string().into());
+    let headers = &mut payload.metadata.as_mut().unwrap().headers;
+    headers.extend(token.map(|token| ("accessToken".to_owned(), token.clone())));
+    grpc_frame(&payload.encode_to_vec())
+}
+
+#[tokio::test]
+async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
+    let mut fixture = Fixture::start().await;
+    let client = fixture.node.connect("config.nacos + 1000").await;
+    let headers = vec![("content-type", "application/grpc".to_owned())];
+    // The setup needs no token. Its acknowledgement shows that it was accepted.
+    let setup = Some(nacos_frame("ConnectionSetupRequest", None));
+    let mut stream = client
+        .open("POST /BiRequestStream/requestBiStream", &headers, setup)
+        .await;
+    assert!(String::from_utf8_lossy(&next_chunk(&mut stream).await).contains("SetupAckRequest"));
+    for row in rows()
+        .iter()
+        .filter(|row| row.port == "config.nacos + 1000")
+    {
+        if row.request == "ConnectionSetupRequest" {
+            assert_eq!(row.permission, "none");
+            continue;
+        }
+        let mut passed = BTreeSet::new();
+        for caller in HTTP_CALLERS {
+            let frame = nacos_frame(&row.request, fixture.secrets.get(caller));
+            let payload: Payload = client
+                .send("POST /Request/request", &headers, frame)
+                .await
+                .message();
+            let response: Value = serde_json::from_slice(payload.json()).unwrap();
+            passed.extend((response["errorCode"] != 403).then_some(caller));
+        }
+        fixture.compare(row, &row.request, &HTTP_CALLERS, &passed);
+    }
+    fixture.finish();
+}
+
+/// Returns the secret with which a caller signs requests to the queue.
+fn queue_secret<'f>(fixture: &'f Fixture, caller: &str) -> Option<&'f str> {
+    match caller {
+        "anonymous" => None,
+        "viewer" | "operator" | "other-grantee" => Some(PASSWORD),
+        key => Some(&fixture.secrets[key]),
+    }
+}
+
+fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, caller: &str) -> i32 {
+    let body = br#"{"consumerGroup":"billing"}"#;
+    // The signature covers the values in the order of their names.
+    let mut fields = vec![
+        ("AccessKey", caller),
+        ("b", "orders"),
+        ("consumerGroup", "billing"),
+        ("group", "billing"),
+        ("topic", "orders"),
+    ];
+    let content: Vec<u8> = fields
+        .iter()
+        .flat_map(|(_, value)| value.bytes())
+        .chain(*body)
+        .collect();
+    let signature =
+        queue_secret(fixture, caller).map(|secret| STANDARD.encode(hmac_sha1(secret, &content)));
+    fields.extend(
+        signature
+            .as_deref()
+            .map(|signature| ("Signature", signature)),
+    );
+    client.ask(code, &fields, body).0.code
+}
+
+#[tokio::test]
+async fn rocketmq_commands_accept_exactly_the_listed_callers() {
+    let mut fixture = Fixture::start().await;
+    let constants = read("wire/rocketmq/src/codes.rs");
+    let constants = constants
+        .lines()
+        .filter_map(|line| line.split_once(": i32 = "));
+    let constants = constants.filter_map(|(_, value)| value.replace(['_', ';'], "").parse().ok());
+    let codes: BTreeSet<i32> = constants.chain(0..500).collect();
+    for port in ["mq.name_server", "mq.broker"] {
+        let mut client = remoting::Client(TcpStream::connect(fixture.node.address(port)).unwrap());
+        let mut listed = BTreeSet::new();
+        for row in rows().iter().filter(|row| row.port == port) {
+            let code = row.request.split(' ').next().unwrap().parse().unwrap();
+            listed.insert(code);
+            let passes =
+                |caller: &&str| send_command(&fixture, &mut client, code, caller) != NO_PERMISSION;
+            let passed = QUEUE_CALLERS.into_iter().filter(passes).collect();
+            fixture.compare(row, &row.request, &QUEUE_CALLERS, &passed);
+        }
+        let is_served = |code: &i32| {
+            send_command(&fixture, &mut client, *code, "root") != REQUEST_CODE_NOT_SUPPORTED
+        };
+        assert_eq!(
+            codes
+                .iter()
+                .copied()
+                .filter(is_served)
+                .collect::<BTreeSet<_>>(),
+            listed
+        );
+    }
+    fixture.finish();
+}
+
+fn queue_message(method: &str) -> Vec<u8> {
+    let resource = |name: &str| {
+        Some(proto::Resource {
+            resource_namespace: String::new(),
+            name: name.to_owned(),
+        })
+    };
+    let (topic, group) = (resource("orders"), resource("billing"));
+    match method {
+        "SendMessage" => {
+            let properties = proto::SystemProperties {
+                message_id: "1".to_owned(),
+                ..Default::default()
+            };
+            let message = proto::Message {
+                topic,
+                system_properties: Some(properties),
+                body: "x".into(),
+                ..Default::default()
+            };
+            proto::SendMessageRequest {
+                messages: vec![message],
+            }
+            .encode_to_vec()
+        }
+        "ReceiveMessage" => proto::ReceiveMessageRequest {
+            group,
+            message_queue: Some(proto::MessageQueue {
+                topic,
+                ..Default::default()
+            }),
+            long_polling_timeout: Some(proto::Duration::of_ms(1)),
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        "Telemetry" => {
+            let subscription = proto::Subscription {
+                group,
+                ..Default::default()
+            };
+            let settings = proto::Settings {
+                pub_sub: Some(proto::PubSub::Subscription(subscription)),
+                ..Default::default()
+            };
+            proto::TelemetryCommand {
+                command: Some(proto::Telemetry::Settings(settings)),
+                status: None,
+            }
+            .encode_to_vec()
+        }
+        // These requests start with the topic.
+        "QueryRoute" | "QueryAssignment" | "EndTransaction" | "RecallMessage" => {
+            proto::QueryRouteRequest {
+                topic,
+                endpoints: None,
+            }
+            .encode_to_vec()
+        }
+        "Heartbeat" | "NotifyClientTermination" => {
+            proto::NotifyClientTerminationRequest { group }.encode_to_vec()
+        }
+        // All others start with the group and the topic.
+        _ => proto::AckMessageRequest {
+            group,
+            topic,
+            entries: Vec::new(),
+        }
+        .encode_to_vec(),
+    }
+}
+
+#[tokio::test]
+async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
+    let mut fixture = Fixture::start().await;
+    let client = fixture.node.connect("mq.grpc").await;
+    for row in rows().iter().filter(|row| row.port == "mq.grpc") {
+        let mut passed = BTreeSet::new();
+        for caller in QUEUE_CALLERS {
+            let now = jiff::Timestamp::now()
+                .strftime("%Y%m%dT%H%M%SZ")
+                .to_string();
+            let mut headers = vec![
+                ("content-type", "application/grpc".to_owned()),
+                ("x-mq-client-id", caller.to_owned()),
+            ];
+            if let Some(secret) = queue_secret(&fixture, caller) {
+                let signature = hmac_sha1(secret, now.as_bytes());
+                let signature: String = signature
+                    .as_ref()
+                    .iter()
+                    .map(|byte| format!("{byte:02X}"))
+                    .collect();
+                let value = format!(
+                    "MQv2-HMAC-SHA1 Credential={caller}, SignedHeaders=x-mq-date-time, Signature={signature}"
+                );
+                headers.extend([("authorization", value), ("x-mq-date-time", now)]);
+            }
+            let request = format!("POST /{}/{}", proto::SERVICE, row.request);
+            let response = client
+                .send(&request, &headers, grpc_frame(&queue_message(&row.request)))
+                .await;
+            let code = response.message::<StatusResponse>().status.unwrap().code();
+            passed
+                .extend((!matches!(code, Code::Unauthorized | Code::Forbidden)).then_some(caller));
+        }
+        fixture.compare(row, &row.request, &QUEUE_CALLERS, &passed);
+    }
+    fixture.finish();
+}

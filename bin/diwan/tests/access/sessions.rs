@@ -1,0 +1,132 @@
+//! Tokens: logout, rejected tokens, and users on a node that serves no configuration.
+
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::json;
+
+use super::node::{ALL_LOGINS, Node, basic, bearer};
+use crate::whole_node::free_host;
+
+/// A readable route on each port that accepts users, with the protocol's status for a bad token.
+const READS: [(&str, &str, u16); 6] = [
+    ("console.listen", "GET /cluster", 401),
+    ("config.nacos", "GET /nacos/v1/ns/service/list", 403),
+    ("job.listen", "GET /job/v1/jobs", 401),
+    ("observe.jaeger", "GET /api/services", 401),
+    ("saga.listen", "GET /saga/v1/sagas", 401),
+    ("tx.http", "GET /metadata/v1/cluster", 401),
+];
+
+async fn status(node: &Node, port: &str, request: &str, token: &str) -> u16 {
+    node.connect(port)
+        .await
+        .send(request, &bearer(token), "")
+        .await
+        .status
+}
+
+/// Waits until a follower has applied the change after which `token` gets this status.
+async fn until_status(node: &Node, token: &str, expected: u16) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while status(node, "console.listen", "GET /whoami", token).await != expected {
+        assert!(Instant::now() < deadline, "no status {expected}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
+    let root = tempfile::tempdir().unwrap();
+    let hosts = [(); 3].map(|()| free_host());
+    let peers = hosts
+        .each_ref()
+        .map(|host| format!("{host}:8701"))
+        .join(",");
+    let settings = format!("{ALL_LOGINS}\ncluster.token_file = 'TOKEN_FILE'");
+    let spawn = |host: &String| Node::spawn(root.path(), host, &settings, &["--peers", &peers]);
+    let mut nodes = Vec::from(hosts.each_ref().map(spawn));
+    nodes.iter().for_each(Node::until_ready);
+    nodes[0].add_user("ann", json!({ "role": "viewer" }), &[]);
+    let (revoked, kept) = (nodes[0].log_in("ann").await, nodes[0].log_in("ann").await);
+    for node in &nodes {
+        until_status(node, &revoked, 200).await;
+    }
+
+    assert_eq!(
+        status(&nodes[1], "console.listen", "POST /logout", &revoked).await,
+        303
+    );
+    assert_eq!(
+        status(&nodes[1], "console.listen", "GET /whoami", &revoked).await,
+        401
+    );
+    nodes[2].server.until("POST /raft/config/snapshot", "");
+    nodes.pop();
+    std::fs::remove_dir_all(root.path().join(format!("{}-files", hosts[2]))).unwrap();
+    nodes.push(spawn(&hosts[2]));
+    nodes.iter().for_each(Node::until_ready);
+    for node in &nodes {
+        until_status(node, &revoked, 401).await;
+        for (port, request, rejected) in READS {
+            assert_eq!(
+                status(node, port, request, &revoked).await,
+                rejected,
+                "{port}"
+            );
+            assert_eq!(status(node, port, request, &kept).await, 200, "{port}");
+        }
+        assert!(node.metric("diwan_tokens_rejected_total{reason=\"revoked\"}") >= 6);
+    }
+}
+
+#[tokio::test]
+async fn forged_and_oversized_tokens_get_the_protocols_error_and_are_counted() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), ALL_LOGINS, &[]);
+    node.add_user("ann", json!({ "role": "viewer" }), &[]);
+    let token = node.log_in("ann").await;
+    let claims = URL_SAFE_NO_PAD.encode("99999999999\nann\nnonce\nadmin");
+    let forged = format!("{claims}.{}", token.split_once('.').unwrap().1);
+    for (token, reason) in [(forged, "invalid"), ("x".repeat(8_000), "oversized")] {
+        for (port, request, rejected) in
+            READS
+                .into_iter()
+                .chain([("observe.zipkin", "POST /api/v2/spans", 401)])
+        {
+            assert_eq!(
+                status(&node, port, request, &token).await,
+                rejected,
+                "{port} {reason}"
+            );
+        }
+        assert_eq!(
+            node.metric(&format!(
+                "diwan_tokens_rejected_total{{reason=\"{reason}\"}}"
+            )),
+            7
+        );
+    }
+}
+
+#[tokio::test]
+async fn users_log_in_on_a_node_that_serves_no_configuration() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), "saga.login = true", &["--no-config"]);
+    node.add_user("ann", json!({ "role": "viewer" }), &[]);
+    let sagas = node.connect("saga.listen").await;
+    assert_eq!(
+        sagas.send("GET /saga/v1/sagas", &vec![], "").await.status,
+        401
+    );
+    assert_eq!(
+        sagas
+            .send("GET /saga/v1/sagas", &basic("ann"), "")
+            .await
+            .status,
+        200
+    );
+    assert!(std::net::TcpStream::connect(node.address("config.nacos")).is_err());
+    assert_eq!(node.server.ask("GET /config/v1/items", "").unwrap().0, 503);
+}
