@@ -12,6 +12,7 @@ use prost::Message as _;
 use super::body::{Answer, INVALID_ARGUMENT, Requests};
 use super::clients::{Client, Session};
 use super::{consume, convert, name_of, ok, settings, status};
+use crate::edge::access::Right;
 use crate::edge::{Delivered, Messages};
 use crate::state::Command;
 
@@ -63,6 +64,14 @@ async fn settle(
     let mut outcome = ok();
     if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub {
         let group = name_of(subscription.group.as_ref());
+        // These settings create the group and make the client a member.
+        if let Err(denied) = client.may(Right::Group, &group) {
+            answer.send(&TelemetryCommand {
+                status: Some(denied),
+                command: None,
+            });
+            return;
+        }
         let mut filters = subscription
             .subscriptions
             .iter()
