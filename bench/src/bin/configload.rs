@@ -1,10 +1,11 @@
 //! Thousands of Nacos clients that listen to one configuration, in one process: how long until each holds a new value, with the listens and
-//! the query that the change draws.
+//! the query that the change draws. With `--query-seconds`, the clients instead query the value in a loop.
 
 use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
 /// Prints a JSON line for each change.
 #[derive(Parser)]
@@ -34,7 +36,15 @@ struct Arguments {
     /// Of each value
     #[arg(long, default_value_t = 1024)]
     bytes: usize,
+    /// Measure queries per second for this long, instead of pushes
+    #[arg(long)]
+    query_seconds: Option<u64>,
+    /// The access token to send with every request
+    #[arg(long, default_value = "")]
+    token: String,
 }
+
+static TOKEN: OnceLock<String> = OnceLock::new();
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -63,7 +73,12 @@ impl Body for Outgoing {
 }
 
 fn written(class: &str, content: &Value) -> Bytes {
-    let message = Payload::new(class, content.to_string().into_bytes());
+    let mut message = Payload::new(class, content.to_string().into_bytes());
+    if let (Some(metadata), Some(token)) = (&mut message.metadata, TOKEN.get()) {
+        metadata
+            .headers
+            .insert("accessToken".to_owned(), token.clone());
+    }
     let mut out = BytesMut::new();
     out.put_u8(0);
     out.put_u32(message.encoded_len() as u32);
@@ -111,12 +126,14 @@ async fn ask(
     Ok(serde_json::from_slice(answer.json())?)
 }
 
-/// A client: says when it listens, and then each value that it holds.
-async fn client(
-    server: SocketAddr,
-    data_id: String,
-    holds: mpsc::UnboundedSender<String>,
-) -> Result<(), Failure> {
+/// A connection to the gRPC port: the sender of calls, and both directions of its stream.
+type Connection = (
+    SendRequest<Outgoing>,
+    mpsc::UnboundedSender<Bytes>,
+    Messages,
+);
+
+async fn connect(server: SocketAddr) -> Result<Connection, Failure> {
     let grpc = SocketAddr::new(server.ip(), server.port() + 1000);
     let stream = TcpStream::connect(grpc).await?;
     stream.set_nodelay(true)?;
@@ -128,7 +145,36 @@ async fn client(
         json!({ "clientVersion": "configload", "tenant": "", "labels": { "module": "config" } });
     say.send(written("ConnectionSetupRequest", &setup))?;
     let stream = request("BiRequestStream/requestBiStream", Outgoing::Many(said))?;
-    let mut pushes = Messages(sender.send_request(stream).await?, BytesMut::new());
+    let pushes = Messages(sender.send_request(stream).await?, BytesMut::new());
+    Ok((sender, say, pushes))
+}
+
+/// Queries a value until `deadline`, and returns the number of successful queries.
+async fn query(server: SocketAddr, data_id: String, deadline: Instant) -> Result<u64, Failure> {
+    let (mut sender, _say, _pushes) = connect(server).await?;
+    let (key, mut count) = (
+        json!({ "dataId": data_id, "group": GROUP, "tenant": "" }),
+        0,
+    );
+    while Instant::now() < deadline {
+        let response = ask(&mut sender, "ConfigQueryRequest", key.clone()).await?;
+        // Requests fail until the server has processed the connection's setup.
+        if response["resultCode"] == 200 {
+            count += 1;
+        } else if response["errorCode"] != 301 {
+            return Err(response.to_string().into());
+        }
+    }
+    Ok(count)
+}
+
+/// A client: says when it listens, and then each value that it holds.
+async fn client(
+    server: SocketAddr,
+    data_id: String,
+    holds: mpsc::UnboundedSender<String>,
+) -> Result<(), Failure> {
+    let (mut sender, say, mut pushes) = connect(server).await?;
     let mut md5 = String::new();
     let key = json!({ "dataId": data_id, "group": GROUP, "tenant": "" });
     let listen = |md5: &str| {
@@ -159,7 +205,8 @@ async fn publish(server: SocketAddr, data_id: &str, value: &str) -> Result<(), F
     let stream = TokioIo::new(TcpStream::connect(server).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     tokio::spawn(connection);
-    let request = Request::post("/nacos/v1/cs/configs")
+    let token = TOKEN.get().map_or("", String::as_str);
+    let request = Request::post(format!("/nacos/v1/cs/configs?accessToken={token}"))
         .header("host", server.to_string())
         .header("content-type", "application/x-www-form-urlencoded")
         .body(format!("dataId={data_id}&group={GROUP}&content={value}"))?;
@@ -177,8 +224,23 @@ async fn main() -> Result<(), Failure> {
         clients,
         changes,
         bytes,
+        query_seconds,
+        token,
     } = Arguments::parse();
     let data_id = format!("configload-{}", std::process::id());
+    if !token.is_empty() {
+        TOKEN.set(token)?;
+    }
+    if let Some(seconds) = query_seconds {
+        publish(server, &data_id, &"x".repeat(bytes)).await?;
+        let deadline = Instant::now() + Duration::from_secs(seconds);
+        let loops: JoinSet<_> = (0..clients)
+            .map(|_| query(server, data_id.clone(), deadline))
+            .collect();
+        let queries = loops.join_all().await.into_iter().sum::<Result<u64, _>>()?;
+        println!("{} queries/s", queries / seconds);
+        return Ok(());
+    }
     let (holds, mut held) = mpsc::unbounded_channel();
     let (failed, mut failure) = watch::channel(None);
     for started in 0..clients {

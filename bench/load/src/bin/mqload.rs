@@ -15,11 +15,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
 use diwan_load::histogram::Histogram;
 use diwan_load::process;
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{Command, Decoded, Form, Message, decode};
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha1::Sha1;
 
 #[derive(Clone, Parser)]
 struct Arguments {
@@ -55,6 +59,9 @@ struct Arguments {
     /// Wait until the node answers, and tell how long that was
     #[arg(long)]
     until_served: bool,
+    /// Sign every request with the access key `load`, which has this secret
+    #[arg(long)]
+    secret: Option<String>,
 }
 
 /// Room for what is read at once.
@@ -63,16 +70,22 @@ const READ_BYTES: usize = 64 << 10;
 struct Connection {
     stream: TcpStream,
     read: Vec<u8>,
+    key: Option<Hmac<Sha1>>,
 }
 
 impl Connection {
-    fn open(address: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect(address)?;
+    fn open(arguments: &Arguments) -> io::Result<Self> {
+        let key = arguments
+            .secret
+            .as_ref()
+            .map(|secret| Hmac::new_from_slice(secret.as_bytes()));
+        let stream = TcpStream::connect(&arguments.broker)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
         Ok(Self {
             stream,
             read: Vec::new(),
+            key: key.transpose().map_err(io::Error::other)?,
         })
     }
 
@@ -86,6 +99,18 @@ impl Connection {
         command.form = Form::Binary;
         for (name, value) in fields {
             command.fields.add(name, value);
+        }
+        if let Some(mut mac) = self.key.clone() {
+            command.fields.add("AccessKey", "load");
+            let mut signed: Vec<(&str, &str)> = command.fields.iter().collect();
+            signed.sort_unstable();
+            signed
+                .iter()
+                .for_each(|(_, value)| mac.update(value.as_bytes()));
+            mac.update(body);
+            command
+                .fields
+                .add("Signature", STANDARD.encode(mac.finalize().into_bytes()));
         }
         let mut frame = Vec::with_capacity(body.len() + 256);
         command.write(body, &mut frame);
@@ -166,7 +191,7 @@ fn batch(arguments: &Arguments, first: u128) -> Vec<u8> {
 
 fn produce(shared: &Shared, number: u32) -> io::Result<()> {
     let arguments = &shared.arguments;
-    let mut connection = Connection::open(&arguments.broker)?;
+    let mut connection = Connection::open(arguments)?;
     let mut began = std::collections::VecDeque::new();
     let mut answers = Histogram::new();
     // Each run and each connection has ids of its own.
@@ -225,7 +250,7 @@ fn produce(shared: &Shared, number: u32) -> io::Result<()> {
 }
 
 fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
-    let mut connection = Connection::open(&shared.arguments.broker)?;
+    let mut connection = Connection::open(&shared.arguments)?;
     let (mut offset, mut arrivals) = ("0".to_owned(), Histogram::new());
     while !shared.stops.load(Relaxed) {
         let fields = [
@@ -278,7 +303,7 @@ fn until_served(arguments: &Arguments) -> Result<(), String> {
     let began = Instant::now();
     let route = [("topic", "TBW102".to_owned())];
     while began.elapsed() < Duration::from_secs(600) {
-        let asked = Connection::open(&arguments.broker)
+        let asked = Connection::open(arguments)
             .and_then(|mut connection| connection.ask(code::GET_ROUTEINFO_BY_TOPIC, &route));
         if asked.is_ok() {
             println!("served after {:.0} ms", began.elapsed().as_secs_f64() * 1e3);
@@ -299,7 +324,7 @@ fn run(arguments: Arguments) -> Result<(), String> {
         ("writeQueueNums", queues),
         ("perm", "6".to_owned()),
     ];
-    let made = Connection::open(&arguments.broker)
+    let made = Connection::open(&arguments)
         .and_then(|mut connection| connection.ask(code::UPDATE_AND_CREATE_TOPIC, &fields));
     made.map_err(failed)?;
     let shared = Arc::new(Shared {
