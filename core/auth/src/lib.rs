@@ -27,6 +27,10 @@ mod password;
 #[cfg(feature = "users")]
 mod principal;
 #[cfg(feature = "users")]
+mod queue_key;
+#[cfg(feature = "users")]
+mod registry_keys;
+#[cfg(feature = "users")]
 mod token;
 #[cfg(feature = "users")]
 mod users;
@@ -38,6 +42,8 @@ pub use {
     login::{Login, PasswordFile, Rejection, json_rejection},
     password::hash_password,
     principal::{Denied, Principal, Readable, Resource, Scope, Writable},
+    queue_key::{InvalidRight, QueueKey, Right},
+    registry_keys::{KeyFileError, RegistryKeys},
     token::TOKEN_SECONDS,
     users::{Grant, Role, UnknownUser, User, UserChange, Users},
 };

@@ -5,8 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use diwan_auth::PasswordFile;
-use diwan_registry::edge::AccessKeys;
+use diwan_auth::{PasswordFile, RegistryKeys};
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
 
 use super::config::{Cluster, ConfigError, Tls};
@@ -41,12 +40,12 @@ fn token(path: &Path) -> Result<ClusterToken, ConfigError> {
 const KEYS_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The keys with which clients of the registry sign.
-pub(crate) fn access_keys(path: &Path) -> Result<AccessKeys, ConfigError> {
+pub(crate) fn access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
     let name = "registry.access_keys_file";
     let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
     let text = String::from_utf8(secret(name, path, KEYS_FILE_BYTES_MAX)?);
     let text = text.map_err(|_| wrong("it is no text".to_owned()))?;
-    AccessKeys::parse(&text).map_err(|error| wrong(error.to_string()))
+    RegistryKeys::parse(&text).map_err(|error| wrong(error.to_string()))
 }
 
 /// Who may ask a port, as the file of a key of the configuration says: lines of a name and a password. Nobody if there is none.
@@ -57,7 +56,11 @@ pub(super) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, Con
     let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
     let text = String::from_utf8(secret(name, path, KEYS_FILE_BYTES_MAX)?);
     let text = text.map_err(|_| wrong("it is no text".to_owned()))?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
     let users = lines.map(|line| {
         let parts = line.split_once(char::is_whitespace);
         let (user, password) =

@@ -8,7 +8,8 @@ use axum::http::StatusCode;
 use axum::routing::{get, put};
 use axum::{Extension, Json, Router};
 use diwan_auth::{
-    Grant, Principal, Role, Scope, UserChange, UserStore as _, hash_password, random_token,
+    Grant, InvalidRight, Principal, QueueKey, Role, Scope, UserChange, UserStore as _,
+    hash_password, random_token,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -219,27 +220,21 @@ struct NewMessageKey {
     may: Vec<String>,
 }
 
-/// Returns true for `admin`, and for `send:`, `consume:` or `group:` followed by a name.
-fn is_right(word: &str) -> bool {
-    let is_named = word.split_once(':').is_some_and(|(right, name)| {
-        matches!(right, "send" | "consume" | "group") && !name.is_empty()
-    });
-    !word.contains(char::is_whitespace) && (word == "admin" || is_named)
-}
-
 async fn add_message_key(
     context: Context,
     Path(Name { name }): Path<Name>,
     body: Bytes,
 ) -> Response {
     let NewMessageKey { may } = read_json(&body)?;
-    if may.is_empty() || !may.iter().all(|word| is_right(word)) {
-        return Err(bad_request(
-            "a key may do `admin`, or send:TOPIC, consume:TOPIC and group:GROUP; a name may end with a star",
-        ));
+    let is_incomplete =
+        |right: &&String| right.contains(char::is_whitespace) || right.ends_with(':');
+    if let Some(right) = may.iter().find(is_incomplete) {
+        return Err(bad_request(InvalidRight(right.clone())));
     }
     let secret = random_token();
-    let key = Some(format!("{secret} {}", may.join(" ")));
+    let key = format!("{secret} {}", may.join(" "));
+    QueueKey::parse(&key).map_err(bad_request)?;
+    let key = Some(key);
     let mut response = change(context, UserChange::MessageKey { name, key }).await?;
     response["secret"] = secret.into();
     Ok(response)

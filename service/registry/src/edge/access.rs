@@ -5,18 +5,16 @@
 //! `!Timestamp`, each on a line of its own (LF between them), with the secret of `!AccessKey`.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
+use diwan_auth::RegistryKeys;
 use diwan_registry_wire::BaseRegister;
-use ring::hmac;
 
 use crate::state::{ServiceName, Setting};
 
 const ALGORITHM: &str = "HmacSHA256";
 /// Clocks of clients may differ so much, and what is signed is worth something for so long.
 const SKEW_MS_MAX: u64 = 300_000;
-/// A secret has so many bytes at least.
-const SECRET_BYTES_MIN: usize = 16;
+const SECRET_BYTES_MIN: usize = RegistryKeys::SECRET_BYTES_MIN;
 
 /// Keys there may be in the log.
 const KEYS_MAX: usize = 10_000;
@@ -45,32 +43,9 @@ pub(super) fn add(secrets: &mut Secrets, key: &str, secret: &str) -> Result<(), 
     }
 }
 
-/// The keys with which registrations are signed.
-#[derive(Clone, Default)]
-pub struct AccessKeys(BTreeMap<String, hmac::Key>);
-
-/// Secrets are nobody's business.
-impl fmt::Debug for AccessKeys {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_set().entries(self.0.keys()).finish()
-    }
-}
-
-/// Why a list of keys is refused.
+/// The reason why a key cannot be added to the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AccessKeysError {
-    /// A line is none.
-    #[error("line {0}: it must be an access key and its secret, with a space between them")]
-    Line(usize),
-    /// A secret is too short.
-    #[error("line {0}: the secret has less than {SECRET_BYTES_MIN} bytes")]
-    Short(usize),
-    /// A key is there twice.
-    #[error("line {0}: this access key is there already")]
-    Twice(usize),
-    /// There are none.
-    #[error("there is no access key in it")]
-    Empty,
+pub(super) enum AccessKeysError {
     /// A key or a secret is no word.
     #[error("an access key and its secret are words without spaces")]
     Word,
@@ -96,69 +71,33 @@ pub(super) enum Denied {
     Signature,
 }
 
-impl AccessKeys {
-    /// Reads lines of a key and its secret; empty ones, and those that begin with `#`, are passed by.
-    /// # Errors
-    /// A line is something else.
-    pub fn parse(text: &str) -> Result<Self, AccessKeysError> {
-        let mut keys = BTreeMap::new();
-        for (line, text) in (1..).zip(text.lines()) {
-            let text = text.trim();
-            if text.is_empty() || text.starts_with('#') {
-                continue;
-            }
-            let mut words = text.split_whitespace();
-            let (Some(key), Some(secret), None) = (words.next(), words.next(), words.next()) else {
-                return Err(AccessKeysError::Line(line));
-            };
-            if secret.len() < SECRET_BYTES_MIN {
-                return Err(AccessKeysError::Short(line));
-            }
-            if keys.insert(key.to_owned(), secret_key(secret)).is_some() {
-                return Err(AccessKeysError::Twice(line));
-            }
-        }
-        match keys.is_empty() {
-            true => Err(AccessKeysError::Empty),
-            false => Ok(Self(keys)),
-        }
-    }
-
-    /// The keys of the log.
-    fn of(setting: &Setting) -> Result<Self, serde_json::Error> {
-        let keys = setting.json::<Secrets>()?.into_iter();
-        let keys = keys.map(|(key, secret)| (key, secret_key(&secret)));
-        Ok(Self(keys.collect()))
-    }
-}
-
 /// Who may register at this node.
 pub(super) struct Access {
     /// The keys of this node's file.
-    file: AccessKeys,
+    file: RegistryKeys,
     /// Those of the log.
-    shared: AccessKeys,
+    shared: RegistryKeys,
 }
 
 impl Access {
-    pub(super) fn new(file: Option<AccessKeys>) -> Self {
+    pub(super) fn new(file: Option<RegistryKeys>) -> Self {
         Self {
             file: file.unwrap_or_default(),
-            shared: AccessKeys::default(),
+            shared: RegistryKeys::default(),
         }
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.file.0.is_empty() && self.shared.0.is_empty()
+        self.file.is_empty() && self.shared.is_empty()
     }
 
     /// The keys of the log are others now. Whether what is registered may have been signed with none of them.
     pub(super) fn told(&mut self, setting: &Setting) -> Result<bool, serde_json::Error> {
         let was_open = self.is_open();
-        let new = AccessKeys::of(setting)?;
+        let new = RegistryKeys::new(setting.json()?);
         let old = std::mem::replace(&mut self.shared, new);
-        let is_kept = |key: &String| self.shared.0.contains_key(key);
-        Ok(was_open != self.is_open() || !old.0.keys().all(is_kept))
+        let is_kept = |key: &str| self.shared.contains(key);
+        Ok(was_open != self.is_open() || !old.names().all(is_kept))
     }
 
     /// Whether a registration is signed as it should be, if it has to be.
@@ -189,15 +128,15 @@ impl Access {
         }
         let regist_id = base.regist_id.as_deref().unwrap_or_default();
         let signed = format!("{service}\n{regist_id}\n{timestamp}");
-        let secret = self.shared.0.get(key).or_else(|| self.file.0.get(key));
-        let secret = secret.ok_or(Denied::Signature)?;
         let signature = hexadecimal(signature).ok_or(Denied::Signature)?;
-        hmac::verify(secret, signed.as_bytes(), &signature).map_err(|_| Denied::Signature)
+        let keys = if self.shared.contains(key) {
+            &self.shared
+        } else {
+            &self.file
+        };
+        let is_valid = keys.has_signed(key, signed.as_bytes(), &signature);
+        is_valid.then_some(()).ok_or(Denied::Signature)
     }
-}
-
-fn secret_key(secret: &str) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())
 }
 
 fn hexadecimal(text: &str) -> Option<Vec<u8>> {
@@ -226,8 +165,8 @@ mod tests {
         ServiceName::new("com.x.S:1.0@DEFAULT", None, Some("SOFA"))
     }
 
-    fn keys() -> AccessKeys {
-        AccessKeys::parse("# two\nak-one 0123456789abcdef\n\nak-two fedcba9876543210\n").unwrap()
+    fn keys() -> RegistryKeys {
+        RegistryKeys::parse("# two\nak-one 0123456789abcdef\n\nak-two fedcba9876543210\n").unwrap()
     }
 
     fn access() -> Access {
@@ -292,24 +231,6 @@ mod tests {
         let other = ServiceName::new("com.x.T:1.0@DEFAULT", None, Some("SOFA"));
         let denied = access().check(&signed(&[]), &other, NOW);
         assert_eq!(denied, Err(Denied::Signature));
-    }
-
-    #[test]
-    fn lists_of_keys_are_checked_line_by_line_and_tell_no_secrets() {
-        for (text, error) in [
-            ("", AccessKeysError::Empty),
-            ("# none\n", AccessKeysError::Empty),
-            ("\nak", AccessKeysError::Line(2)),
-            ("ak 0123456789abcdef x", AccessKeysError::Line(1)),
-            ("ak 0123456789abcde", AccessKeysError::Short(1)),
-            (
-                "ak 0123456789abcdef\nak 0123456789abcdef",
-                AccessKeysError::Twice(2),
-            ),
-        ] {
-            assert_eq!(AccessKeys::parse(text).err(), Some(error), "{text:?}");
-        }
-        assert_eq!(format!("{:?}", keys()), r#"{"ak-one", "ak-two"}"#);
     }
 
     #[test]

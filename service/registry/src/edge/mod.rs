@@ -37,7 +37,6 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::access::Access;
-pub use access::{AccessKeys, AccessKeysError};
 pub use http::{Http, Operators};
 pub use mosn::{Answered, LocalProvider, LocalServices, local_api, mosn};
 pub use nacos::Push as NacosPush;
@@ -72,7 +71,7 @@ pub struct Options {
     /// Where it writes down what is published, to go on from it after its end; None for nowhere.
     pub directory: Option<PathBuf>,
     /// Keys with which registrations are to be signed, beside those of the log; they are taken unsigned only if there are none.
-    pub access_keys: Option<AccessKeys>,
+    pub access_keys: Option<diwan_auth::RegistryKeys>,
 }
 
 /// Where clients may connect.

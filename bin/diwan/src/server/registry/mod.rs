@@ -9,11 +9,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
-use diwan_auth::Login;
+use diwan_auth::{Login, RegistryKeys};
 use diwan_host::Signals;
 use diwan_meter::Readings;
 use diwan_net::ServerOptions;
-use diwan_registry::edge::{self, AccessKeys, Http, Nodes, OPERATE_CLASS, Operators};
+use diwan_registry::edge::{self, Http, Nodes, OPERATE_CLASS, Operators};
 use diwan_registry::settings::{Settings, Table};
 use diwan_registry::state;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
@@ -65,7 +65,7 @@ role_section! { registry: Registry {
 #[derive(Debug)]
 struct Config {
     table: Registry,
-    access_keys: Option<AccessKeys>,
+    access_keys: Option<RegistryKeys>,
 }
 
 fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
