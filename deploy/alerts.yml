@@ -54,7 +54,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is spoken to without the cluster's token"
       - alert: DiwanCertificateEnds
-        expr: diwan_certificate_days_left < 14 or (diwan_console_certificate_end_seconds - time()) / 86400 < 14
+        expr: diwan_certificate_days_left < 14 or (diwan_console_certificate_end_seconds - time()) / 86400 < 14 or (diwan_security_certificate_end_seconds - time()) / 86400 < 14
         labels: { severity: warning }
         annotations:
           summary: "a certificate of {{ $labels.instance }} ends in {{ $value }} days"

@@ -38,7 +38,12 @@ data:
     begin_with_all = true
     [log]
     format = "json"
+    [security]
+    strict = true
+    # The exposed ports have no login. Narrow this to the networks of your pods and Kubernetes nodes.
+    allow = ["10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"]
     [cluster]
+    # The token authenticates the nodes. `diwan security check` reports their port until [tls] encrypts it too.
     token_file = "/token/token"
     [probe]
     listen = "0.0.0.0:8791"
