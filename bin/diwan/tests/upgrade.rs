@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::access::node::apollo_signature;
 use crate::backup::load_machine;
 use crate::support::{diwan, http};
 use crate::whole_node::{PATIENCE, Server, free_host};
@@ -148,6 +149,90 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         node.until_json("/job/v1/jobs/beat", |job| job["runs"].as_u64() > runs);
     }
     nodes[0].until_json("/cluster", |status| status["troubles"] == json!([]));
+}
+
+#[test]
+#[ignore = "needs RELEASED_DIWAN"]
+fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
+    let root = tempfile::tempdir().unwrap();
+    let hosts = [(); 3].map(|()| free_host());
+    let peers = hosts.clone().map(|host| host + ":8701").join(",");
+    let start = |mut program: Command, host: &str| {
+        program.env("DIWAN__CONFIG__LOGIN", "true");
+        Server::start_by(program, &root.path().join(host), host, &["--peers", &peers])
+    };
+    let released = || Command::new(std::env::var("RELEASED_DIWAN").unwrap());
+    let mut nodes = hosts.clone().map(|host| start(released(), &host));
+    nodes.iter().for_each(Server::until_ready);
+    nodes[0].until(
+        "PUT /config/v1/users/ann",
+        r#"{"password":"open-sesame","role":"viewer"}"#,
+    );
+    nodes[0].until(
+        "PUT /config/v1/items/shop/default/db.yaml",
+        r#"{"content":"a: 1"}"#,
+    );
+    let key: Value =
+        serde_json::from_str(&nodes[0].until("PUT /config/v1/access-keys/shop", "")).unwrap();
+    let limit = r#"{"password":"open-sesame","role":"viewer","namespaces":["dev"]}"#;
+
+    let mut tokens = Vec::new();
+    for upgraded in 0..=nodes.len() {
+        if let Some(at) = upgraded.checked_sub(1) {
+            assert_eq!(nodes[at].stop(), Some(0), "{}", nodes[at].logged());
+            nodes[at] = start(diwan(), &hosts[at]);
+            nodes.iter().for_each(Server::until_ready);
+        }
+        if upgraded == 1 {
+            // The other nodes would ignore the limit.
+            nodes[0].until_answer("PUT /config/v1/users/bob", limit, |status, _| status == 409);
+        } else if upgraded == nodes.len() {
+            nodes[0].until("PUT /config/v1/users/bob", limit);
+        }
+        for node in &nodes {
+            node.until_says("GET /config/v1/users", "\"shop\"");
+            let log_in = "POST /nacos/v1/auth/login?username=ann&password=open-sesame";
+            let (_, session) = http(
+                &format!("{}:8848", node.host),
+                log_in,
+                "Host: nacos\r\n",
+                "",
+            )
+            .unwrap();
+            let session: Value = serde_json::from_str(&session).unwrap();
+            tokens.push(session["accessToken"].as_str().unwrap().to_owned());
+        }
+        for host in &hosts {
+            for token in &tokens {
+                let read = format!(
+                    "GET /nacos/v1/cs/configs?tenant=shop&group=default&dataId=db.yaml&accessToken={token}"
+                );
+                let response = http(&format!("{host}:8848"), &read, "Host: nacos\r\n", "");
+                assert_eq!(
+                    response,
+                    Some((200, "a: 1".to_owned())),
+                    "{upgraded} upgraded"
+                );
+            }
+            let path = "/configfiles/raw/shop/default/db.yaml";
+            let signature = apollo_signature("shop", key["secret"].as_str().unwrap(), path, 0);
+            let headers = signature
+                .iter()
+                .map(|(name, value)| format!("{name}: {value}\r\n"));
+            let headers = format!("Host: apollo\r\n{}", headers.collect::<String>());
+            let response = http(
+                &format!("{host}:8080"),
+                &format!("GET {path}"),
+                &headers,
+                "",
+            );
+            assert_eq!(
+                response,
+                Some((200, "a: 1".to_owned())),
+                "{upgraded} upgraded"
+            );
+        }
+    }
 }
 
 fn assert_has_all(node: &Server, acknowledged: &[(&str, usize, Value)]) {

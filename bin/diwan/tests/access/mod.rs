@@ -1,8 +1,8 @@
 //! Who may do what at the ports of roles, and who did it: one store of users, one log of changes.
 
 mod bypasses;
-mod client;
-mod node;
+pub mod client;
+pub mod node;
 mod permissions;
 mod sessions;
 mod table;
