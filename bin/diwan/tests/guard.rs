@@ -352,6 +352,17 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     assert_eq!(server.command(&path), Some((200, "success".into())));
     let moved = server.command("cluster/server/modifyTransportConfig?port=1&idleSeconds=600");
     assert_eq!(moved.unwrap().0, 400);
+    for (command, status) in [
+        ("modifyTransportConfig?idleSeconds=600", 200),
+        ("modifyTransportConfig?idleSeconds=5", 400),
+        ("modifyNamespaceSet?data=%5B%22shop%22%2C%22new%22%5D", 200),
+        ("modifyNamespaceSet?data=%5B%22new%22%5D", 400),
+        ("modifyNamespaceSet?data=%7B%7D", 400),
+        ("modifyNamespaceSet", 400),
+    ] {
+        let response = server.command(&format!("cluster/server/{command}"));
+        assert_eq!(response.unwrap().0, status, "{command}");
+    }
     // By its own part of that limit the program lets nobody pass: what passes has a token.
     let shared = r#"{"flow": [{"resource": "r", "count": 0, "clusterMode": true, "clusterConfig": {"flowId": 7}}]}"#;
     fs::write(rules, shared).unwrap();

@@ -1,7 +1,7 @@
 //! Sentinel's command centre, as far as a token server has one (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../command/handler`),
 //! and where applications register (`sentinel-dashboard/.../MachineRegistryController.java`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 
 use axum::Router;
@@ -20,6 +20,8 @@ use crate::state::{Command, FlowConfig, Kind, Rule, RuleText};
 
 /// Maximum size of a command's body. 100,000 rules fit.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
+/// The idle timeout that is reported to the dashboard, which is Sentinel's default.
+const IDLE_SECONDS: u16 = 600;
 /// Commands of a token server, with what they are for; see also [`general::COMMANDS`].
 const COMMANDS: [(&str, &str); 10] = [
     ("cluster/server/info", "get cluster server info"),
@@ -221,20 +223,8 @@ impl Quota {
                 let limits = self.limits_of(&[namespace.to_owned()]).await;
                 Ok(limits.iter().map(Json::to_string).collect())
             }
-            "cluster/server/modifyTransportConfig"
-                if parameters
-                    .get("port")
-                    .is_some_and(|port| port.trim().parse() != Ok(self.port())) =>
-            {
-                Err(Failure(format!(
-                    "the token server's port is {} and cannot be changed by a command: set quota.listen",
-                    self.port()
-                )))
-            }
-            // Every application with rules is served, and the port is in the node's configuration.
-            "cluster/server/modifyNamespaceSet" | "cluster/server/modifyTransportConfig" => {
-                Ok("success".into())
-            }
+            "cluster/server/modifyTransportConfig" => self.check_transport(parameters),
+            "cluster/server/modifyNamespaceSet" => self.check_namespace_set(parameters),
             "api" => {
                 let all = general::COMMANDS.iter().chain(&COMMANDS);
                 let all =
@@ -244,6 +234,48 @@ impl Quota {
             "registry/machine" => self.register(parameters, from),
             _ => return self.general(path, parameters).await,
         })
+    }
+
+    /// The transport cannot be changed by a command, so only the current values are accepted.
+    fn check_transport(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
+        let differs = |name: &str, current: u16| {
+            let value = parameters.get(name);
+            value.is_some_and(|value| value.trim().parse() != Ok(current))
+        };
+        if differs("port", self.port()) {
+            return Err(Failure(format!(
+                "the token server's port is {} and cannot be changed by a command: set quota.listen",
+                self.port()
+            )));
+        }
+        if differs("idleSeconds", IDLE_SECONDS) {
+            return Err(Failure(format!(
+                "idleSeconds is {IDLE_SECONDS} and cannot be changed"
+            )));
+        }
+        Ok("success".into())
+    }
+
+    /// Sentinel stops serving the namespaces that are missing from the set. Diwan serves every
+    /// namespace that has rules, so it rejects a set that omits one of them. Source:
+    /// `alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../ClusterServerConfigManager.java`
+    fn check_namespace_set(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
+        let wanted: HashSet<String> = serde_json::from_value(data(parameters)?)?;
+        let omitted = self.look(|quotas| {
+            let mut served = quotas.namespaces().iter().filter(|(_, namespace)| {
+                let mut rules = namespace.rules.iter();
+                rules.any(|(kind, rules)| *kind != Kind::Local && !rules.is_empty())
+            });
+            // Sentinel always keeps `default` in the set.
+            let omitted = served.find(|(name, _)| *name != "default" && !wanted.contains(*name));
+            omitted.map(|(name, _)| name.clone())
+        });
+        match omitted {
+            Some(name) => Err(Failure(format!(
+                "namespace {name:?} has cluster rules and cannot be removed from the set: delete its rules first"
+            ))),
+            None => Ok("success".into()),
+        }
     }
 
     fn rules_of(&self, namespace: &str, kind: Kind) -> String {
@@ -333,7 +365,7 @@ impl Quota {
             "port": self.port(),
             "connection": connections.collect::<Vec<_>>(),
             "requestLimitData": limits,
-            "transport": { "port": self.port(), "idleSeconds": 600 },
+            "transport": { "port": self.port(), "idleSeconds": IDLE_SECONDS },
             "flow": flow,
             "namespaceSet": namespaces,
             "embedded": false,
