@@ -36,7 +36,7 @@ fn run(text: &str) {
     if sagas.apply(0, define, &mut effects).is_err() {
         return;
     }
-    let name = sagas.latest_machines().next();
+    let name = sagas.latest_machines(None).next();
     let Some(name) = name.map(|(_, machine)| machine.name.clone()) else {
         return;
     };

@@ -497,3 +497,22 @@ fn what_a_newer_log_means_counts_from_its_version_on() {
     let restored = Sagas::restore(serde_json::from_str(&snapshot).unwrap()).unwrap();
     assert_eq!(restored.snapshot(), world.sagas.snapshot());
 }
+
+#[test]
+fn the_list_of_definitions_continues_after_any_entry() {
+    let all = [("", "b"), ("x", "a"), ("x", "c"), ("y", "a")];
+    let mut sagas = Sagas::new(Config::default());
+    for (tenant, name) in all {
+        let text = json!({"Name": name, "StartState": "s", "States": {"s": {"Type": "Succeed"}}});
+        let define = Command::Define {
+            tenant: tenant.into(),
+            text: text.to_string(),
+        };
+        sagas.apply(0, define, &mut Vec::new()).unwrap();
+    }
+    for listed in 0..=all.len() {
+        let rest = sagas.latest_machines(all[..listed].last().copied());
+        let rest: Vec<_> = rest.map(|(tenant, it)| (&**tenant, &*it.name)).collect();
+        assert_eq!(rest, all[listed..]);
+    }
+}

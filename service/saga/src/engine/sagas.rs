@@ -1,6 +1,7 @@
 //! All sagas that live.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -307,12 +308,26 @@ impl Sagas {
         Some(&self.machines.get(id.0 as usize)?.machine)
     }
 
-    /// The latest machine of each tenant's names, with the tenant.
-    pub fn latest_machines(&self) -> impl Iterator<Item = (&str, &Machine)> {
-        self.latest.iter().flat_map(|(tenant, names)| {
-            let machines = names.values().filter_map(|id| self.machine(*id));
-            machines.map(move |machine| (&**tenant, &**machine))
+    /// Iterates over the latest definitions with their tenants, ordered by tenant and name. It
+    /// starts after the tenant and name in `after`.
+    pub fn latest_machines<'a>(
+        &'a self,
+        after: Option<(&'a str, &'a str)>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<Machine>)> {
+        let first_tenant = after.map_or(Unbounded, |(tenant, _)| Included(tenant));
+        let tenants = self.latest.range::<str, _>((first_tenant, Unbounded));
+        tenants.flat_map(move |(tenant, names)| {
+            let after = after.filter(|(last, _)| **last == **tenant);
+            let first_name = after.map_or(Unbounded, |(_, name)| Excluded(name));
+            let names = names.range::<str, _>((first_name, Unbounded));
+            names.filter_map(move |(_, id)| Some((tenant, self.machine(*id)?)))
         })
+    }
+
+    /// Returns the latest definition of a name.
+    #[must_use]
+    pub fn latest_machine(&self, tenant: &str, name: &str) -> Option<&Arc<Machine>> {
+        self.machine(self.find_machine(tenant, name)?)
     }
 
     /// The calls that have no outcome yet.

@@ -1,5 +1,6 @@
 //! Sagas over HTTP, JSON, below `/saga/v1`: for applications that start them, and for operators.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Query, State};
@@ -13,6 +14,7 @@ use serde_json::{Map, Value, json};
 use super::view::{is_stuck, machine_name};
 use super::{HostError, Hosts, Start};
 use crate::engine::{Saga, Sagas};
+use crate::lang::Machine;
 
 /// Nobody waits longer for a saga.
 const WAIT_MOST_MS: u64 = 60_000;
@@ -61,13 +63,29 @@ async fn define(State(hosts): State<Hosts>, Query(of): Query<Tenant>, text: Stri
     }
 }
 
+/// The number of definitions that are read while the state is locked once.
+const MACHINES_PER_LOCK: usize = 256;
+
 async fn machines(State(hosts): State<Hosts>) -> Response {
     // Each log has them all.
     let Some(first) = hosts.iter().next() else {
         return Json(json!({ "machines": [] })).into_response();
     };
-    let sagas = first.shared().lock();
-    let machine = |(tenant, machine): (&str, &crate::lang::Machine)| {
+    let mut latest: Vec<(Arc<str>, Arc<Machine>)> = Vec::new();
+    loop {
+        let sagas = first.shared().lock();
+        let after = latest.last().map(|(tenant, last)| (&**tenant, &*last.name));
+        let page = sagas.latest_machines(after).take(MACHINES_PER_LOCK);
+        let page: Vec<_> = page
+            .map(|(tenant, machine)| (Arc::clone(tenant), Arc::clone(machine)))
+            .collect();
+        drop(sagas);
+        if page.is_empty() {
+            break;
+        }
+        latest.extend(page);
+    }
+    let describe = |(tenant, machine): &(Arc<str>, Arc<Machine>)| {
         json!({
             "name": machine.name,
             "tenant": tenant,
@@ -75,7 +93,7 @@ async fn machines(State(hosts): State<Hosts>) -> Response {
             "states": machine.states.len(),
         })
     };
-    let all: Vec<Value> = sagas.latest_machines().map(machine).collect();
+    let all: Vec<Value> = latest.iter().map(describe).collect();
     Json(json!({ "machines": all })).into_response()
 }
 

@@ -97,11 +97,9 @@ impl Hosts {
             return Ok(None);
         };
         let sagas = host.shared().lock();
-        let is_its = |(tenant, machine): &(&str, &crate::lang::Machine)| {
-            (*tenant, &*machine.name) == (&*view.tenant, &*view.machine)
-        };
-        let machine = sagas.latest_machines().find(is_its);
-        Ok(machine.map(|(_, machine)| crate::draw::json(machine)))
+        let machine = sagas.latest_machine(&view.tenant, &view.machine).cloned();
+        drop(sagas);
+        Ok(machine.map(|machine| crate::draw::json(&machine)))
     }
 
     /// Defines a machine for all logs; sagas that run keep theirs.
