@@ -118,9 +118,7 @@ impl Context {
 
     /// Returns [`Context::date_ms`] minus the log's time.
     pub fn date_offset_ms(&self) -> i64 {
-        self.date_ms()
-            .wrapping_sub(self.now.0 / 1_000)
-            .cast_signed()
+        crate::WallOffset::between(self.now, self.date_ms()).0
     }
 }
 

@@ -11,12 +11,17 @@ use crate::service::Context;
 pub struct WallOffset(pub i64);
 
 impl WallOffset {
+    /// Returns the offset at which `time` corresponds to `wall_ms`.
+    pub fn between(time: LogTime, wall_ms: u64) -> Self {
+        let log_ms = (time.0 / 1_000).cast_signed();
+        Self(wall_ms.cast_signed().saturating_sub(log_ms))
+    }
+
     /// Takes the offset from an entry. In a log that predates [`Context::wall`], the time comes from
     /// the service's [clock command](crate::Service::clock_command), which is passed as `reported_ms`.
     pub fn update(&mut self, context: Context, reported_ms: Option<u64>) {
         if let Some(wall_ms) = context.wall.map(|wall| wall.ms).or(reported_ms) {
-            let log_ms = (context.now.0 / 1_000).cast_signed();
-            self.0 = wall_ms.cast_signed().saturating_sub(log_ms);
+            *self = Self::between(context.now, wall_ms);
         }
     }
 

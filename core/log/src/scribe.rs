@@ -69,8 +69,9 @@ impl Scribe {
         }
     }
 
-    /// What goes into the log for a command, and by how many microseconds the wall clock is ahead if that is news. The
-    /// entry carries the wall time if `is_dated`, see [`crate::provider::Applier::is_dated`].
+    /// Encodes a command as a log entry. Also returns by how many microseconds the wall clock is
+    /// ahead, if that has not been reported yet. The entry carries the wall time if `is_dated`,
+    /// see [`crate::provider::Applier::is_dated`].
     /// # Errors
     /// The log is plain and this is no command, or the replica does not lead: one that was elected and has not applied
     /// everything earlier does not know the time yet.

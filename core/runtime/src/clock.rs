@@ -73,10 +73,11 @@ impl NodeClock {
 
     /// Returns the monotonic time and the trusted wall time.
     pub(crate) fn both(&self) -> Clocks {
-        Clocks {
-            monotonic: now().0,
-            wall: self.read().wall_us,
-        }
+        let checked = self.with_guard(|guard, now| Clocks {
+            wall: guard.read(now).wall_us,
+            ..now
+        });
+        checked.unwrap_or_else(both)
     }
 
     /// Accepts a jump that is held back. Returns whether there was one.

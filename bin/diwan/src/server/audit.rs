@@ -306,7 +306,7 @@ impl Audit {
         response
     }
 
-    /// What the log says of a change.
+    /// Builds the audit record of a change.
     fn entry(
         &self,
         who: Option<String>,
