@@ -1,6 +1,6 @@
 //! The wall clock is a year ahead for a while, and is then corrected.
 
-use diwan_mq::state::{Answer, Command, DeliveryTime, Put};
+use diwan_mq::state::{Answer, Command, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
 
 use crate::compaction::expire;
 use crate::log::{Log, message};
@@ -90,4 +90,104 @@ fn a_timer_keeps_its_delay_through_several_corrections() {
     assert_eq!(log.state.lock().timed_count(), 1);
     log.wait(1);
     assert_eq!(log.bodies("t", 0), ["tomorrow"]);
+}
+
+fn pop(log: &mut Log) -> Vec<Delivery> {
+    let pop = Pop {
+        group: "p".into(),
+        topic: "t".into(),
+        queue: None,
+        client: 1,
+        count: 1,
+        tags: Vec::new(),
+        hide_ms: 60_000,
+        from_first: true,
+        renews: false,
+        attempt: 0,
+    };
+    match log.apply(Command::Pop(pop)) {
+        Answer::Popped(deliveries) => deliveries,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn was_checked(log: &mut Log) -> bool {
+    let events = log.events();
+    events.iter().any(|event| matches!(event, Event::Check(_)))
+}
+
+#[test]
+fn timeouts_keep_their_length_across_jumps_and_the_upgrade() {
+    for version in [3, 4] {
+        for offset_ms in [0, YEAR] {
+            let mut log = Log::at_version(version);
+            set_clock(&mut log, version, HOUR);
+            send(&mut log, "popped", DeliveryTime::Now);
+            log.put(Put {
+                is_half: true,
+                check_after_s: 60,
+                ..message("half")
+            });
+            assert!(lock(&mut log, "first"));
+            assert_eq!(pop(&mut log).len(), 1);
+            set_clock(&mut log, 4, HOUR);
+            set_clock(&mut log, 4, offset_ms);
+            assert!(!was_checked(&mut log));
+            log.restore();
+
+            log.wait(59_999);
+            assert!(!lock(&mut log, "second") && !was_checked(&mut log));
+            assert!(pop(&mut log).is_empty());
+            log.wait(1);
+            assert!(lock(&mut log, "second") && was_checked(&mut log));
+            assert_eq!(pop(&mut log).len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_remoting_receipt_holds_a_wall_time_and_survives_a_jump() {
+    let mut log = Log::default();
+    set_clock(&mut log, 4, 5 * HOUR);
+    send(&mut log, "popped", DeliveryTime::Now);
+    let delivery = pop(&mut log).remove(0);
+    assert_eq!(delivery.until_ms, log.now_ms + 5 * HOUR + 60_000);
+    let receipt = |log: &Log, until_ms| Receipt {
+        until_ms: Some(until_ms),
+        ..log.receipt("p", &delivery)
+    };
+    set_clock(&mut log, 4, HOUR);
+    let hide = Command::Hide {
+        receipt: receipt(&log, delivery.until_ms),
+        ms: 9_000,
+    };
+    let until_ms = log.now_ms + HOUR + 9_000;
+    assert_eq!(log.apply(hide), Answer::Receipt(until_ms));
+    set_clock(&mut log, 4, YEAR);
+    log.restore();
+    let ack = Command::Ack(vec![receipt(&log, until_ms)]);
+    assert_eq!(log.apply(ack), Answer::Each(vec![Ok(())]));
+}
+
+#[test]
+fn many_timers_are_corrected_in_batches() {
+    const COUNT: usize = 7_000;
+    let mut log = Log::default();
+    set_clock(&mut log, 4, 5 * HOUR);
+    for _ in 0..COUNT {
+        send(&mut log, "early", DeliveryTime::After(HOUR));
+    }
+    let due_ms = log.now_ms + HOUR;
+    let corrected = |log: &Log| {
+        let state = log.state.lock();
+        state.timed().filter(|(ms, ..)| *ms == due_ms).count()
+    };
+    // The second step and a new timer arrive while the first correction is in progress.
+    set_clock(&mut log, 4, 2 * HOUR);
+    set_clock(&mut log, 4, 0);
+    send(&mut log, "later", DeliveryTime::After(HOUR));
+    assert_eq!(corrected(&log), 1);
+    log.restore();
+    log.wait(1);
+    assert_eq!(corrected(&log), COUNT + 1);
 }

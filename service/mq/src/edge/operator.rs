@@ -262,8 +262,8 @@ async fn group(
     let (mut config, mut members, mut queues) = (None, BTreeSet::new(), Vec::new());
     for log in messages.all() {
         members.extend(log.clients().consumers(&name).into_keys());
-        let (now_ms, broker) = (log.now_ms(), &log.settings().broker_name);
         let state = log.frozen();
+        let (now_ms, broker) = (state.timeout_ms(log.now_ms()), &log.settings().broker_name);
         let Some(group) = state.group(&name) else {
             continue;
         };

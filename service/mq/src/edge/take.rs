@@ -62,7 +62,7 @@ impl Messages {
             let arrived = arrivals.notified();
             let again = self.waiters().of(&retries, Some(0));
             let wanted_again = again.notified();
-            let next_ms = match self.is_ready(pop, &retries)? {
+            let wait_ms = match self.is_ready(pop, &retries)? {
                 Ok(()) => {
                     let mut undelivered = Undelivered(Some(&on_lost));
                     let answer = self.change(Command::Pop(pop.clone())).await;
@@ -84,10 +84,9 @@ impl Messages {
                     sleep(PAUSE).await;
                     continue;
                 }
-                Err(next_ms) => next_ms,
+                Err(wait_ms) => wait_ms.min(WAIT_MS_MAX),
             };
-            let wait = next_ms.saturating_sub(self.now_ms()).min(WAIT_MS_MAX);
-            let due = Instant::now() + Duration::from_millis(wait);
+            let due = Instant::now() + Duration::from_millis(wait_ms);
             tokio::select! {
                 () = arrived => {}
                 () = wanted_again => {}
@@ -99,10 +98,10 @@ impl Messages {
         }
     }
 
-    /// Whether something can be given now, or else when, if nothing comes.
+    /// Checks for a deliverable message. The inner error is the time until one becomes visible.
     fn is_ready(&self, pop: &Pop, retries: &Name) -> Result<Result<(), u64>, ChangeError> {
-        let now_ms = self.now_ms();
         let state = self.state().lock();
+        let now_ms = state.timeout_ms(self.now_ms());
         let topic = state
             .topic(&pop.topic)
             .ok_or_else(|| Refusal::NoTopic(pop.topic.clone()))?;
@@ -134,7 +133,7 @@ impl Messages {
                 Err(due_ms) => next_ms = next_ms.min(due_ms),
             }
         }
-        Ok(Err(next_ms))
+        Ok(Err(next_ms.saturating_sub(now_ms)))
     }
 
     async fn read_taken(

@@ -43,8 +43,9 @@ impl LateArrivals {
 
     /// Replaces all times after `now_ms` with it.
     pub(super) fn set_back(&mut self, now_ms: u64) {
-        for (_, ms) in self.0.values_mut().flatten() {
-            *ms = now_ms.min(*ms);
+        for marks in self.0.values_mut() {
+            let future = marks.iter_mut().rev().take_while(|(_, ms)| *ms > now_ms);
+            future.for_each(|(_, ms)| *ms = now_ms);
         }
     }
 

@@ -12,6 +12,7 @@ use diwan_log::{LogTime, SnapshotWriter};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::LateArrivals;
+use super::clock::TimerCorrection;
 use super::command::{Addresses, Answer, Command, Event, Refusal, is_default};
 use super::compaction::{Compaction, Locations};
 use super::configure::too_many_groups;
@@ -35,6 +36,7 @@ use super::{answer, entry, snapshot};
 /// - the index records the size of each message, and expiry runs in bounded batches;
 /// - a group that has offsets in a topic starts at the first message of each added queue;
 /// - entries carry a wall time, and future times are corrected when the clock is set back;
+/// - locks, invisibility and transaction checks advance with the log's time;
 /// - a restore is marked in the log, and a commit beyond the end of a queue is not accepted.
 pub const VERSION: u32 = 4;
 /// More messages that wait for their time or their transaction are refused.
@@ -95,6 +97,8 @@ pub(super) struct Head {
     short_of_room: BTreeSet<String>,
     #[serde(default)]
     pub(super) clock: StoreTimes,
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub(super) timer_corrections: VecDeque<TimerCorrection>,
     #[serde(default)]
     pub(super) late: LateArrivals,
     #[serde(default)]
@@ -167,6 +171,7 @@ pub struct Half {
     pub since_ms: u64,
     /// How often its producer was asked.
     pub checks: u32,
+    /// The time of the next check, on the timeout clock.
     pub(super) check_ms: u64,
     pub(super) due_ms: u64,
 }
@@ -394,6 +399,7 @@ impl Service for Broker {
             _ => None,
         };
         let now_ms = self.update_clock(context, reported_ms);
+        let now = self.moment(now_ms);
         self.mark(context.index, now_ms);
         self.head.index = context.index;
         // Older releases apply a command that they cannot decode as a tick.
@@ -453,7 +459,9 @@ impl Service for Broker {
                 let Some(group) = self.group_mut(&group) else {
                     return too_many_groups();
                 };
-                queues.retain(|(topic, queue)| group.of(topic, *queue).lock(&client, now_ms, ms));
+                queues.retain(|(topic, queue)| {
+                    group.of(topic, *queue).lock(&client, now.timeout_ms, ms)
+                });
                 Answer::Locked(queues)
             }
             Command::Back(back) => self.back(back, now_ms, output),
@@ -482,14 +490,14 @@ impl Service for Broker {
             Command::Hide { receipt, ms } => {
                 self.head.receipts += 1;
                 let next = self.head.receipts;
-                let until_ms = now_ms.saturating_add(ms);
+                let until = now.after(ms);
                 let Some(group) = self.groups.get_mut(&receipt.group) else {
                     return Answer::Refused(Refusal::NoGroup(receipt.group));
                 };
-                match Arc::make_mut(group).hide(&receipt, until_ms, next) {
+                match Arc::make_mut(group).hide(&receipt, until, next) {
                     Ok(()) => {
                         output.event(Event::Arrived(receipt.topic, receipt.queue));
-                        Answer::Receipt(receipt.until_ms.map_or(next, |_| until_ms))
+                        Answer::Receipt(receipt.until_ms.map_or(next, |_| until.wall_ms))
                     }
                     Err(refusal) => Answer::Refused(refusal),
                 }
@@ -497,7 +505,7 @@ impl Service for Broker {
             Command::Bury(receipt) => self.give_up(receipt, now_ms, output),
             Command::Renew { group, client, ms } => {
                 if let Some(group) = self.groups.get_mut(&group) {
-                    Arc::make_mut(group).renew(client, now_ms, ms);
+                    Arc::make_mut(group).renew(client, now.timeout_ms, ms);
                 }
                 Answer::Done
             }
@@ -559,21 +567,24 @@ impl Service for Broker {
             }
             // Who hears what the time is finds out what is due.
             Command::Tick | Command::Clock { .. } => {
-                self.tick(now_ms, output);
+                self.correct_timers();
+                self.tick(now, output);
                 Answer::Done
             }
         }
     }
 
     fn due(&self) -> Option<LogTime> {
-        let timed = self.waiting.timed.first_key().map(|(due_ms, _)| *due_ms);
-        let checks = self
-            .waiting
-            .checks
-            .first_key()
-            .map(|(check_ms, _)| *check_ms);
-        let due_ms = timed.into_iter().chain(checks).min()?;
-        Some(self.head.clock.offset.log_time(due_ms))
+        if !self.head.timer_corrections.is_empty() {
+            return Some(LogTime(0));
+        }
+        let clock = &self.head.clock;
+        let timed = self.waiting.timed.first_key();
+        let timed = timed.map(|(due_ms, _)| clock.offset.log_time(*due_ms));
+        let timeout_offset = clock.timeout_offset.unwrap_or(clock.offset);
+        let check = self.waiting.checks.first_key();
+        let check = check.map(|(check_ms, _)| timeout_offset.log_time(*check_ms));
+        timed.into_iter().chain(check).min()
     }
 
     fn clock_command(epoch: u64, wall_ms: u64) -> Option<Command> {

@@ -1,17 +1,65 @@
-//! Removes future times from the state after the wall clock was set back.
+//! The queue's two clocks, and the correction of future times after the wall clock was set back.
 //!
-//! Without this, a clock that was a year ahead would stop retention, retries and redelivery for a
-//! year. Store times are part of the messages and stay as they are.
+//! Timers and retention use the wall clock. Without a correction, a clock that was a year ahead
+//! would stop them for a year. Store times are part of the messages and stay as they are.
+//!
+//! Locks, claims, invisibility, transaction checks and deduplication use the timeout clock. It is
+//! the wall clock before log version 4, and from then on it advances with the log's time.
 
-use std::sync::Arc;
-
-use diwan_host::Context;
+use diwan_host::{Context, WallOffset};
+use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
 use super::place::{Place, Target};
+use super::store_times::StoreTimes;
 
 /// A smaller step back only delays what is due.
 const STEP_MS_MIN: u64 = 5_000;
+/// The number of timers that one command corrects.
+const CORRECTION_BATCH: usize = 2_000;
+
+/// One moment on both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    pub(super) wall_ms: u64,
+    pub(super) timeout_ms: u64,
+}
+
+impl Moment {
+    pub(super) fn after(self, ms: u64) -> Self {
+        Self {
+            wall_ms: self.wall_ms.saturating_add(ms),
+            timeout_ms: self.timeout_ms.saturating_add(ms),
+        }
+    }
+}
+
+/// An unfinished pass over the timers that existed when the wall clock was set back.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct TimerCorrection {
+    /// The next timer to examine. Timers only move to earlier keys, so none is examined twice.
+    next: (u64, Place),
+    step_ms: u64,
+    /// The clock at the time of the step.
+    clock: StoreTimes,
+    /// The entries that may have been stored under the wrong clock.
+    suspects: std::ops::Range<u64>,
+    last_copy: u64,
+}
+
+impl TimerCorrection {
+    /// Returns by how much the timer of the message at `place` is too late.
+    fn error_ms(&self, place: Place) -> u64 {
+        match place.target() {
+            Target::Entry { index, .. } if self.suspects.contains(&index) => {
+                self.clock.timer_error_ms(index).min(self.step_ms)
+            }
+            // A retry does not record when it was scheduled.
+            Target::Copy(number) if number <= self.last_copy => self.step_ms,
+            _ => 0,
+        }
+    }
+}
 
 impl Broker {
     /// Takes the time from an entry and returns it. `reported_ms` is the time in a `Clock` command.
@@ -19,32 +67,35 @@ impl Broker {
         // The marks also show a future time that an earlier release left in the state.
         let last_mark_ms = self.head.marks.back().map_or(0, |(ms, _)| *ms);
         let latest_ms = self.head.clock.last_ms.max(last_mark_ms);
-        let had_version_4 = self.has_version_4();
         self.head.clock.update(context, reported_ms);
         let now_ms = self.head.clock.offset.wall_ms(context.now);
-        if self.has_version_4() && !had_version_4 {
-            let log_ms = self.deduplication_ms(now_ms);
-            self.head.withdrawn.set_back(log_ms);
-            self.recent.set_back(log_ms);
+        if self.has_version_4() {
+            // The stored deadlines stay valid, because the clock continues from the latest time.
+            let start = WallOffset::between(context.now, latest_ms.max(now_ms));
+            self.head.clock.timeout_offset.get_or_insert(start);
         }
         if context.wall.is_some() && latest_ms > now_ms + STEP_MS_MIN {
-            self.set_back(now_ms, latest_ms - now_ms);
-            self.head.clock.record_correction(context.index);
+            self.set_back(context.index, now_ms, latest_ms - now_ms);
         }
         now_ms
     }
 
-    /// Converts the current wall time to the clock of the deduplication window. From log version 4
-    /// that is the log's time, so that a jump of the wall clock does not end the window.
-    pub(super) fn deduplication_ms(&self, now_ms: u64) -> u64 {
-        if self.has_version_4() {
-            self.head.clock.offset.log_time(now_ms).0 / 1_000
-        } else {
-            now_ms
+    /// Converts the current wall time to the timeout clock.
+    pub fn timeout_ms(&self, wall_ms: u64) -> u64 {
+        let clock = &self.head.clock;
+        let log_time = clock.offset.log_time(wall_ms);
+        let offset = clock.timeout_offset;
+        offset.map_or(wall_ms, |offset| offset.wall_ms(log_time))
+    }
+
+    pub(super) fn moment(&self, wall_ms: u64) -> Moment {
+        Moment {
+            wall_ms,
+            timeout_ms: self.timeout_ms(wall_ms),
         }
     }
 
-    fn set_back(&mut self, now_ms: u64, step_ms: u64) {
+    fn set_back(&mut self, index: u64, now_ms: u64, step_ms: u64) {
         // Messages from the future count as stored now, so none of them expires early.
         let marks = &mut self.head.marks;
         let past = marks.partition_point(|(ms, _)| *ms <= now_ms);
@@ -54,38 +105,39 @@ impl Broker {
             *ms = now_ms;
         }
         self.head.late.set_back(now_ms);
-        self.set_timers_back(first_suspect, step_ms);
-        for ((check_ms, place), ()) in self.waiting.checks.clone().iter() {
-            self.waiting.checks.remove(&(*check_ms, *place));
-            if let Some(half) = self.waiting.halves.get_mut(place) {
-                half.since_ms = half.since_ms.min(now_ms);
-                half.check_ms = check_ms.saturating_sub(step_ms);
-                self.waiting.checks.insert((half.check_ms, *place), ());
-            }
-        }
-        for (name, _) in self.groups.clone().iter() {
-            if let Some(group) = self.groups.get_mut(name) {
-                Arc::make_mut(group).set_back(step_ms);
-            }
-        }
+        self.head.timer_corrections.push_back(TimerCorrection {
+            next: (0, Place(0)),
+            step_ms,
+            clock: self.head.clock.clone(),
+            suspects: first_suspect..index,
+            last_copy: self.head.copies,
+        });
+        self.head.clock.record_correction(index);
     }
 
-    /// Moves the timers that were computed from the wrong clock. A delivery time that the producer
-    /// specified stays as it is.
-    fn set_timers_back(&mut self, first_suspect: u64, step_ms: u64) {
-        let clock = &self.head.clock;
-        let error_ms = |place: Place| match place.target() {
-            Target::Entry { index, .. } if index < first_suspect => 0,
-            Target::Entry { index, .. } => clock.timer_error_ms(index).min(step_ms),
-            // A retry does not record when it was scheduled.
-            Target::Copy(_) => step_ms,
+    /// Moves the next batch of timers that were computed from a wrong clock. A delivery time that
+    /// the producer specified stays as it is.
+    pub(super) fn correct_timers(&mut self) {
+        let Some(correction) = self.head.timer_corrections.front_mut() else {
+            return;
         };
-        for (&(due_ms, place), waiter) in self.waiting.timed.clone().iter() {
-            let error_ms = error_ms(place);
-            if error_ms > STEP_MS_MIN && !waiter.has_fixed_time {
-                let timed = &mut self.waiting.timed;
-                timed.remove(&(due_ms, place));
-                timed.insert((due_ms.saturating_sub(error_ms), place), waiter.clone());
+        let timed = &mut self.waiting.timed;
+        let mut remaining = timed.iter_from(correction.next);
+        let batch = remaining.by_ref().take(CORRECTION_BATCH);
+        let moves: Vec<_> = batch
+            .filter(|(_, waiter)| !waiter.has_fixed_time)
+            .map(|(key, _)| (*key, correction.error_ms(key.1)))
+            .filter(|(_, error_ms)| *error_ms > STEP_MS_MIN)
+            .collect();
+        if let Some((next, _)) = remaining.next() {
+            correction.next = *next;
+        } else {
+            self.head.timer_corrections.pop_front();
+        }
+        drop(remaining);
+        for ((due_ms, place), error_ms) in moves {
+            if let Some(waiter) = timed.remove(&(due_ms, place)) {
+                timed.insert((due_ms.saturating_sub(error_ms), place), waiter);
             }
         }
     }

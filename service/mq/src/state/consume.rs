@@ -70,7 +70,7 @@ impl Broker {
             Target::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
             Target::Entry { .. } => 0,
         };
-        let has_version_3 = self.has_version_3();
+        let (now, has_version_3) = (self.moment(now_ms), self.has_version_3());
         let mut popped = Popped {
             receipts: self.head.receipts,
             ..Popped::default()
@@ -78,7 +78,7 @@ impl Broker {
         let Some(group) = self.group_mut(&pop.group) else {
             return too_many_groups();
         };
-        group.popped_ms = now_ms;
+        group.popped_ms = now.timeout_ms;
         let mut dead = Vec::new();
         if let Some(queue) = again.as_ref().and_then(|topic| topic.queue(0))
             && pop.topic != retries
@@ -88,7 +88,7 @@ impl Broker {
                 tags: Vec::new(),
                 ..pop.clone()
             };
-            group.pop(&pop, (0, queue), &times, now_ms, has_version_3, &mut popped);
+            group.pop(&pop, (0, queue), &times, now, has_version_3, &mut popped);
             popped
                 .deliveries
                 .iter_mut()
@@ -123,7 +123,7 @@ impl Broker {
                 pop,
                 (number, queue),
                 &times,
-                now_ms,
+                now,
                 has_version_3,
                 &mut popped,
             );
@@ -230,11 +230,12 @@ impl Broker {
         if !self.has_queue(topic, number) {
             return Answer::Refused(Refusal::NoTopic(topic.clone()));
         }
+        let timeout_ms = self.timeout_ms(now_ms);
         let Some(group) = self.group_mut(name) else {
             return too_many_groups();
         };
         let retries_max = group.config.retries_max;
-        let Some(claimed) = group.claim(topic, number, now_ms, ms) else {
+        let Some(claimed) = group.claim(topic, number, timeout_ms, ms) else {
             return Answer::Refused(Refusal::InUse);
         };
         for (offset, attempts, until_ms) in claimed.given {
@@ -247,7 +248,7 @@ impl Broker {
                 place: record.place,
                 tag: record.tag,
                 id: record.id,
-                after_ms: Some(until_ms.saturating_sub(now_ms)),
+                after_ms: Some(until_ms.saturating_sub(timeout_ms)),
                 times_max: retries_max,
                 bytes: record.bytes,
             };

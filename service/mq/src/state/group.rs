@@ -1,9 +1,12 @@
 //! Groups of consumers, and how far each has come.
+//!
+//! All deadlines are on the timeout clock, see [`super::Broker::timeout_ms`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::clock::Moment;
 use super::command::{Attributes, Delivery, Pop, Receipt, Refusal};
 use super::place::{Name, Place};
 use super::queue::Queue;
@@ -98,9 +101,20 @@ struct InFlightMessage {
     attempts: u32,
     receipt: u64,
     hidden_until_ms: u64,
+    /// The same deadline as a wall time, if that differs. Remoting clients compare it with their
+    /// own clock, and return it as their receipt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    wall_until_ms: Option<u64>,
     client: u64,
     /// Its member's life is a reason to hide it until then; 0 if it is none.
     renewed_until_ms: u64,
+}
+
+impl InFlightMessage {
+    fn hide(&mut self, until: Moment) {
+        self.hidden_until_ms = until.timeout_ms;
+        self.wall_until_ms = Some(until.wall_ms).filter(|ms| *ms != until.timeout_ms);
+    }
 }
 
 /// What [`Group::pop`] came to.
@@ -122,25 +136,6 @@ pub(super) struct QueueClaim {
 }
 
 impl Group {
-    /// Moves all timeouts along with a wall clock that was set back by `step_ms`.
-    pub(super) fn set_back(&mut self, step_ms: u64) {
-        let shift = |ms: &mut u64| *ms = ms.saturating_sub(step_ms);
-        shift(&mut self.popped_ms);
-        for progress in self.progress.values_mut() {
-            shift(&mut progress.claimed_until_ms);
-            if let Some((_, until_ms)) = &mut progress.lock {
-                shift(until_ms);
-            }
-            if let Some(handed) = &mut progress.handed {
-                for message in handed.flying.values_mut() {
-                    shift(&mut message.hidden_until_ms);
-                    shift(&mut message.renewed_until_ms);
-                }
-                handed.sort();
-            }
-        }
-    }
-
     pub(super) fn new(config: GroupConfig) -> Self {
         Self {
             config,
@@ -187,10 +182,11 @@ impl Group {
         pop: &Pop,
         (number, queue): (u32, &Queue),
         times: &dyn Fn(Place) -> u32,
-        now_ms: u64,
+        now: Moment,
         has_version_3: bool,
         popped: &mut Popped,
     ) {
+        let (now_ms, until) = (now.timeout_ms, now.after(pop.hide_ms));
         let (is_ordered, retries_max) = (self.config.is_ordered, self.config.retries_max);
         let progress = self.of(&pop.topic, number);
         if progress.claimed_until_ms > now_ms {
@@ -203,7 +199,7 @@ impl Group {
         let start = match progress.offset {
             Some(offset) => offset,
             None if pop.from_first && has_version_3 => queue.first(),
-            None => beginning(&pop.topic, queue, now_ms),
+            None => beginning(&pop.topic, queue, now.wall_ms),
         };
         let handed = progress.handed.get_or_insert_with(|| PopState {
             next: start,
@@ -218,7 +214,7 @@ impl Group {
             };
             popped.receipts += 1;
             flying.receipt = popped.receipts;
-            flying.hidden_until_ms = now_ms.saturating_add(pop.hide_ms);
+            flying.hide(until);
             flying.client = pop.client;
             flying.renewed_until_ms = if pop.renews {
                 now_ms + RENEWED_MAX_MS
@@ -231,7 +227,7 @@ impl Group {
                 place: record.place,
                 attempt: flying.attempts,
                 receipt: flying.receipt,
-                until_ms: flying.hidden_until_ms,
+                until_ms: until.wall_ms,
                 is_retry: false,
             });
         };
@@ -287,6 +283,7 @@ impl Group {
                     attempts: 1,
                     receipt: 0,
                     hidden_until_ms: 0,
+                    wall_until_ms: None,
                     client: 0,
                     renewed_until_ms: 0,
                 };
@@ -348,7 +345,7 @@ impl Group {
         let progress = self.progress.get_mut(&queue)?;
         let flying = progress.handed.as_mut()?.flying.get_mut(&receipt.offset)?;
         let is_newest = match receipt.until_ms {
-            Some(until_ms) => flying.hidden_until_ms == until_ms,
+            Some(until_ms) => flying.wall_until_ms.unwrap_or(flying.hidden_until_ms) == until_ms,
             None => flying.receipt == receipt.number,
         };
         is_newest.then_some(flying)
@@ -371,17 +368,18 @@ impl Group {
     pub(super) fn hide(
         &mut self,
         receipt: &Receipt,
-        until_ms: u64,
+        until: Moment,
         next: u64,
     ) -> Result<(), Refusal> {
         let flying = self.flying(receipt).ok_or(Refusal::OldReceipt)?;
-        let before = std::mem::replace(&mut flying.hidden_until_ms, until_ms);
+        let before = flying.hidden_until_ms;
+        flying.hide(until);
         flying.receipt = next;
         // Whoever hides it has given it up, or says itself for how long it wants it.
         flying.renewed_until_ms = 0;
         if let Some(handed) = &mut self.of(&receipt.topic, receipt.queue).handed {
             handed.due.remove(&(before, receipt.offset));
-            handed.due.insert((until_ms, receipt.offset));
+            handed.due.insert((until.timeout_ms, receipt.offset));
         }
         Ok(())
     }

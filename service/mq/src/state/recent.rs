@@ -49,13 +49,6 @@ impl Recent {
         })
     }
 
-    /// Replaces all times after `now_ms` with it.
-    pub(super) fn set_back(&mut self, now_ms: u64) {
-        for (since_ms, _) in &mut self.order {
-            *since_ms = now_ms.min(*since_ms);
-        }
-    }
-
     pub(super) fn add(&mut self, topic: &Name, unique: &Unique, stored: Stored, now_ms: u64) {
         let known = (checksum(topic), unique.body_crc, stored);
         if self.by_id.insert(unique.id, known).is_none() {
@@ -126,13 +119,6 @@ impl Withdrawn {
             && (since_ms + WINDOW_MS < now_ms || self.0.len() > COUNT_MAX)
         {
             self.0.pop_first();
-        }
-    }
-
-    /// Replaces all times after `now_ms` with it.
-    pub(super) fn set_back(&mut self, now_ms: u64) {
-        for since_ms in self.0.values_mut() {
-            *since_ms = now_ms.min(*since_ms);
         }
     }
 

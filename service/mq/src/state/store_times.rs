@@ -17,6 +17,9 @@ const CORRECTIONS_MAX: usize = 100;
 pub(super) struct StoreTimes {
     #[serde(rename = "ahead_ms")]
     pub(super) offset: WallOffset,
+    /// The timeout clock minus the log's time. It is set once, when the log reaches version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timeout_offset: Option<WallOffset>,
     /// Each offset with the index of the first entry that it applies to.
     history: VecDeque<(u64, WallOffset)>,
     /// The log's version at the last entry.

@@ -3,6 +3,7 @@
 use diwan_host::Output;
 
 use super::broker::{Broker, Waiter};
+use super::clock::Moment;
 use super::command::Event;
 
 /// Messages whose time has come, and half messages to be asked about, of one command.
@@ -12,7 +13,8 @@ const UNDECIDED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 impl Broker {
     /// What time has made due.
-    pub(super) fn tick(&mut self, now_ms: u64, output: &mut Output<Self>) {
+    pub(super) fn tick(&mut self, now: Moment, output: &mut Output<Self>) {
+        let now_ms = now.wall_ms;
         for _ in 0..TICK_MAX {
             let Some(&(due_ms, place)) = self.waiting.timed.first_key() else {
                 break;
@@ -30,7 +32,7 @@ impl Broker {
             let Some(&(check_ms, place)) = self.waiting.checks.first_key() else {
                 break;
             };
-            if check_ms > now_ms {
+            if check_ms > now.timeout_ms {
                 break;
             }
             let waiting = &mut self.waiting;
@@ -40,7 +42,7 @@ impl Broker {
             };
             if half.checks < checks.count_max {
                 half.checks += 1;
-                half.check_ms = now_ms + checks.every_ms;
+                half.check_ms = now.timeout_ms + checks.every_ms;
                 waiting.checks.insert((half.check_ms, place), ());
                 output.event(Event::Check(place));
             } else if let Some(half) = waiting.halves.remove(&place) {

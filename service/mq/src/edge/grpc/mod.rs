@@ -157,7 +157,8 @@ async fn renew(messages: &Messages, client: &Client, group: Name, ms: u64) -> St
     let has_some = {
         let state = messages.state().lock();
         let known = state.group(&group);
-        known.is_some_and(|known| known.is_renewed(client.number(), messages.now_ms()))
+        let now_ms = state.timeout_ms(messages.now_ms());
+        known.is_some_and(|known| known.is_renewed(client.number(), now_ms))
     };
     let renewed = match has_some {
         true => {

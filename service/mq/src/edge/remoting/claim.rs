@@ -53,9 +53,9 @@ pub(super) async fn claim(
 }
 
 fn is_wanted(messages: &Messages, group: &Name, topic: &Name, queue: u32) -> bool {
-    let now_ms = messages.now_ms();
     let is_given_lately = {
         let state = messages.state().lock();
+        let now_ms = state.timeout_ms(messages.now_ms());
         let Some(known) = state.group(group) else {
             return false;
         };
@@ -74,7 +74,7 @@ pub(super) fn left(messages: &Messages, group: &Name) {
     let is_claimed = {
         let state = messages.state().lock();
         let known = state.group(group);
-        known.is_some_and(|known| known.is_claimed(messages.now_ms()))
+        known.is_some_and(|known| known.is_claimed(state.timeout_ms(messages.now_ms())))
     };
     if is_claimed && messages.clients().consumers(group).is_empty() {
         let (messages, unclaim) = (messages.clone(), Command::Unclaim(group.clone()));

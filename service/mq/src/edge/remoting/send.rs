@@ -150,7 +150,8 @@ fn given_up(peer: &Peer, header: &Header) -> Option<Name> {
     let usual = known.map(|known| known.config.retries_max);
     let times_max = u32::try_from(header.reconsume_times_max).ok().or(usual)?;
     let mut queues = known.into_iter().flat_map(|known| known.all());
-    let has_order = queues.any(|(_, _, queue)| queue.owner(peer.messages.now_ms()).is_some());
+    let now_ms = state.timeout_ms(peer.messages.now_ms());
+    let has_order = queues.any(|(_, _, queue)| queue.owner(now_ms).is_some());
     (has_order || header.reconsume_times > times_max).then(|| dead_topic(group))
 }
 
