@@ -18,7 +18,7 @@ use prost::Message as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::mq::start;
+use crate::mq::{start, start_with};
 
 type Client = SendRequest<Full<Bytes>>;
 
@@ -343,4 +343,43 @@ fn only_what_was_given_over_a_connection_is_renewed_there() {
             assert_eq!(call(client, "ReceiveMessage", push.clone()).await, expected);
         }
     });
+}
+
+#[test]
+fn a_signature_with_an_old_date_is_rejected_and_counted() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use ring::hmac;
+
+    let root = tempfile::tempdir().unwrap();
+    let users = root.path().join("users");
+    std::fs::write(&users, "ann secret admin\n").unwrap();
+    std::fs::set_permissions(&users, std::fs::Permissions::from_mode(0o600)).unwrap();
+    let settings = format!("users_file = {users:?}\nclient_time_zone = 'Asia/Shanghai'");
+    let queue = start_with(root.path(), &settings);
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut client = connect(&queue.grpc).await;
+        for (hours, code) in [(0, Code::Ok), (8, Code::Ok), (-1, Code::Unauthorized)] {
+            let date = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
+            let date = date.strftime("%Y%m%dT%H%M%SZ").to_string();
+            let tag = hmac::sign(&key, date.as_bytes());
+            let hex: String = tag.as_ref().iter().map(|it| format!("{it:02X}")).collect();
+            let request = Request::post(format!("http://diwan/{SERVICE}/NotifyClientTermination"))
+                .header("content-type", "application/grpc")
+                .header("x-mq-client-id", "shop")
+                .header("x-mq-date-time", &date)
+                .header(
+                    "authorization",
+                    format!("MQv2-HMAC-SHA1 Credential=ann, Signature={hex}"),
+                )
+                .body(Full::new(frame(b"").into()));
+            let response = client.send_request(request.unwrap()).await.unwrap();
+            let body = response.into_body().collect().await.unwrap().to_bytes();
+            let status = StatusResponse::decode(&body[5..]).unwrap().status.unwrap();
+            assert_eq!(status.code, code as i32, "{date}: {status:?}");
+        }
+    });
+    let (_, metrics) = queue.node.http("GET /metrics", "");
+    assert!(metrics.contains("diwan_mq_expired_signatures_total 1\n"));
 }

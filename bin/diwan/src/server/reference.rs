@@ -456,6 +456,10 @@ const MEANINGS: [(&str, &[(&str, &str)]); 22] = [
                 "clients sign with keys of `diwan user key`, and whoever does not may do nothing",
             ),
             (
+                "client_time_zone",
+                "time zone of gRPC clients, such as Asia/Shanghai; their signed dates must be current there or in UTC",
+            ),
+            (
                 "transaction_check_after_ms",
                 "producers are asked what became of a transaction",
             ),

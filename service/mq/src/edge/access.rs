@@ -7,7 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key, verify};
+
+use super::signed_date;
 
 /// What somebody may want to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +55,7 @@ pub struct Users {
     known: Arc<Known>,
     /// Those that change, where everybody has to say who it is.
     others: Option<Arc<RwLock<Known>>>,
+    client_time_zone: Option<TimeZone>,
 }
 
 /// Why somebody is refused.
@@ -60,6 +65,10 @@ pub(super) enum AccessError {
     Nobody,
     #[error("there is no access key {0}, or the signature is not its own")]
     Signature(String),
+    #[error(
+        "the signature has expired or its date {0:?} is invalid: check the client's clock and time zone"
+    )]
+    Expired(String),
     #[error("this access key may not do that with {0}")]
     Forbidden(String),
 }
@@ -72,6 +81,7 @@ impl Users {
         Ok(Self {
             known: Arc::new(Self::read(lines)?),
             others: None,
+            client_time_zone: None,
         })
     }
 
@@ -80,6 +90,14 @@ impl Users {
     pub fn with_others(mut self) -> Self {
         self.others = Some(Arc::default());
         self
+    }
+
+    /// Accepts signed dates only in UTC and in `zone`. The default accepts every time zone.
+    /// # Errors
+    /// `zone` is not an IANA time zone name.
+    pub fn with_client_time_zone(mut self, zone: &str) -> Result<Self, jiff::Error> {
+        self.client_time_zone = Some(TimeZone::get(zone)?);
+        Ok(self)
     }
 
     /// Whoever may do something beside those that were there from the beginning.
@@ -174,6 +192,7 @@ impl Users {
         &self,
         authorization: &str,
         date_time: &str,
+        now: Timestamp,
     ) -> Result<Arc<User>, AccessError> {
         let parts = authorization.split_once(' ').map_or("", |(_, parts)| parts);
         let of = |name: &str| {
@@ -193,7 +212,11 @@ impl Users {
             u8::from_str_radix(two, 16).unwrap_or(0)
         });
         let signature: Vec<u8> = bytes.collect();
-        self.verified(name, date_time.as_bytes(), &signature)
+        let user = self.verified(name, date_time.as_bytes(), &signature)?;
+        if !signed_date::is_recent(date_time, now, self.client_time_zone.as_ref()) {
+            return Err(AccessError::Expired(date_time.chars().take(40).collect()));
+        }
+        Ok(user)
     }
 }
 
@@ -280,10 +303,11 @@ mod tests {
             .collect();
         let said =
             format!("MQv2-HMAC-SHA1 Credential=ann, SignedHeaders=x-mq-date-time, Signature={hex}");
-        users.of_call(&said, "20261220T160000Z").unwrap();
-        users.of_call(&said, "20261220T160001Z").unwrap_err();
+        let now = "2026-12-20T16:00:00Z".parse().unwrap();
+        users.of_call(&said, "20261220T160000Z", now).unwrap();
+        users.of_call(&said, "20261220T160001Z", now).unwrap_err();
         assert_eq!(
-            users.of_call("Basic x", "").unwrap_err(),
+            users.of_call("Basic x", "", now).unwrap_err(),
             AccessError::Nobody
         );
     }

@@ -22,6 +22,7 @@ mod remoting;
 mod room;
 mod route;
 mod scan;
+mod signed_date;
 mod take;
 mod waiters;
 
@@ -197,6 +198,7 @@ struct Inner {
     not_kept: AtomicU64,
     /// Requests that were answered with an error.
     refused: Arc<AtomicU64>,
+    expired_signatures: AtomicU64,
     /// Part of the ids by which clients ask for messages: the same on all nodes.
     store_host: Mutex<SocketAddr>,
     siblings: logs::Siblings,
@@ -245,6 +247,7 @@ impl Messages {
             refused_for_room: AtomicU64::new(0),
             not_kept: AtomicU64::new(0),
             refused: Arc::default(),
+            expired_signatures: AtomicU64::new(0),
             siblings: logs::Siblings::default(),
             on_change: OnceLock::new(),
             leader,
@@ -479,6 +482,11 @@ impl Messages {
     /// Requests that were answered with an error, or could not be read.
     pub fn refused(&self) -> u64 {
         self.0.refused.load(Relaxed)
+    }
+
+    /// The number of gRPC calls that were rejected because their signed date was not recent.
+    pub fn expired_signatures(&self) -> u64 {
+        self.0.expired_signatures.load(Relaxed)
     }
 
     /// Connections of clients.

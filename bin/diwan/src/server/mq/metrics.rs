@@ -63,6 +63,11 @@ pub(super) async fn read(logs: &[Messages], readings: &Readings) {
             sum(&Messages::refused),
         ),
         (
+            "diwan_mq_expired_signatures_total",
+            "gRPC calls that were rejected because their signed date was not recent",
+            sum(&Messages::expired_signatures),
+        ),
+        (
             "rocketmq_half_messages",
             "Messages whose transaction is not decided",
             sum(&|log| log.state().lock().half_count() as u64),

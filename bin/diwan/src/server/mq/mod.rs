@@ -64,6 +64,7 @@ role_section! { mq: Config {
     send_once: bool = true,
     users_file: Option<PathBuf> = None,
     login: bool = false,
+    client_time_zone: Option<String> = None,
     transaction_check_after_ms: u64 = 6_000,
     transaction_check_every_ms: u64 = 30_000,
 } }
@@ -96,6 +97,12 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     }
     let users = users("mq.users_file", table.users_file.as_deref())?;
     let users = Users::new(users.0).map_err(|why| ConfigError(format!("mq.users_file: {why}")))?;
+    let users = match &table.client_time_zone {
+        Some(zone) => users
+            .with_client_time_zone(zone)
+            .map_err(|error| ConfigError(format!("mq.client_time_zone: {error}")))?,
+        None => users,
+    };
     let users = match table.login {
         true => users.with_others(),
         false => users,

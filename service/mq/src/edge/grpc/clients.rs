@@ -5,14 +5,17 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use diwan_rocketmq::proto::{Code, PubSub, Settings, Status};
 use http::HeaderMap;
+use jiff::Timestamp;
 
 use super::body::Answer;
 use super::{name_of, status};
-use crate::edge::access::{AccessError, Right, User, Users};
+use crate::edge::Messages;
+use crate::edge::access::{AccessError, Right, User};
 
 /// What was given out over one connection, and stays hidden while its client is heard there.
 ///
@@ -57,13 +60,18 @@ impl Client {
     }
 
     /// Takes note of who it is.
-    pub(super) fn prove(&mut self, users: &Users, headers: &HeaderMap) -> Result<(), Status> {
+    pub(super) fn prove(&mut self, messages: &Messages, headers: &HeaderMap) -> Result<(), Status> {
+        let users = &messages.settings().users;
         if users.is_open() {
             return Ok(());
         }
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let said = header("authorization").unwrap_or_default();
-        let user = users.of_call(said, header("x-mq-date-time").unwrap_or_default());
+        let now = Timestamp::from_millisecond(messages.now_ms().cast_signed()).unwrap_or_default();
+        let user = users.of_call(said, header("x-mq-date-time").unwrap_or_default(), now);
+        if let Err(AccessError::Expired(_)) = user {
+            messages.0.expired_signatures.fetch_add(1, Relaxed);
+        }
         self.user = Some(user.map_err(|error| status(Code::Unauthorized, error))?);
         Ok(())
     }

@@ -71,8 +71,7 @@ fn serve(messages: Messages, socket: Socket) -> Serving {
     let service = service_fn(move |request: Request<Incoming>| {
         let (answer, answers) = answers(messages.0.refused.clone());
         let mut client = Client::of(request.headers(), peer, lease.clone());
-        let users = &messages.settings().users;
-        if let Err(refused) = client.prove(users, request.headers()) {
+        if let Err(refused) = client.prove(&messages, request.headers()) {
             // Every answer begins with its status.
             answer.send(&StatusResponse {
                 status: Some(refused),
