@@ -22,6 +22,7 @@ mod mq_delivery;
 mod mq_groups;
 mod mq_grpc;
 mod nacos_import;
+mod node_port;
 mod observe;
 mod operations;
 mod recovery;

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use diwan_jraft::Message;
 use diwan_raft::ErrorCode;
 use diwan_replica::hello::ClusterToken;
 
+use crate::address_filter::AddressFilter;
 use crate::node::{Node, count};
 
 /// EACCES.
@@ -69,6 +71,10 @@ pub(crate) enum Caller {
 /// What a node demands of those that connect to it, and how often it was not met.
 pub(crate) struct Admission {
     pub(crate) token: Option<ClusterToken>,
+    /// Restricts the port by source address if there is no token.
+    pub(crate) filter: Option<Rc<AddressFilter>>,
+    /// Requests that the filter rejected.
+    pub(crate) address_rejected: Cell<u64>,
     /// Of each group, by its place.
     jraft: Vec<Vec<JraftAddress>>,
     /// Requests of connections that proved nothing.
@@ -84,11 +90,30 @@ impl Admission {
     pub(crate) fn new(token: Option<ClusterToken>, jraft: Vec<Vec<JraftAddress>>) -> Self {
         Self {
             token,
+            filter: None,
+            address_rejected: Cell::default(),
             jraft,
             untokened: Cell::default(),
             hellos_refused: Cell::default(),
             hellos_failed: Cell::default(),
             log: LogLimit::default(),
+        }
+    }
+
+    /// Enables the address filter, unless there is a token.
+    pub(crate) fn with_filter(mut self, is_enabled: bool) -> Self {
+        self.filter = (is_enabled && self.token.is_none()).then(Rc::default);
+        self
+    }
+
+    /// Records a request that the filter rejected. Only the first of a connection is logged.
+    pub(crate) fn reject_address(&self, from: SocketAddr, reason: &str, is_first: bool) {
+        count(&self.address_rejected);
+        if let Some(filter) = &self.filter {
+            filter.record_rejection();
+        }
+        if is_first && let Some(unlogged) = self.log.line() {
+            tracing::warn!(%from, unlogged, "rejected a request on the node port: {reason}");
         }
     }
 

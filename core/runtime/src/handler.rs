@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,14 +19,16 @@ use diwan_raft::ErrorCode;
 use diwan_replica::wire::{self, RequestKind};
 use diwan_replica::{batch, hello};
 
+use crate::address_filter::{NAME_CLASS, NOT_A_MEMBER, NOT_AN_OPERATOR, Trust};
 use crate::admission::{self, Caller, UNPROVED, UNPROVED_TEXT};
 use crate::clock;
 use crate::node::{Node, Reply, count as count_one, respond};
-use crate::{cli, cli_client, dial, peers, snapshot, traffic};
+use crate::{cli, cli_client, dial, peers, service, snapshot, traffic};
 
 /// Serves a request whose class is none of JRaft's. Called on the node's thread.
 pub type AppHandler = Arc<dyn Fn(&Rc<Node>, Incoming<'_>) + Send + Sync>;
 
+const JRAFT_PREFIX: &[u8] = b"com.alipay.sofa.jraft.rpc.";
 /// The most that is read from a snapshot file for one request.
 const PIECE_BYTES_MAX: i64 = 4 << 20;
 
@@ -96,6 +99,18 @@ impl NodeHandler {
         node.admission.untokened(from, !self.refused.replace(true));
         refuse(responder, UNPROVED, UNPROVED_TEXT.into());
     }
+
+    fn reject_address(&self, node: &Node, mut incoming: Incoming<'_>, reason: &str) {
+        let from = incoming.responder.connection().remote();
+        let is_first = !self.refused.replace(true);
+        node.admission.reject_address(from, reason, is_first);
+        if incoming.frame.class.starts_with(JRAFT_PREFIX) {
+            refuse(&mut incoming.responder, UNPROVED, reason.to_owned());
+        } else {
+            // The caller of a service would decode JRaft's error as that service's response.
+            incoming.responder.send_status(Status::Error);
+        }
+    }
 }
 
 impl Handler for NodeHandler {
@@ -106,6 +121,14 @@ impl Handler for NodeHandler {
             return self.hello(node, incoming);
         }
         let caller = self.caller(node, &incoming.responder);
+        if class == NAME_CLASS.as_bytes() && matches!(caller, Caller::Member) {
+            return service::respond_text(incoming.responder, &node.id.to_string());
+        }
+        let ip = incoming.responder.connection().remote().ip();
+        let trust = node.trust(ip);
+        if !is_allowed(node, trust, ip, class) {
+            return self.reject_address(node, incoming, NOT_A_MEMBER);
+        }
         if class == batch::CLASS.as_bytes() {
             if !node.admission.admits(caller, None) {
                 return self.refuse_untokened(node, &mut incoming.responder);
@@ -122,7 +145,7 @@ impl Handler for NodeHandler {
                 Caller::Untokened(_) => self.refuse_untokened(node, &mut incoming.responder),
             };
         }
-        if !class.starts_with(b"com.alipay.sofa.jraft.rpc.") {
+        if !class.starts_with(JRAFT_PREFIX) {
             match &self.app {
                 Some(app) => app(node, incoming),
                 None => incoming.responder.send_status(Status::NoProcessor),
@@ -134,6 +157,9 @@ impl Handler for NodeHandler {
             return self.refuse_untokened(node, &mut incoming.responder);
         }
         match Message::decode(class, Bytes::copy_from_slice(incoming.frame.content)) {
+            Ok(message) if trust != Trust::Operator && cli::change_of(&message).is_some() => {
+                self.reject_address(node, incoming, NOT_AN_OPERATOR);
+            }
             Ok(message) => {
                 let place = admission::place_of(node, &message);
                 match node.admission.admits(caller, place) {
@@ -161,6 +187,27 @@ impl Handler for NodeHandler {
         let node = self.node.clone()?;
         Some(Rc::new(Self::new(node, self.app.clone())))
     }
+}
+
+/// Returns true if an address with this trust may send a request of this class.
+fn is_allowed(node: &Node, trust: Trust, ip: IpAddr, class: &[u8]) -> bool {
+    if matches!(trust, Trust::Operator | Trust::Member) {
+        return true;
+    }
+    if !class.starts_with(b"diwan.") && !class.starts_with(JRAFT_PREFIX) {
+        // The application authenticates its own requests.
+        return true;
+    }
+    if trust == Trust::None {
+        return false;
+    }
+    let is_replication = class == batch::CLASS.as_bytes()
+        || class.ends_with(b"$AppendEntriesRequest")
+        || class.ends_with(b"$InstallSnapshotRequest");
+    if is_replication && let Some(filter) = &node.admission.filter {
+        filter.record_first_leader(ip);
+    }
+    is_replication || class.ends_with(b"$PingRequest")
 }
 
 fn serve(node: &Rc<Node>, message: Message, mut responder: Responder) {

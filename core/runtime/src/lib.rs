@@ -11,6 +11,7 @@
 //!   silent, heartbeats included, while a disk hangs.
 //! - Files are written through the page cache: O_DIRECT is no faster than append and fdatasync.
 
+mod address_filter;
 mod admission;
 mod cli;
 mod cli_client;
@@ -40,6 +41,7 @@ mod traffic;
 mod version;
 mod watch;
 
+pub use address_filter::NAME_CLASS;
 pub use admission::{JraftAddress, JraftAddressError};
 pub use cli_client::{CliClient, CliError};
 pub use clock::NodeClock;

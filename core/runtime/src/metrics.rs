@@ -33,6 +33,8 @@ pub struct NodeMetrics {
     pub refused_steps: u64,
     /// Requests refused because their connection had not proved that it knows the cluster token.
     pub untokened: u64,
+    /// Requests rejected because of their source address, see [`crate::NodeOptions::members_only`].
+    pub address_rejected: u64,
     /// Connections of others that tried to prove it and failed.
     pub hellos_refused: u64,
     /// Connections to others that did not prove it, or refused this node's proof.

@@ -24,6 +24,7 @@ use diwan_replica::{Budget, Group, GroupReady, Throttle, store};
 use diwan_wal::{GroupId, OsFile, Reader};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::address_filter;
 use crate::admission::Admission;
 use crate::cli::Witness;
 use crate::clock::{self, NodeClock};
@@ -284,7 +285,7 @@ impl Node {
             failed,
             stopped: Cell::new(false),
             counts: Counts::default(),
-            admission: Admission::new(options.token, jraft),
+            admission: Admission::new(options.token, jraft).with_filter(options.members_only),
         }))
     }
 
@@ -292,6 +293,9 @@ impl Node {
         let peers = Peers::new(workers, self.tasks.clone(), dialing);
         let _ = self.peers.set(RefCell::new(peers));
         tokio::task::spawn_local(version::raise_all(Rc::downgrade(self)));
+        if let Some(filter) = self.admission.filter.clone() {
+            tokio::task::spawn_local(address_filter::run(Rc::downgrade(self), filter));
+        }
         if self.clock.with_guard(|_, _| ()).is_some() {
             self.update_clock_peers();
             tokio::task::spawn_local(clock_exchange::run(Rc::downgrade(self)));
@@ -689,6 +693,7 @@ impl Node {
             damaged_entries: self.counts.damaged_entries.get(),
             unknown_groups: self.counts.unknown_groups.get(),
             refused_steps: self.counts.refused_steps.get(),
+            address_rejected: self.admission.address_rejected.get(),
             untokened: self.admission.untokened.get(),
             hellos_refused: self.admission.hellos_refused.get(),
             hellos_failed: self.admission.hellos_failed.get(),

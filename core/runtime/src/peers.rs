@@ -258,7 +258,7 @@ fn events(node: PeerId, tasks: mpsc::UnboundedSender<Task>) -> ClientEvents {
 }
 
 /// The address of a member whose name is one.
-fn literal(peer: &PeerId) -> Option<SocketAddr> {
+pub(crate) fn literal(peer: &PeerId) -> Option<SocketAddr> {
     let ip: IpAddr = peer.host().trim_matches(['[', ']']).parse().ok()?;
     Some(SocketAddr::new(ip, peer.port()))
 }
@@ -282,7 +282,7 @@ async fn follow(name: PeerId, tasks: mpsc::UnboundedSender<Task>) {
 }
 
 /// The same as `resolve` on a thread that may block.
-async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError> {
+pub(crate) async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError> {
     let name = peer.clone();
     let found = tokio::task::spawn_blocking(move || resolve(&name)).await;
     found

@@ -13,6 +13,7 @@ use diwan_net::bolt::{CallError, Responder};
 use diwan_raft::PeerId;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::address_filter::MEMBERS;
 use crate::clock_exchange;
 use crate::node::{Node, Task};
 use crate::peers::{self, PeerError};
@@ -90,6 +91,15 @@ impl From<PeerError> for ServiceError {
     }
 }
 
+pub(crate) fn respond_text(mut responder: Responder, text: &str) {
+    let sent = responder.send(Status::Success, &[], |writer| {
+        writer.content().extend_from_slice(text.as_bytes());
+    });
+    if let Err(error) = sent {
+        tracing::warn!(%error, "a response does not fit into a frame");
+    }
+}
+
 impl Node {
     /// A request of another node, if it is of a service.
     pub(crate) fn serve_service(
@@ -103,6 +113,10 @@ impl Node {
         }
         if class == VERSION.as_bytes() {
             return self.tell_version(content, responder);
+        }
+        if class == MEMBERS.as_bytes() {
+            let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();
+            return respond_text(responder, &names.join("\n"));
         }
         if class == clock_exchange::CLOCK.as_bytes() {
             return clock_exchange::respond(responder);

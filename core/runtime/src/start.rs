@@ -43,6 +43,9 @@ pub struct NodeOptions {
     pub wal: diwan_wal::Options,
     /// What members must prove to know; without one everybody may speak as a member. See also [`GroupOptions::jraft`].
     pub token: Option<ClusterToken>,
+    /// Without a token, serves only loopback, the members' addresses and [`GroupOptions::jraft`].
+    /// Requests for [`NodeOptions::app`] are not restricted.
+    pub members_only: bool,
     /// TLS of all connections, in place of `server.tls`.
     pub tls: Option<NodeTls>,
     /// Bytes per second of snapshots that others pull here, and as many that are pulled here; None for no limit.
@@ -70,6 +73,7 @@ impl NodeOptions {
                 ..diwan_wal::Options::default()
             },
             token: None,
+            members_only: false,
             tls: None,
             snapshot_bytes_per_second: None,
             limits: diwan_replica::Limits::default(),
@@ -80,10 +84,13 @@ impl NodeOptions {
     }
 }
 
-/// A number from the system's randomness, by way of the only part of the standard library that has it.
+/// Returns a number from the system's random source.
+/// # Panics
+/// Panics if the system has no random source.
+#[expect(clippy::expect_used, reason = "a predictable fallback would be unsafe")]
 pub fn random() -> u64 {
-    use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-    RandomState::new().build_hasher().finish()
+    let bytes = ring::rand::generate(&ring::rand::SystemRandom::new());
+    u64::from_ne_bytes(bytes.expect("the system's random source failed").expose())
 }
 
 /// A node that stops waits so long at most for the next leaders of its groups.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use diwan_external::LogStatus;
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
-use diwan_runtime::{CliClient, NodeHandle, ServiceReply};
+use diwan_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -176,7 +176,11 @@ pub(super) async fn has_twin(settings: &Settings) -> bool {
         let client = CliClient::new(ASK_TIMEOUT, security.token.clone(), security.tls.as_ref());
         let mut client = client.ok()?;
         let question = serde_json::to_vec(&Question::default()).ok()?;
-        let said = client.call(node, CLASS, &question).await.ok()?.await.ok()?;
+        let Ok(said) = client.call(node, CLASS, &question).await.ok()?.await else {
+            // A node that serves only its members still reports its name.
+            let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
+            return std::str::from_utf8(&name).ok()?.parse().ok();
+        };
         let said: Said = serde_json::from_slice(&said).ok()?;
         said.answer["name"].as_str()?.parse::<PeerId>().ok()
     };

@@ -268,6 +268,11 @@ pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, reading
             node.untokened,
         ),
         (
+            "address_rejected_total",
+            "Requests rejected because of their source address, on a node with a login but no cluster token",
+            node.address_rejected,
+        ),
+        (
             "hellos_refused_total",
             "Connections of others that tried to prove it and failed",
             node.hellos_refused,

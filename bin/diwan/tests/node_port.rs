@@ -1,0 +1,217 @@
+//! The node port of a cluster that has a login but no token. Each host is a network namespace.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::support::{diwan, said};
+use crate::whole_node::{PATIENCE, Server};
+
+const LOGIN: &str = "[config]\nlogin = true\n";
+
+/// A network namespace that exists as long as its process.
+struct Namespace(Child);
+
+impl Namespace {
+    fn start(mut unshare: Command) -> Self {
+        unshare.args(["--net", "sh", "-c", "ip link set lo up && echo && exec cat"]);
+        let unshare = unshare.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut namespace = Self(unshare.spawn().unwrap());
+        let mut output = BufReader::new(namespace.0.stdout.as_mut().unwrap());
+        assert!(output.read_line(&mut String::new()).unwrap() > 0);
+        namespace
+    }
+
+    /// Creates the namespace with the bridge that connects all hosts.
+    fn switch() -> Self {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--user", "--map-root-user", "--mount"]);
+        let switch = Self::start(unshare);
+        switch.run("ip link add name hub type bridge && ip link set dev hub up");
+        switch
+    }
+
+    /// Creates the host 10.77.0.`number`.
+    fn host(&self, number: u8) -> Self {
+        let host = Self::start(self.command("unshare"));
+        let pid = host.0.id();
+        self.run(&format!(
+            "ip link add name port{number} type veth peer name eth0 netns {pid} && ip link set dev port{number} master hub up"
+        ));
+        host.run(&format!(
+            "ip address add 10.77.0.{number}/24 dev eth0 && ip link set dev eth0 up"
+        ));
+        host
+    }
+
+    fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--user", "--mount", "--net", "--preserve-credentials"]);
+        command
+            .arg(format!("--target={}", self.0.id()))
+            .arg(program);
+        command
+    }
+
+    fn run(&self, script: &str) -> String {
+        let (code, out, err) = said(self.command("bash").args(["-c", script]).output().unwrap());
+        assert_eq!(code, 0, "{script}: {err}");
+        out
+    }
+
+    fn serve(&self, root: &Path, number: u8, config: &str, more: &str) -> Server {
+        let file = root.join(format!("{number}.toml"));
+        fs::write(&file, config).unwrap();
+        let roles = "--no-job --no-quota --no-mq --no-saga --no-tx --no-observe --no-db";
+        let arguments = format!("{roles} --config {} {more}", file.display());
+        let arguments: Vec<&str> = arguments.split_whitespace().collect();
+        let (program, data) = (diwan(), root.join(number.to_string()));
+        let host = format!("10.77.0.{number}");
+        let server = Server::start_by(
+            self.command(program.get_program()),
+            &data,
+            &host,
+            &arguments,
+        );
+        server.until_logged("started node=", 1);
+        server
+    }
+
+    /// Returns the exit code and all output of a `diwan` command.
+    fn diwan(&self, arguments: &str) -> (i32, String) {
+        let mut command = self.command(diwan().get_program());
+        let (code, out, err) = said(command.args(arguments.split(' ')).output().unwrap());
+        (code, out + &err)
+    }
+
+    /// Repeats a `diwan` command until it succeeds and prints `text`.
+    fn until(&self, arguments: &str, text: &str) {
+        let started = Instant::now();
+        loop {
+            let (code, output) = self.diwan(arguments);
+            if code == 0 && output.contains(text) {
+                return;
+            }
+            assert!(started.elapsed() < PATIENCE, "{arguments}: {output}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    fn put(&self, root: &Path, value: &str) {
+        let file = root.join("value");
+        fs::write(&file, value).unwrap();
+        self.until(&format!("config put db.txt {}", file.display()), "");
+    }
+
+    fn rejected(&self) -> u64 {
+        let metrics = self.run(
+            r"exec 3<>/dev/tcp/127.0.0.1/8790; printf 'GET /metrics HTTP/1.0\r\nHost: 127.0.0.1:8790\r\n\r\n' >&3; cat <&3",
+        );
+        let mut lines = metrics.lines();
+        let value = lines.find_map(|line| line.strip_prefix("diwan_node_address_rejected_total "));
+        value.unwrap().parse().unwrap()
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn only_members_and_listed_addresses_use_the_port() {
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
+    let [first, second, stranger, listed] = [1, 2, 8, 9].map(|number| switch.host(number));
+    let config = format!("{LOGIN}[raft]\njraft = ['10.77.0.9']\n");
+    let node = first.serve(root.path(), 1, &config, "");
+    node.until_logged("cluster.token_file", 1);
+    first.put(root.path(), "secret");
+    let _joined = second.serve(root.path(), 2, LOGIN, "--join");
+    first.until("cluster add 10.77.0.2:8701", "");
+    second.put(root.path(), "forwarded");
+    first.until("config get db.txt", "forwarded");
+    assert_eq!(first.rejected(), 0, "{}", node.logged());
+
+    let target = "--peers 10.77.0.1:8701 --group config";
+    let add = format!("raft learners add 10.77.0.8:8701 {target}");
+    let peers = format!("raft peers {target}");
+    for (host, command) in [(&stranger, &add), (&stranger, &peers), (&second, &add)] {
+        let (code, output) = host.diwan(command);
+        assert!(code == 1 && output.contains("admin port"), "{output}");
+    }
+    second.until(&peers, "10.77.0.2");
+    listed.until(&format!("raft snapshot {target}"), "");
+
+    // A node that lists the members as its peers can neither replicate nor forward requests.
+    let before = first.rejected();
+    assert!(before > 0);
+    let peers = "--peers 10.77.0.1:8701,10.77.0.2:8701,10.77.0.8:8701";
+    let _intruder = stranger.serve(root.path(), 8, LOGIN, peers);
+    assert_ne!(stranger.diwan("config get db.txt").0, 0);
+    assert!(first.rejected() > before);
+
+    // A second node with a member's name still detects that the name is in use.
+    let (data, other) = (root.path().join("twin"), switch.host(7));
+    let file = root.path().join("twin.toml");
+    fs::write(&file, "node = '10.77.0.1:8701'\nlisten = '10.77.0.7:8701'").unwrap();
+    let twin = format!(
+        "server --data {} --config {}",
+        data.display(),
+        file.display()
+    );
+    let (code, output) = other.diwan(&twin);
+    assert!(
+        code != 0 && output.contains("another node answers"),
+        "{output}"
+    );
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_node_without_a_login_accepts_every_address() {
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
+    let [first, other] = [1, 2].map(|number| switch.host(number));
+    let node = first.serve(root.path(), 1, "", "");
+    other.until("raft snapshot --peers 10.77.0.1:8701 --group config", "");
+    assert!(!node.logged().contains("cluster.token_file"));
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_node_that_was_down_accepts_a_leader_that_joined_meanwhile() {
+    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::switch());
+    let root = root.path();
+    let hosts = root.join("hosts");
+    fs::write(&hosts, "127.0.0.1 localhost\n10.77.0.4 late.test\n").unwrap();
+    switch.run(&format!("mount --bind {} /etc/hosts", hosts.display()));
+    let [first, second, third, late] = [1, 2, 3, 4].map(|number| switch.host(number));
+    // The new nodes need snapshots, which they pull before they are members.
+    let config = format!("{LOGIN}[raft]\nsnapshot_keep_entries = 0\n");
+    let _first = first.serve(root, 1, &config, "");
+    first.put(root, "old");
+    let _second = second.serve(root, 2, &config, "--join");
+    let mut stopped = third.serve(root, 3, &config, "--join");
+    first.until("cluster add 10.77.0.2:8701", "");
+    first.until("cluster add 10.77.0.3:8701", "");
+    stopped.stop();
+
+    first.until("raft snapshot --group config", "");
+    let _late = late.serve(root, 4, &config, "--join --node late.test:8701");
+    first.until("cluster add late.test:8701", "");
+    // The stopped node must not learn of the new member from any log.
+    for group in ["system", "config", "registry"] {
+        first.until(
+            &format!("raft transfer-leader late.test:8701 --group {group}"),
+            "",
+        );
+    }
+    first.put(root, "new");
+    let _third = third.serve(root, 3, &config, "");
+    third.until("config get db.txt", "new");
+    assert!(third.rejected() > 0);
+}
