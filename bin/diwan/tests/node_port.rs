@@ -145,6 +145,13 @@ fn only_members_and_listed_addresses_use_the_port() {
         assert!(code == 1 && output.contains("admin port"), "{output}");
     }
     second.until(&peers, "10.77.0.2");
+    // Without --peers, the command goes through the admin port of the local node.
+    for (command, text) in [("remove-peer", "10.77.0.1"), ("add-peer", "10.77.0.2")] {
+        first.until(
+            &format!("raft {command} 10.77.0.2:8701 --group config"),
+            text,
+        );
+    }
     listed.until(&format!("raft snapshot {target}"), "");
 
     // A node that lists the members as its peers can neither replicate nor forward requests.

@@ -39,6 +39,18 @@ pub(crate) async fn send(
     body: String,
     timeout: Duration,
 ) -> Result<Value, String> {
+    let response = try_send(method, addr, path, body, timeout).await?;
+    response.map_err(|json| format!("{addr}: {}", json["error"].as_str().unwrap_or("refused")))
+}
+
+/// Sends a request. The inner error is the body of an unsuccessful response.
+pub(crate) async fn try_send(
+    method: Method,
+    addr: SocketAddr,
+    path: &str,
+    body: String,
+    timeout: Duration,
+) -> Result<Result<Value, Value>, String> {
     let asked = tokio::time::timeout(timeout, exchange(method, addr, path, body)).await;
     let answer = match asked {
         Ok(answer) => answer.map_err(|error| error.to_string()),
@@ -51,13 +63,7 @@ pub(crate) async fn send(
             String::from_utf8_lossy(&body)
         )
     })?;
-    match success {
-        true => Ok(json),
-        false => Err(format!(
-            "{addr}: {}",
-            json["error"].as_str().unwrap_or("refused")
-        )),
-    }
+    Ok(if success { Ok(json) } else { Err(json) })
 }
 
 async fn respond(

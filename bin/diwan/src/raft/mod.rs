@@ -4,6 +4,7 @@
 pub(crate) mod operation;
 mod status;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,6 +13,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use diwan_raft::{ErrorCode, PeerId};
 use diwan_runtime::{CliClient, CliError};
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::operator::{cells, http};
@@ -188,6 +191,7 @@ async fn carry_out(arguments: RaftArguments) -> Result<Outcome, String> {
     let client = CliClient::new(target.timeout(), security.token, security.tls.as_ref());
     let mut operator = Operator {
         client: client.map_err(|error| error.to_string())?,
+        uses_admin: target.members.is_empty(),
         target,
     };
     match command {
@@ -255,8 +259,12 @@ impl Target {
 struct Operator {
     client: CliClient,
     target: Target,
+    /// The members are those that the admin port reports, because `--peers` is missing.
+    uses_admin: bool,
 }
 
+/// JRaft's `EACCES`.
+const ACCESS_DENIED: ErrorCode = ErrorCode::Other(1016);
 /// A group without a leader gets one within this, or has none.
 const LEADER_PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -322,12 +330,51 @@ impl Operator {
 
     async fn at(&mut self, member: &PeerId, operation: &Operation) -> Result<Answer, CliError> {
         let message = operation.message(&self.target.group, member);
-        let answer = self.client.ask(member, &message).await?;
+        let answer = match self.client.ask(member, &message).await {
+            Err(CliError::Refused {
+                code: ACCESS_DENIED,
+                ..
+            }) if self.uses_admin
+                && let Some(change) = operation.to_parameters() =>
+            {
+                return self.through_admin(member, change).await;
+            }
+            answer => answer?,
+        };
         let class = answer.class();
         Answer::of(answer).ok_or_else(|| CliError::NoAnswer {
             peer: member.clone(),
             what: format!("it answers {class}"),
         })
+    }
+
+    /// Lets the local node forward a change that a node port without a token does not accept.
+    async fn through_admin(
+        &self,
+        member: &PeerId,
+        (name, parameters): (&str, BTreeMap<String, String>),
+    ) -> Result<Answer, CliError> {
+        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let (target, peer) = (&self.target, member.clone());
+        let mut path = format!(
+            "/raft/{}/{name}?at={}",
+            target.group,
+            encode(&peer.to_string())
+        );
+        for (key, value) in parameters {
+            path += &format!("&{key}={}", encode(&value));
+        }
+        let (admin, timeout) = (target.admin[0], target.timeout());
+        match http::try_send(Method::POST, admin, &path, String::new(), timeout).await {
+            Ok(Ok(result)) => Ok(Answer::of_change(&result)),
+            Ok(Err(error)) => Err(CliError::Refused {
+                peer,
+                code: serde_json::from_value(error["code"].clone())
+                    .map_or(ErrorCode::Invalid, ErrorCode::of),
+                what: error["error"].as_str().unwrap_or_default().to_owned(),
+            }),
+            Err(what) => Err(CliError::NoAnswer { peer, what }),
+        }
     }
 
     async fn request(&mut self, member: &PeerId, operation: &Operation) -> Result<(), String> {
@@ -478,10 +525,10 @@ fn explain(error: &CliError) -> String {
             ..
         } => format!("{error}; try again"),
         CliError::Refused {
-            // JRaft's EACCES.
-            code: ErrorCode::Other(1016),
+            code: ACCESS_DENIED,
+            what,
             ..
-        } => format!("{error}; --config FILE names the token"),
+        } if !what.contains("admin port") => format!("{error}; --config FILE names the token"),
         CliError::NoAnswer { .. } => {
             format!("{error}; whether it was done is not known: look with `diwan raft peers`")
         }

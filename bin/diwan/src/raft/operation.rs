@@ -91,6 +91,30 @@ impl Operation {
         })
     }
 
+    /// Returns the name and the parameters that [`Operation::parse`] reads, unless this only reads.
+    pub(crate) fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
+        let one = |peer: &PeerId| vec![("peer", peer.to_string())];
+        let many = |peers: &[PeerId]| vec![("peers", names(peers).join(","))];
+        let (name, parameters) = match self {
+            Self::Peers { .. } => return None,
+            Self::AddPeer(peer) => ("add-peer", one(peer)),
+            Self::RemovePeer(peer) => ("remove-peer", one(peer)),
+            Self::ChangePeers(peers) => ("change-peers", many(peers)),
+            Self::ResetPeers(peers) => {
+                let accept_loss = vec![("accept_loss", "yes".to_owned())];
+                ("reset-peers", [many(peers), accept_loss].concat())
+            }
+            Self::TransferLeader(peer) => ("transfer-leader", peer.iter().flat_map(one).collect()),
+            Self::Snapshot => ("snapshot", Vec::new()),
+            Self::AddLearners(peers) => ("add-learners", many(peers)),
+            Self::RemoveLearners(peers) => ("remove-learners", many(peers)),
+            Self::ResetLearners(peers) => ("reset-learners", many(peers)),
+        };
+        let parameters = parameters.into_iter();
+        let parameters = parameters.map(|(key, value)| (key.to_owned(), value));
+        Some((name, parameters.collect()))
+    }
+
     /// The message that asks for it. `member` is asked: the leader, or for a reset and a snapshot any member.
     pub(crate) fn message(&self, group: &str, member: &PeerId) -> Message {
         let (group_id, leader_id) = (group.to_owned(), member.to_string());
@@ -212,6 +236,19 @@ impl Answer {
             },
             _ => return None,
         })
+    }
+
+    /// Reads what [`Answer::json`] wrote for an operation that changes something.
+    pub(crate) fn of_change(json: &serde_json::Value) -> Self {
+        let list = |key: &str| serde_json::from_value(json[key].clone()).ok();
+        let changed = ["peers", "learners"].into_iter().find_map(|what| {
+            Some(Self::Changed {
+                what,
+                before: list("before")?,
+                after: list(what)?,
+            })
+        });
+        changed.unwrap_or(Self::Done)
     }
 
     pub(crate) fn json(&self) -> serde_json::Value {

@@ -509,14 +509,43 @@ async fn peers(
 async fn operate(
     State(admin): State<Admin>,
     Path((group, name)): Path<(String, String)>,
-    Query(parameters): Query<BTreeMap<String, String>>,
+    Query(mut parameters): Query<BTreeMap<String, String>>,
 ) -> Response {
-    match Operation::parse(&name, &parameters) {
-        Ok(operation) => {
-            tracing::info!(group, ?operation, "asked by an operator over HTTP");
-            carry_out(&admin, &group, operation).await
-        }
-        Err(why) => error(StatusCode::BAD_REQUEST, why, json!({})),
+    let member = parameters
+        .remove("at")
+        .map(|name| name.parse::<diwan_raft::PeerId>());
+    let operation = match Operation::parse(&name, &parameters) {
+        Ok(operation) => operation,
+        Err(why) => return error(StatusCode::BAD_REQUEST, why, json!({})),
+    };
+    tracing::info!(group, ?operation, "asked by an operator over HTTP");
+    let member = match member {
+        None => return carry_out(&admin, &group, operation).await,
+        Some(Ok(member)) => member,
+        Some(Err(why)) => return error(StatusCode::BAD_REQUEST, why, json!({})),
+    };
+    let name = group.clone();
+    let status = admin.node.ask(move |node| node.status(&name)).await;
+    let Some(status) = status.flatten() else {
+        return no_group(&group);
+    };
+    if !status.configuration.contains(&member) {
+        let why = format!("{member} is not a member of {group}");
+        return error(StatusCode::BAD_REQUEST, why, json!({}));
+    }
+    match cluster::forward(&admin.node, &member, &group, &operation).await {
+        Ok(result) => Json(result).into_response(),
+        Err((code, why)) => error(status_of(code), why, json!({ "code": code.number() })),
+    }
+}
+
+fn status_of(code: ErrorCode) -> StatusCode {
+    match code {
+        ErrorCode::NotPermitted => StatusCode::MISDIRECTED_REQUEST,
+        ErrorCode::Invalid => StatusCode::BAD_REQUEST,
+        ErrorCode::Busy => StatusCode::CONFLICT,
+        ErrorCode::Again | ErrorCode::TimedOut => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 
@@ -539,13 +568,7 @@ async fn carry_out(admin: &Admin, group: &str, operation: Operation) -> Response
     };
     match answer {
         Message::ErrorResponse(refused) if refused.error_code != 0 => {
-            let code = match ErrorCode::of(refused.error_code) {
-                ErrorCode::NotPermitted => StatusCode::MISDIRECTED_REQUEST,
-                ErrorCode::Invalid => StatusCode::BAD_REQUEST,
-                ErrorCode::Busy => StatusCode::CONFLICT,
-                ErrorCode::Again | ErrorCode::TimedOut => StatusCode::SERVICE_UNAVAILABLE,
-                _ => StatusCode::INTERNAL_SERVER_ERROR,
-            };
+            let code = status_of(ErrorCode::of(refused.error_code));
             let more = json!({ "code": refused.error_code, "leader": leader });
             error(code, refused.error_message.unwrap_or_default(), more)
         }

@@ -106,24 +106,10 @@ impl Question {
     }
 
     fn of(group: &str, operation: &Operation) -> Self {
-        let names = |peers: &[PeerId]| {
-            let names: Vec<String> = peers.iter().map(PeerId::to_string).collect();
-            names.join(",")
-        };
-        let (name, key, value) = match operation {
-            Operation::AddPeer(peer) => ("add-peer", "peer", peer.to_string()),
-            Operation::RemovePeer(peer) => ("remove-peer", "peer", peer.to_string()),
-            Operation::ChangePeers(peers) => ("change-peers", "peers", names(peers)),
-            Operation::ResetPeers(peers) => ("reset-peers", "peers", names(peers)),
-            _ => ("", "", String::new()),
-        };
-        let mut parameters = BTreeMap::from([(key.to_owned(), value)]);
-        if let Operation::ResetPeers(_) = operation {
-            parameters.insert("accept_loss".to_owned(), "yes".to_owned());
-        }
+        let operation = operation.to_parameters();
         Self {
             group: group.to_owned(),
-            operation: Some((name.to_owned(), parameters)),
+            operation: operation.map(|(name, parameters)| (name.to_owned(), parameters)),
         }
     }
 }
@@ -304,6 +290,23 @@ pub(super) async fn operate_at(
         0 => Ok(()),
         _ => Err(response.answer.as_str().unwrap_or("rejected").to_owned()),
     }
+}
+
+/// Executes an operation on one member, and returns its result or its error code and message.
+pub(super) async fn forward(
+    node: &NodeHandle,
+    member: &PeerId,
+    group: &str,
+    operation: &Operation,
+) -> Result<Value, (ErrorCode, String)> {
+    let request = Question::of(group, operation);
+    let response = at(node, member, &request, CHANGE_TIMEOUT).await;
+    let Said { code, mut answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
+    if code == 0 {
+        return Ok(answer["answer"].take());
+    }
+    let why = answer.as_str().unwrap_or("rejected");
+    Err((ErrorCode::of(code), why.to_owned()))
 }
 
 /// Asks a node, which may be this one.
