@@ -1,149 +1,167 @@
-//! Zip files, as far as jars and Nacos' exports need them (PKWARE's APPNOTE.TXT).
+//! Reads and writes zip files in memory, with a limit on each entry's size.
 
-use std::io::Read;
+use std::io::{self, Read, Write as _};
 
-use flate2::Crc;
-use flate2::read::DeflateDecoder;
+use flate2::Compression;
+use flate2::bufread::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use rawzip::path::{EntryPath, ZipFilePath};
+use rawzip::{
+    CompressionMethod, ZipArchive, ZipArchiveEntryWayfinder, ZipArchiveWriter, ZipSliceArchive,
+};
+
+/// The limit of the zip format without its 64-bit extension.
+const ENTRIES_MAX: usize = 65_535;
+
+/// A zip file cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ZipError {
+    #[error("invalid zip file: {0}")]
+    Archive(#[from] rawzip::Error),
+    #[error("the zip file has more than {ENTRIES_MAX} entries")]
+    TooManyEntries,
+    #[error("{name} has {size} bytes, and the limit is {limit}")]
+    TooLarge {
+        name: String,
+        size: usize,
+        limit: usize,
+    },
+    #[error("{name} is corrupt: {source}")]
+    Entry { name: String, source: io::Error },
+}
+
+impl From<ZipError> for String {
+    fn from(error: ZipError) -> Self {
+        error.to_string()
+    }
+}
 
 /// A file in a zip file.
 pub(crate) struct Entry<'a> {
     pub(crate) name: String,
-    is_deflated: bool,
     /// The declared size after decompression. An entry of another size is rejected.
     pub(crate) size: usize,
-    checksum: usize,
-    packed: &'a [u8],
+    method: CompressionMethod,
+    location: ZipArchiveEntryWayfinder,
+    archive: ZipSliceArchive<&'a [u8]>,
 }
 
-fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<usize> {
-    let part = bytes.get(at..at.checked_add(N)?)?;
-    Some(
-        part.iter()
-            .rev()
-            .fold(0, |sum, byte| sum << 8 | usize::from(*byte)),
-    )
-}
-
-/// Reads the directory at its end, which alone says what belongs to it.
-pub(crate) fn entries(jar: &[u8]) -> Result<Vec<Entry<'_>>, &'static str> {
-    let tail = jar.len().saturating_sub(22 + 65_535);
-    let end = jar[tail..].windows(4).rposition(|it| it == b"PK\x05\x06");
-    let end = tail + end.ok_or("it is no zip file, or its end is missing")?;
-    let read = |count, at| {
-        if count == 2 {
-            number::<2>(jar, at)
-        } else {
-            number::<4>(jar, at)
+/// Lists the entries of a zip file. Data may precede the file, such as an executable jar's script.
+pub(crate) fn entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
+    let archive = ZipArchive::from_slice(file)?;
+    let (mut records, mut entries) = (archive.entries(), Vec::new());
+    while let Some(record) = records.next_entry()? {
+        if entries.len() == ENTRIES_MAX {
+            return Err(ZipError::TooManyEntries);
         }
-    };
-    let broken = "its directory is broken";
-    let count = read(2, end + 10).ok_or(broken)?;
-    let size = read(4, end + 12).ok_or(broken)?;
-    // What stands before the first entry moves all places: a jar that starts itself has a script there.
-    let mut at = end.checked_sub(size).ok_or(broken)?;
-    let moved = at
-        .checked_sub(read(4, end + 16).ok_or(broken)?)
-        .ok_or(broken)?;
-    let mut all = Vec::new();
-    for _ in 0..count {
-        if jar.get(at..at + 4) != Some(b"PK\x01\x02") {
-            return Err(broken);
-        }
-        let field = |count, offset| read(count, at + offset).ok_or(broken);
-        let (name, extra, comment) = (field(2, 28)?, field(2, 30)?, field(2, 32)?);
-        let (packed, size, local) = (field(4, 20)?, field(4, 24)?, moved + field(4, 42)?);
-        let method = field(2, 10)?;
-        let text = jar.get(at + 46..at + 46 + name).ok_or(broken)?;
-        let content =
-            local + 30 + read(2, local + 26).ok_or(broken)? + read(2, local + 28).ok_or(broken)?;
-        all.push(Entry {
-            name: String::from_utf8_lossy(text).into_owned(),
-            is_deflated: method == 8,
-            size,
-            checksum: field(4, 16)?,
-            packed: jar
-                .get(content..content.checked_add(packed).ok_or(broken)?)
-                .ok_or(broken)?,
+        // The cap keeps sums of sizes from overflowing, and is above every limit.
+        let size = record.uncompressed_size_hint().min(u32::MAX.into());
+        entries.push(Entry {
+            name: String::from_utf8_lossy(record.file_path().as_bytes()).into_owned(),
+            size: size as usize,
+            method: record.compression_method(),
+            location: record.wayfinder(),
+            archive: archive.clone(),
         });
-        at += 46 + name + extra + comment;
     }
-    Ok(all)
+    Ok(entries)
 }
 
 impl Entry<'_> {
-    /// What it holds, if that is at most so many bytes.
-    pub(crate) fn content(&self, most: usize) -> Result<Vec<u8>, String> {
-        if self.size > most {
-            return Err(format!(
-                "{} has {} bytes; {most} are read",
-                self.name, self.size
-            ));
+    /// Decompresses the entry if it has at most `limit` bytes, and verifies its checksum.
+    pub(crate) fn content(&self, limit: usize) -> Result<Vec<u8>, ZipError> {
+        let (name, size) = (self.name.clone(), self.size);
+        if size > limit {
+            return Err(ZipError::TooLarge { name, size, limit });
         }
-        let content = self.unpacked()?;
-        let mut sum = Crc::new();
-        sum.update(&content);
-        match sum.sum() as usize == self.checksum {
-            true => Ok(content),
-            false => Err(format!(
-                "{} is broken: its checksum is another one",
-                self.name
-            )),
-        }
+        self.decompress()
+            .map_err(|source| ZipError::Entry { name, source })
     }
 
-    fn unpacked(&self) -> Result<Vec<u8>, String> {
-        // Reading stops just after the declared size, which need not be true.
-        let (mut content, limit) = (Vec::with_capacity(self.size), self.size as u64 + 1);
-        let read = if self.is_deflated {
-            DeflateDecoder::new(self.packed)
-                .take(limit)
-                .read_to_end(&mut content)
-        } else {
-            self.packed.take(limit).read_to_end(&mut content)
+    fn decompress(&self) -> io::Result<Vec<u8>> {
+        let entry = self.archive.get_entry(self.location);
+        let entry = entry.map_err(io::Error::other)?;
+        let decoder: Box<dyn Read> = match self.method {
+            CompressionMethod::STORE => Box::new(entry.data()),
+            CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(entry.data())),
+            _ => return Err(io::Error::other("unsupported compression method")),
         };
-        match read {
-            Ok(size) if size == self.size => Ok(content),
-            Ok(_) => Err(format!(
-                "{} has another size than the directory says",
-                self.name
-            )),
-            Err(error) => Err(format!("{}: {error}", self.name)),
+        // Reading stops just after the declared size, which need not be true.
+        let mut reader = entry.verifying_reader(decoder.take(self.size as u64 + 1));
+        let mut content = Vec::with_capacity(self.size);
+        if reader.read_to_end(&mut content)? != self.size {
+            return Err(io::Error::other("its size differs from the declared size"));
         }
+        Ok(content)
     }
 }
 
-/// Writes files as they are, without compression.
-pub(crate) fn write(files: &[(String, Vec<u8>)]) -> Vec<u8> {
-    let (mut out, mut directory) = (Vec::new(), Vec::new());
-    for (name, content) in files {
-        let mut sum = Crc::new();
-        sum.update(content);
-        let size = (content.len() as u32).to_le_bytes();
-        // Version 2.0, names in UTF-8, stored, on the first day there is.
-        let mut head = vec![20, 0, 0, 8, 0, 0, 0, 0, 0x21, 0];
-        head.extend(sum.sum().to_le_bytes());
-        head.extend([size, size].concat());
-        head.extend((name.len() as u16).to_le_bytes());
-        head.extend([0, 0]);
-        directory.extend(b"PK\x01\x02\x14\0");
-        directory.extend(&head);
-        directory.extend([0; 10]);
-        directory.extend((out.len() as u32).to_le_bytes());
-        directory.extend(name.bytes());
-        out.extend(b"PK\x03\x04");
-        out.extend(&head);
-        out.extend(name.bytes());
-        out.extend(content);
+/// Keeps a name as it is. Only a name that needs no normalisation can be marked as UTF-8.
+fn path(name: &str) -> EntryPath<'_> {
+    if ZipFilePath::from_str(name).as_str() == name {
+        EntryPath::conformant(name)
+    } else {
+        EntryPath::verbatim(name.as_bytes())
     }
-    let (count, begin) = (
-        (files.len() as u16).to_le_bytes(),
-        (out.len() as u32).to_le_bytes(),
-    );
-    let size = (directory.len() as u32).to_le_bytes();
-    out.extend(directory);
-    out.extend(b"PK\x05\x06\0\0\0\0");
-    out.extend([count, count].concat());
-    out.extend([size, begin].concat());
-    out.extend([0, 0]);
-    out
+}
+
+/// Writes a zip file. Entries are deflated, because Java's `ZipInputStream` rejects a stored entry
+/// whose size follows its data.
+pub(crate) fn write(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> {
+    let mut archive = ZipArchiveWriter::new(Vec::new());
+    for (name, content) in files {
+        let file = archive.new_file(path(name));
+        let (mut entry, config) = file
+            .compression_method(CompressionMethod::DEFLATE)
+            .start()?;
+        let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
+        writer.write_all(content)?;
+        let (encoder, descriptor) = writer.finish()?;
+        encoder.finish()?;
+        entry.finish(descriptor)?;
+    }
+    archive.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(file: &[u8]) -> Result<Vec<u8>, ZipError> {
+        let mut content = Vec::new();
+        for entry in entries(file)? {
+            content.extend(entry.content(1 << 20)?);
+        }
+        Ok(content)
+    }
+
+    #[test]
+    fn names_and_contents_survive_with_a_prefix() {
+        let name = "a:b/配置.txt";
+        let file = write(&[(name.to_owned(), b"content".to_vec())]).unwrap();
+        let file = [b"#!/bin/sh\n", &file[..]].concat();
+        assert_eq!(entries(&file).unwrap()[0].name, name);
+        assert_eq!(read(&file).unwrap(), b"content");
+    }
+
+    #[test]
+    fn a_false_size_or_checksum_is_rejected() {
+        let file = write(&[("a".to_owned(), vec![0; 100_000])]).unwrap();
+        let record = file.windows(4).position(|it| it == b"PK\x01\x02").unwrap();
+        // The checksum is at offset 16 of the directory record, and the size at 24.
+        for (offset, value) in [
+            (16, 7),
+            (24, 0),
+            (24, 10),
+            (24, 100_001),
+            (24, u32::MAX - 1),
+        ] {
+            let mut file = file.clone();
+            file[record + offset..][..4].copy_from_slice(&value.to_le_bytes());
+            assert!(read(&file).is_err(), "{offset}: {value}");
+        }
+        for length in 0..file.len() {
+            assert!(read(&file[..length]).is_err(), "{length}");
+        }
+    }
 }

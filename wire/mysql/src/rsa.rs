@@ -1,122 +1,80 @@
 //! A password for a server without TLS, encrypted with that server's public key, as `caching_sha2_password` wants it.
 //! Source: mysql/mysql-server:sql-common/client_authentication.cc
 //!
-//! RSA-OAEP with SHA-1 (RFC 8017, 7.1.1). `ring` has no encryption by RSA, and the `rsa` crate an open advisory; it takes few lines where
-//! there is no private key.
+//! The scheme is RSA-OAEP with SHA-1 (RFC 8017, 7.1.1). `ring` has no RSA encryption, so this module
+//! applies the padding and leaves the constant-time arithmetic to `crypto-bigint`.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use crypto_bigint::modular::{BoxedMontyForm, BoxedMontyParams};
+use crypto_bigint::{BoxedUint, Odd};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
+use yasna::ASN1Result;
 
-/// Of SHA-1, and of the random bytes that make each encryption another one.
+/// The size of a SHA-1 digest, and of the random seed of an encryption.
 pub const SEED_BYTES: usize = 20;
-/// Servers have keys of 2048 bits.
-const KEY_BYTES_MAX: usize = 1024;
-
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const SEQUENCE: u8 = 0x30;
+const KEY_BITS_MIN: u32 = 2_048;
+const KEY_BITS_MAX: u32 = 8_192;
+/// The object identifier `rsaEncryption`.
+const RSA_OID: [u64; 7] = [1, 2, 840, 113_549, 1, 1, 1];
 
 /// A server's public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
-    modulus: Number,
+    modulus: Odd<BoxedUint>,
     exponent: u32,
 }
 
-/// A large number in 32 bits each, the lowest first; as many as the modulus has.
-type Number = Vec<u32>;
-
-fn read_number(bytes: &[u8]) -> Number {
-    let word = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .fold(0, |word, byte| word << 8 | u32::from(*byte))
-    };
-    bytes.rchunks(4).map(word).collect()
+/// A public key cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    /// It cannot be decoded, or is of another algorithm.
+    #[error("not a PEM file with an RSA `PUBLIC KEY`")]
+    Malformed,
+    /// Its modulus has this number of bits.
+    #[error("the RSA key has {0} bits, but must have {KEY_BITS_MIN} to {KEY_BITS_MAX}")]
+    Size(usize),
+    /// Its exponent would not hide the password.
+    #[error("the RSA key has the exponent {0}, but it must be odd and at least 3")]
+    Exponent(u32),
 }
 
-/// The sum of two numbers below the modulus, which is below it, too.
-fn add(one: &Number, other: &Number, modulus: &Number) -> Number {
-    let mut carry = 0;
-    let sum = one.iter().zip(other).map(|(one, other)| {
-        carry += u64::from(*one) + u64::from(*other);
-        let word = carry as u32;
-        carry >>= 32;
-        word
-    });
-    let sum: Number = sum.collect();
-    let mut borrow = 0;
-    let less = sum.iter().zip(modulus).map(|(one, other)| {
-        borrow += i64::from(*one) - i64::from(*other);
-        let word = borrow as u32;
-        borrow >>= 32;
-        word
-    });
-    let less: Number = less.collect();
-    match borrow + carry as i64 {
-        0.. => less,
-        _ => sum,
-    }
-}
-
-fn multiply(one: &Number, other: &Number, modulus: &Number) -> Number {
-    let mut product = vec![0; modulus.len()];
-    for word in one.iter().rev() {
-        for bit in (0..u32::BITS).rev() {
-            product = add(&product, &product, modulus);
-            if word >> bit & 1 == 1 {
-                product = add(&product, other, modulus);
-            }
-        }
-    }
-    product
-}
-
-/// Takes a value with this tag from the front of DER's bytes.
-fn value<'a>(from: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let (found, rest) = from.split_first()?;
-    let (length, rest) = rest.split_first()?;
-    let (length, rest) = match length {
-        0..=0x7f => (usize::from(*length), rest),
-        0x81..=0x84 => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(length - 0x80))?;
-            let length = bytes
-                .iter()
-                .fold(0, |length, byte| length << 8 | usize::from(*byte));
-            (length, rest)
-        }
-        _ => return None,
-    };
-    let (value, rest) = rest.split_at_checked(length)?;
-    *from = rest;
-    (*found == tag).then_some(value)
+/// Returns the modulus and the exponent in a `SubjectPublicKeyInfo` (RFC 5280, 4.1).
+fn decode(der: &[u8]) -> ASN1Result<Option<(Vec<u8>, u32)>> {
+    let (algorithm, (key, _)) = yasna::parse_der(der, |reader| {
+        reader.read_sequence(|info| {
+            let algorithm = info.next().read_sequence(|algorithm| {
+                let oid = algorithm.next().read_oid()?;
+                algorithm.read_optional(|parameters| parameters.read_null())?;
+                Ok(oid)
+            })?;
+            Ok((algorithm, info.next().read_bitvec_bytes()?))
+        })
+    })?;
+    let ((modulus, is_positive), exponent) = yasna::parse_der(&key, |reader| {
+        reader.read_sequence(|key| Ok((key.next().read_bigint_bytes()?, key.next().read_u32()?)))
+    })?;
+    Ok((is_positive && *algorithm.components() == RSA_OID).then_some((modulus, exponent)))
 }
 
 impl PublicKey {
-    /// Reads a PEM with `PUBLIC KEY`, as servers send it and keep it in a file.
-    pub fn read(pem: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(pem).ok()?;
-        let (_, text) = text.split_once("-----BEGIN PUBLIC KEY-----")?;
-        let (text, _) = text.split_once("-----END")?;
-        let text: String = text.split_ascii_whitespace().collect();
-        let der = STANDARD.decode(text).ok()?;
-        let mut key = value(&mut &der[..], SEQUENCE)?;
-        // Which kind of key it is: the rest reads as RSA's, or not at all.
-        value(&mut key, SEQUENCE)?;
-        let (_, mut numbers) = value(&mut key, BIT_STRING)?.split_first()?;
-        let mut numbers = value(&mut numbers, SEQUENCE)?;
-        // A zero stands before a number whose first bit is set, as that of all moduli is.
-        let modulus = value(&mut numbers, INTEGER)?.strip_prefix(&[0])?;
-        let exponent = value(&mut numbers, INTEGER)?;
-        let is_usual = (4..=KEY_BYTES_MAX).contains(&modulus.len())
-            && modulus.len().is_multiple_of(4)
-            && modulus[0] >> 7 == 1
-            && (1..=4).contains(&exponent.len());
-        is_usual.then(|| Self {
-            modulus: read_number(modulus),
-            exponent: read_number(exponent)[0],
-        })
+    /// Reads a PEM `PUBLIC KEY`, as servers send it and store it.
+    /// # Errors
+    /// The key is malformed or too weak.
+    pub fn read(pem: &[u8]) -> Result<Self, KeyError> {
+        let pem = pem::parse(pem).ok().filter(|pem| pem.tag() == "PUBLIC KEY");
+        let numbers = pem.and_then(|pem| decode(pem.contents()).ok()?);
+        let (modulus, exponent) = numbers.ok_or(KeyError::Malformed)?;
+        let modulus = modulus.strip_prefix(&[0]).unwrap_or(&modulus);
+        let unused = modulus.first().map_or(0, |byte| byte.leading_zeros());
+        let bits = modulus.len() * 8 - unused as usize;
+        if !(KEY_BITS_MIN as usize..=KEY_BITS_MAX as usize).contains(&bits) {
+            return Err(KeyError::Size(bits));
+        }
+        if exponent < 3 || exponent.is_multiple_of(2) {
+            return Err(KeyError::Exponent(exponent));
+        }
+        let modulus = Odd::new(BoxedUint::from_be_slice_vartime(modulus)).into_option();
+        let modulus = modulus.ok_or(KeyError::Malformed)?;
+        Ok(Self { modulus, exponent })
     }
 
     /// Encrypts a password for the server that has sent `salt`; `seed` is random. None: the password is too long for this key.
@@ -132,7 +90,7 @@ impl PublicKey {
             .zip(salt.iter().cycle())
             .map(|(one, other)| one ^ other)
             .collect();
-        let bytes = self.modulus.len() * 4;
+        let bytes = self.modulus.bit_width().div_ceil(8) as usize;
         let padding = bytes.checked_sub(message.len() + 2 * SEED_BYTES + 2)?;
         let mut block = hash(&[]);
         block.resize(SEED_BYTES + padding, 0);
@@ -142,21 +100,12 @@ impl PublicKey {
         let mut masked_seed = seed.to_vec();
         mask(&mut masked_seed, &block);
         // The zero before them makes the number one below the modulus.
-        let padded = read_number(&[vec![0], masked_seed, block].concat());
-        let mut power = padded.clone();
-        for bit in (0..self.exponent.checked_ilog2()?).rev() {
-            power = multiply(&power, &power, &self.modulus);
-            if self.exponent >> bit & 1 == 1 {
-                power = multiply(&power, &padded, &self.modulus);
-            }
-        }
-        Some(
-            power
-                .iter()
-                .rev()
-                .flat_map(|word| word.to_be_bytes())
-                .collect(),
-        )
+        let padded = [vec![0], masked_seed, block].concat();
+        let padded = BoxedUint::from_be_slice(&padded, self.modulus.bits_precision()).ok()?;
+        let parameters = BoxedMontyParams::new_vartime(self.modulus.clone());
+        let power = BoxedMontyForm::new(padded, &parameters).pow(&self.exponent.into());
+        let encrypted = power.retrieve().to_be_bytes();
+        Some(encrypted[encrypted.len() - bytes..].to_vec())
     }
 }
 
@@ -181,18 +130,23 @@ fn mask(bytes: &mut [u8], seed: &[u8]) {
 mod tests {
     use super::*;
 
-    /// `openssl genrsa 1024`, and what `openssl rsa -pubout` makes of it.
+    /// The public part of a key from `openssl genrsa 2048`.
     const PEM: &str = "\
 -----BEGIN PUBLIC KEY-----
-MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQDm6Sqy09dJEGbtgD4frIYrjTv0
-8OidTEgddR7/33g6YIgGBi0xdWMKsb/XaA2ZNT9u1gDTKz32UFEVM3BTYEDW1bWk
-9B9HnJGDqMHJoAaI4Ugzz088TuV2a9RD9gVwreqavwiT+mmuUxu0cd9pulKMM3L2
-y76ftXCi/MdIjsvfKQIDAQAB
+MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEA7kloIN6hszaIHxnJ3KFh
+xzG43x30xzTtf9AklZKu2g4KarRweifnna6eXBoHUcqz4mzmvlU3YTCu0MnvWk4v
+Qttc1XZTHqOLzOVjzagEAN4rzlOpvuqGoALH0nGPe4B+VPaFxm2YVpIlYeaj4nY1
+S4f1iNckI2mQSNQ27zsS5OJOGDNB9i+KCe+qDb5+38U4m2pvZqBPrsGGE7RWzlZr
+/D0OEm/gW0+Kb0Ygof7GPeil8DGBbUDkUFcU9tZApYSgAe0WAM9iciwXKKA8sXlc
+Y8W2VrSGMqMXGLxrIabolyFX69LtZQWUxMh92vy3gOcwjBwhiSGjKTnz+k9P7cED
+OQIDAQAB
 -----END PUBLIC KEY-----";
-    /// `openssl pkeyutl -decrypt -pkeyopt rsa_padding_mode:oaep` with the private key makes of it what is encrypted below.
+    /// `openssl pkeyutl -decrypt -pkeyopt rsa_padding_mode:oaep` decrypts this to the salted password.
     const ENCRYPTED: &str = "\
-        98e1ae348f8ebc43d0a5c64cb403a5b7f1d1e28d460390ddd04befcdaa711b2d52205920317d819affe8ba9a8dff913b4977328e21fd3e18ae45a4313d0ccad3\
-        1714bc586eba5330c46063c000a03f1b8b64fc614ec1c776aef095b9f905dac976f53b88be54a083105c37d2dac0707b6ceceb822bb60cd0d654a13eea2233b0";
+        7abe93cdb70276231c24231c29d31f284b22484502a8acb5f86aceac581704b440d51765c57ebc6fe706c0f68f2c2026499fd43385a8debdc1f50b6ec6aff404\
+        d581c18487c0b179e52aae7c4044e319b0a6c58d8333a1bed198193fbc2f148da02ef68167726b57234978566ad84b0030dc5402c3262322abd14eccfd286ffe\
+        3df75aef46b41eba49da0710959c83f3ee591287ed9677d4480ba1fa66bf865276b364623fb450bbdc68782f32dd6d77f5bb96be538fdf831454bb1f4ecab9c7\
+        67f392f4248b02a1941139c3dbf3110a222551bf603b0a05ef6b0a99483efe995f972d12d8af0669e377ae54b38768f221c18427e283f005e0100127bae29947";
 
     #[test]
     fn the_key_s_owner_reads_the_password() {
@@ -205,17 +159,53 @@ y76ftXCi/MdIjsvfKQIDAQAB
             .map(|byte| format!("{byte:02x}"))
             .collect();
         assert_eq!(text, ENCRYPTED);
-        assert_eq!(key.encrypt(&[b'x'; 90], salt, &[7; SEED_BYTES]), None);
+        assert_eq!(key.encrypt(&[b'x'; 214], salt, &[7; SEED_BYTES]), None);
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
-        for (from, to) in [("PUBLIC", "PRIVATE"), ("MIG", "MIH"), ("-----END", "")] {
-            assert_eq!(
-                PublicKey::read(PEM.replace(from, to).as_bytes()),
-                None,
-                "{from}"
-            );
+    fn malformed_keys_are_rejected() {
+        for (from, to) in [("PUBLIC", "PRIVATE"), ("MIIB", "MIIC"), ("-----END", "")] {
+            let key = PublicKey::read(PEM.replace(from, to).as_bytes());
+            assert_eq!(key, Err(KeyError::Malformed), "{from}");
         }
+    }
+
+    fn read(modulus: &[u8], exponent: u32) -> Result<PublicKey, KeyError> {
+        let key = yasna::construct_der(|writer| {
+            writer.write_sequence(|key| {
+                key.next().write_bigint_bytes(modulus, true);
+                key.next().write_u32(exponent);
+            });
+        });
+        let info = yasna::construct_der(|writer| {
+            writer.write_sequence(|info| {
+                let oid = RSA_OID.to_vec().into();
+                info.next().write_sequence(|it| it.next().write_oid(&oid));
+                info.next().write_bitvec_bytes(&key, key.len() * 8);
+            });
+        });
+        PublicKey::read(pem::encode(&pem::Pem::new("PUBLIC KEY", info)).as_bytes())
+    }
+
+    #[test]
+    fn weak_keys_are_rejected() {
+        for (modulus, exponent, error) in [
+            (&[0xff; 128][..], 65_537, KeyError::Size(1_024)),
+            (&[0x7f; 256], 65_537, KeyError::Size(2_047)),
+            (&[0xff; 1_025], 65_537, KeyError::Size(8_200)),
+            (&[0], 65_537, KeyError::Size(0)),
+            (&[0xff; 256], 1, KeyError::Exponent(1)),
+            (&[0xff; 256], 65_536, KeyError::Exponent(65_536)),
+            (&[0xfe; 256], 3, KeyError::Malformed),
+        ] {
+            assert_eq!(read(modulus, exponent), Err(error));
+        }
+    }
+
+    #[test]
+    fn the_ciphertext_is_as_long_as_the_modulus() {
+        let key = read(&[0x0f; 257], 3).unwrap();
+        let encrypted = key.encrypt(b"secret", b"salt", &[7; SEED_BYTES]);
+        assert_eq!(encrypted.unwrap().len(), 257);
     }
 }

@@ -1,52 +1,56 @@
 //! Splits a `multipart/form-data` body into its parts (RFC 7578).
 
-use memchr::memmem::find;
+use std::convert::Infallible;
 
-/// RFC 2046 limits a boundary to 70 characters. The delimiter adds two dashes.
-const DELIMITER_BYTES_MAX: usize = 72;
+use bytes::Bytes;
+use futures_util::{FutureExt as _, stream};
+use multer::Multipart;
+
+/// RFC 2046 limits a boundary to 70 characters.
+const BOUNDARY_BYTES_MAX: usize = 70;
 
 /// One field or file of a multipart form.
-pub(crate) struct Part<'a> {
-    pub(crate) name: &'a [u8],
+pub(crate) struct Part {
+    pub(crate) name: String,
     pub(crate) is_file: bool,
-    pub(crate) content: &'a [u8],
+    pub(crate) content: Bytes,
 }
 
-/// Returns the parts of `body`, or `None` if it is not a multipart form. The boundary is taken from
-/// the first line, so that every reader of a request sees the same fields without its headers.
-pub(crate) fn parts(body: &[u8]) -> Option<impl Iterator<Item = Part<'_>>> {
+/// Returns the first `count_max` parts of `body`, or `None` if it is not a multipart form. A
+/// malformed form has no parts, because using only some of its fields could change its meaning.
+///
+/// The boundary is taken from the first line, so that every reader of a request sees the same
+/// fields without its headers.
+pub(crate) fn parts(body: &[u8], count_max: usize) -> Option<Vec<Part>> {
     let body = body.trim_ascii_start();
-    let first_line = body.get(..DELIMITER_BYTES_MAX + 2).unwrap_or(body);
-    let length = find(first_line, b"\r\n").filter(|_| body.starts_with(b"--"))?;
-    let delimiter = [b"\r\n", &body[..length]].concat();
-    let mut rest = &body[length..];
-    Some(std::iter::from_fn(move || {
-        let end = find(rest, &delimiter).filter(|_| !rest.starts_with(b"--"))?;
-        let part = &rest[..end];
-        rest = &rest[end + delimiter.len()..];
-        let head = find(part, b"\r\n\r\n").unwrap_or(part.len());
-        let name = disposition(&part[..head], b"name").unwrap_or_default();
-        Some(Part {
-            name,
-            is_file: name == b"file" || disposition(&part[..head], b"filename").is_some(),
-            content: part.get(head + 4..).unwrap_or_default(),
-        })
-    }))
+    let line = body.strip_prefix(b"--")?;
+    let line = line.get(..BOUNDARY_BYTES_MAX + 2).unwrap_or(line);
+    let boundary = str::from_utf8(&line[..memchr::memmem::find(line, b"\r\n")?]).ok()?;
+    let chunks = stream::iter([Ok::<_, Infallible>(Bytes::copy_from_slice(body))]);
+    // The whole body is available, so the parser never waits.
+    let parts = read(Multipart::new(chunks, boundary), count_max).now_or_never();
+    Some(parts.and_then(Result::ok).unwrap_or_default())
 }
 
-/// Returns a parameter of the `Content-Disposition` header.
-fn disposition<'a>(head: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
-    let mut words = head.split(|byte| matches!(byte, b';' | b'\r' | b'\n'));
-    words.find_map(|word| {
-        let (key, value) = word.trim_ascii().split_at_checked(name.len())?;
-        let value = value
-            .strip_prefix(b"=")
-            .filter(|_| key.eq_ignore_ascii_case(name))?;
-        let unquoted = value
-            .strip_prefix(b"\"")
-            .and_then(|it| it.strip_suffix(b"\""));
-        Some(unquoted.unwrap_or(value))
-    })
+async fn read(mut form: Multipart<'_>, count_max: usize) -> multer::Result<Vec<Part>> {
+    let mut parts = Vec::new();
+    while parts.len() < count_max
+        && let Some(mut field) = form.next_field().await?
+    {
+        let name = field.name().unwrap_or_default().to_owned();
+        let is_file = name == "file" || field.file_name().is_some();
+        // The content normally is one chunk, which shares the parser's buffer.
+        let mut content = field.chunk().await?.unwrap_or_default();
+        while let Some(chunk) = field.chunk().await? {
+            content = [content, chunk].concat().into();
+        }
+        parts.push(Part {
+            name,
+            is_file,
+            content,
+        });
+    }
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -62,7 +66,7 @@ mod tests {
         let parameters = Parameters::new(Some("import=true"), FORM);
         let values = ["import", "policy", "tenant", "file"].map(|name| parameters.get(name));
         assert_eq!(values, ["true", "SKIP", "", ""]);
-        assert_eq!(uploaded_file(FORM), Some(&b"PK\r\n&tenant=x&\0"[..]));
+        assert_eq!(uploaded_file(FORM).unwrap(), b"PK\r\n&tenant=x&\0"[..]);
     }
 
     #[test]
@@ -73,6 +77,16 @@ mod tests {
     }
 
     #[test]
+    fn a_form_with_a_malformed_part_has_no_file() {
+        let form = [
+            &FORM[..FORM.len() - 4],
+            b"\r\nnot a header\r\n\r\nprod\r\n--x-y--",
+        ]
+        .concat();
+        assert_eq!(uploaded_file(&form), None);
+    }
+
+    #[test]
     fn the_number_of_parameters_is_limited() {
         for (count, is_accepted) in [(10_000, true), (10_001, false)] {
             let form = vec!["a=1"; count].join("&");
@@ -80,7 +94,7 @@ mod tests {
                 Parameters::check_count(form.as_bytes()).is_ok(),
                 is_accepted
             );
-            let form = "--x\r\n\r\n\r\n".repeat(count) + "--x--";
+            let form = "--x\r\nA: b\r\n\r\n\r\n".repeat(count) + "--x--";
             assert_eq!(
                 Parameters::check_count(form.as_bytes()).is_ok(),
                 is_accepted

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
+
 use crate::multipart;
 
 /// Maximum number of parameters in a body.
@@ -20,9 +22,9 @@ impl Parameters {
     /// A server calls [`check_count`](Self::check_count) first.
     pub fn new(query: Option<&str>, body: &[u8]) -> Self {
         let mut all: HashMap<_, _> = url_encoded(query.unwrap_or_default().as_bytes()).collect();
-        if let Some(parts) = multipart::parts(body) {
-            let fields = parts.filter(|part| !part.is_file);
-            all.extend(fields.map(|part| (text(part.name.to_vec()), text(part.content.to_vec()))));
+        if let Some(parts) = multipart::parts(body, PARAMETERS_MAX) {
+            let fields = parts.into_iter().filter(|part| !part.is_file);
+            all.extend(fields.map(|part| (part.name, text(part.content.to_vec()))));
         } else {
             all.extend(url_encoded(body));
         }
@@ -33,8 +35,8 @@ impl Parameters {
     /// # Errors
     /// The body has too many parameters.
     pub fn check_count(body: &[u8]) -> Result<(), TooManyParameters> {
-        let has_too_many = match multipart::parts(body) {
-            Some(mut parts) => parts.nth(PARAMETERS_MAX).is_some(),
+        let has_too_many = match multipart::parts(body, PARAMETERS_MAX + 1) {
+            Some(parts) => parts.len() > PARAMETERS_MAX,
             None => memchr::memchr_iter(b'&', body)
                 .nth(PARAMETERS_MAX - 1)
                 .is_some(),
@@ -59,8 +61,9 @@ impl Parameters {
 }
 
 /// Returns the content of the part `file` of a multipart form.
-pub fn uploaded_file(body: &[u8]) -> Option<&[u8]> {
-    let file = multipart::parts(body)?.find(|part| part.name == b"file");
+pub fn uploaded_file(body: &[u8]) -> Option<Bytes> {
+    let parts = multipart::parts(body, PARAMETERS_MAX)?;
+    let file = parts.into_iter().find(|part| part.name == "file");
     file.map(|part| part.content)
 }
 

@@ -4,11 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use diwan_runtime::NodeTls;
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
 
 use super::config::{ConfigError, Tls};
 use super::security::node_tls;
@@ -112,66 +108,32 @@ fn days_until(end: i64) -> f64 {
 
 /// When the first certificate in a PEM file ends, in seconds since 1970. None if there is none.
 pub(super) fn end_of(path: &Path) -> Option<i64> {
-    let pem = std::fs::read_to_string(path).ok()?;
-    let (_, rest) = pem.split_once("-----BEGIN CERTIFICATE-----")?;
-    let (body, _) = rest.split_once("-----END CERTIFICATE-----")?;
-    let body: String = body.split_whitespace().collect();
-    not_after(&STANDARD.decode(body).ok()?)
+    let blocks = pem::parse_many(std::fs::read(path).ok()?).ok()?;
+    let certificate = blocks.iter().find(|block| block.tag() == "CERTIFICATE")?;
+    not_after(certificate.contents())
 }
 
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERAL_TIME: u8 = 0x18;
-
-/// The next element of DER: its tag, its content, and what follows.
-fn element(data: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, length], rest) = data.split_first_chunk::<2>()?;
-    let (length, rest) = match length {
-        short @ ..0x80 => (usize::from(short), rest),
-        long => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(long & 0x7f))?;
-            let fits = (1..=4).contains(&bytes.len());
-            let length = bytes
-                .iter()
-                .fold(0, |all, byte| all << 8 | usize::from(*byte));
-            (fits.then_some(length)?, rest)
-        }
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
-}
-
-/// Seconds since 1970. (RFC 5280, 4.1)
+/// Returns the end of a certificate's validity in seconds since 1970 (RFC 5280, 4.1).
 fn not_after(der: &[u8]) -> Option<i64> {
-    let (SEQUENCE, certificate, _) = element(der)? else {
-        return None;
+    let elements = |der: &[u8]| {
+        yasna::parse_der(der, |sequence| {
+            sequence.collect_sequence_of(|it| it.read_der())
+        })
+        .ok()
     };
-    let (SEQUENCE, mut rest, _) = element(certificate)? else {
-        return None;
-    };
-    if let (VERSION, _, after) = element(rest)? {
-        rest = after;
-    }
-    // Serial number, algorithm, issuer.
-    for _ in 0..3 {
-        rest = element(rest)?.2;
-    }
-    let (SEQUENCE, validity, _) = element(rest)? else {
-        return None;
-    };
-    let (tag, text, _) = element(element(validity)?.2)?;
-    let text = std::str::from_utf8(text).ok()?;
-    let text = match tag {
-        UTC_TIME => {
-            let year: u8 = text.get(..2)?.parse().ok()?;
-            format!("{}{text}", if year < 50 { "20" } else { "19" })
+    let fields = elements(elements(der)?.first()?)?;
+    // The optional version, serial number, algorithm and issuer precede the validity.
+    let first = yasna::parse_der(fields.first()?, |it| it.read_tagged_der()).ok()?;
+    let has_version = first.tag() == yasna::Tag::context(0);
+    let validity = elements(fields.get(3 + usize::from(has_version))?)?;
+    let end = yasna::parse_der(validity.get(1)?, |time| {
+        if time.lookahead_tag()? == yasna::tags::TAG_UTCTIME {
+            Ok(time.read_utctime()?.datetime().unix_timestamp())
+        } else {
+            Ok(time.read_generalized_time()?.datetime().unix_timestamp())
         }
-        GENERAL_TIME => text.to_owned(),
-        _ => return None,
-    };
-    let time = DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
-    Some(TimeZone::UTC.to_timestamp(time).ok()?.as_second())
+    });
+    end.ok()
 }
 
 #[cfg(test)]

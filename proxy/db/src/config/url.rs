@@ -68,8 +68,7 @@ pub(super) fn server_key_of(url: &str) -> Result<ServerKey, String> {
     match option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
             let pem = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-            let key = PublicKey::read(&pem);
-            let key = key.ok_or_else(|| format!("{path}: no PEM with an RSA `PUBLIC KEY`"))?;
+            let key = PublicKey::read(&pem).map_err(|error| format!("{path}: {error}"))?;
             Ok(ServerKey::Known(key))
         }
         None if option(url, "allowPublicKeyRetrieval") == Some("true") => Ok(ServerKey::Asked),

@@ -150,7 +150,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 }
             },
             Reply::More(pem) if std::mem::take(&mut is_key_asked) => {
-                let key = PublicKey::read(&pem).ok_or_else(|| refused("its public key is none"))?;
+                let key = PublicKey::read(&pem)
+                    .map_err(|error| refused(&format!("its public key is unusable: {error}")))?;
                 server.write(&encrypted(source, &key, &salt)?).await?;
             }
             Reply::More(_) => return Err(refused("it asks for something that is not known")),
@@ -194,10 +195,13 @@ mod tests {
     #[tokio::test]
     async fn a_password_leaves_encrypted_or_not_at_all() {
         let pem = b"-----BEGIN PUBLIC KEY-----
-MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQDm6Sqy09dJEGbtgD4frIYrjTv0
-8OidTEgddR7/33g6YIgGBi0xdWMKsb/XaA2ZNT9u1gDTKz32UFEVM3BTYEDW1bWk
-9B9HnJGDqMHJoAaI4Ugzz088TuV2a9RD9gVwreqavwiT+mmuUxu0cd9pulKMM3L2
-y76ftXCi/MdIjsvfKQIDAQAB
+MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEA7kloIN6hszaIHxnJ3KFh
+xzG43x30xzTtf9AklZKu2g4KarRweifnna6eXBoHUcqz4mzmvlU3YTCu0MnvWk4v
+Qttc1XZTHqOLzOVjzagEAN4rzlOpvuqGoALH0nGPe4B+VPaFxm2YVpIlYeaj4nY1
+S4f1iNckI2mQSNQ27zsS5OJOGDNB9i+KCe+qDb5+38U4m2pvZqBPrsGGE7RWzlZr
+/D0OEm/gW0+Kb0Ygof7GPeil8DGBbUDkUFcU9tZApYSgAe0WAM9iciwXKKA8sXlc
+Y8W2VrSGMqMXGLxrIabolyFX69LtZQWUxMh92vy3gOcwjBwhiSGjKTnz+k9P7cED
+OQIDAQAB
 -----END PUBLIC KEY-----
 ";
         let key = PublicKey::read(pem).unwrap();
@@ -237,7 +241,7 @@ y76ftXCi/MdIjsvfKQIDAQAB
             }
             assert_eq!(entered.unwrap()[0], 0);
             let heard = served.await.unwrap();
-            assert_eq!((heard.len(), heard[packets - 1].len()), (packets, 128));
+            assert_eq!((heard.len(), heard[packets - 1].len()), (packets, 256));
         }
     }
 }

@@ -1,5 +1,7 @@
 use std::net::IpAddr;
 
+use ipnet::{IpNet, Ipv6Net};
+
 use super::{Filter, Phase, Verdict};
 use crate::config::Section;
 use crate::failure::{Cause, Failure};
@@ -15,39 +17,25 @@ pub(super) struct IpAccess {
     rules: Vec<(bool, Vec<Network>)>,
 }
 
-/// An address and how many of its bits count.
+/// A network in the IPv6 address space, where IPv4 addresses have their mapped form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Network {
-    bits: u128,
-    length: u32,
-}
+struct Network(Ipv6Net);
 
 impl Network {
     fn read(text: &str) -> Option<Self> {
-        let (address, length) = match text.split_once('/') {
-            Some((address, length)) => (address, Some(length.parse::<u32>().ok()?)),
-            None => (text, None),
-        };
-        let address: IpAddr = address.parse().ok()?;
-        let own = if address.is_ipv4() { 32 } else { 128 };
-        let length = length.unwrap_or(own);
-        (length <= own).then(|| Self {
-            bits: bits(address),
-            length: 128 - own + length,
-        })
+        let address = || text.parse::<IpAddr>().ok().map(IpNet::from);
+        match text.parse().ok().or_else(address)? {
+            IpNet::V4(net) => Ipv6Net::new(net.addr().to_ipv6_mapped(), net.prefix_len() + 96).ok(),
+            IpNet::V6(net) => Some(net),
+        }
+        .map(Self)
     }
 
     fn contains(self, address: IpAddr) -> bool {
-        let differs = self.bits ^ bits(address);
-        self.length == 0 || differs.leading_zeros() >= self.length
-    }
-}
-
-/// Of IPv4 in the form that IPv6 has for it.
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => address.to_bits(),
+        match address {
+            IpAddr::V4(address) => self.0.contains(&address.to_ipv6_mapped()),
+            IpAddr::V6(address) => self.0.contains(&address),
+        }
     }
 }
 
@@ -127,6 +115,8 @@ mod tests {
             ("127.0.0.9", "127.0.0.8", false),
             ("2001:db8::/32", "2001:db8:1::", true),
             ("::/0", "2001:db8::1", true),
+            ("::/0", "192.0.2.1", true),
+            ("10.1.0.0/16", "::ffff:10.1.0.1", true),
         ];
         for (network, address, expected) in cases {
             let found = Network::read(network)

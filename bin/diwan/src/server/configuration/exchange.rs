@@ -116,7 +116,10 @@ async fn export(
             "attachment;filename=nacos_config_export.zip",
         ),
     ];
-    Ok((StatusCode::OK, headers, Body::from(transfer::write(&items))).into_response())
+    Ok(match transfer::write(&items) {
+        Ok(file) => (StatusCode::OK, headers, Body::from(file)).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    })
 }
 
 async fn import(
@@ -138,12 +141,12 @@ async fn import(
     };
     let file = uploaded_file(body);
     let file = file.ok_or_else(|| bad("there is no file in the request".to_owned()))?;
-    // The body's reservation covers entries of up to three times its size. Entries are in memory
-    // once, whereas a reservation is four times the size that is passed.
-    let size = transfer::unpacked_size(file, CONTENT_BYTES_MAX).map_err(bad)?;
-    let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(3 * body.len()) / 4);
+    // The body's reservation covers the body, the file's copy, and entries of up to twice its size.
+    // Entries are in memory once, whereas a reservation is four times the size that is passed.
+    let size = transfer::unpacked_size(&file, CONTENT_BYTES_MAX).map_err(bad)?;
+    let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * body.len()) / 4);
     let _reservation = reservation.map_err(|error| Failure::new(Code::Unavailable, error))?;
-    let entries = transfer::read(file, CONTENT_BYTES_MAX).map_err(bad)?;
+    let entries = transfer::read(&file, CONTENT_BYTES_MAX).map_err(bad)?;
     let mut publishes = Vec::new();
     for Entry {
         group,

@@ -350,7 +350,8 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
             {
                 whole.push(fetch(Method::GET, &path(&cell(&item["name"])), None)?);
             }
-            std::fs::write(file, transfer::write(&whole))
+            let archive = transfer::write(&whole).map_err(|error| error.to_string())?;
+            std::fs::write(file, archive)
                 .map_err(|error| format!("{}: {error}", file.display()))?;
             match arguments.node.json {
                 true => println!("{}", json!({ "written": whole.len() })),

@@ -130,7 +130,7 @@ fn scalar(text: &str) -> String {
 }
 
 /// Writes the configurations that a node has told, each with its live value.
-pub(in super::super) fn write(items: &[Value]) -> Vec<u8> {
+pub(in super::super) fn write(items: &[Value]) -> Result<Vec<u8>, rawzip::Error> {
     let mut files = Vec::new();
     let mut metadata = String::from("metadata:\n");
     for item in items {
@@ -180,7 +180,7 @@ mod tests {
     fn a_file_comes_back_with_all_that_was_said() {
         let about = json!({ "type": "yaml", "description": "it's: \"new\"", "application": "", "tags": "a,b" });
         let item = json!({ "group": "g", "data_id": "limits.yaml", "live": { "content": "a: 1\n", "about": about } });
-        let read = read(&write(&[item]), BYTES_MAX).unwrap();
+        let read = read(&write(&[item]).unwrap(), BYTES_MAX).unwrap();
         let value = json!({ "content": "a: 1\n", "type": "yaml", "description": "it's: \"new\"", "application": "", "tags": "a,b" });
         assert_eq!(
             read,
@@ -194,12 +194,17 @@ mod tests {
 
     #[test]
     fn what_is_no_configuration_is_named() {
-        let file = |name: &str| read(&zip::write(&[(name.to_owned(), b"x".to_vec())]), BYTES_MAX);
+        let file = |name: &str| {
+            read(
+                &zip::write(&[(name.to_owned(), b"x".to_vec())]).unwrap(),
+                BYTES_MAX,
+            )
+        };
         assert!(file("/etc/passwd").unwrap_err().contains("/etc/passwd"));
         assert!(file("alone").unwrap_err().contains("GROUP/DATA-ID"));
         assert_eq!(file("g/a.json").unwrap()[0].value["type"], "json");
         assert!(read(b"PK nothing", BYTES_MAX).is_err());
-        let too_much = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]);
+        let too_much = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]).unwrap();
         assert!(
             read(&too_much, 1)
                 .unwrap_err()
