@@ -490,14 +490,14 @@ fn start_node(
     clock: NodeClock,
     groups: Vec<GroupOptions>,
 ) -> Result<NodeHandle, StartError> {
-    let bypassed_login = security::bypassed_login(&settings);
-    if let Some(login) = &bypassed_login {
+    let members_only = security::bypasses_login(&settings);
+    if members_only {
         tracing::warn!(
-            "{login} is set, but the node port has neither a token nor mutual TLS. It serves only loopback, members and raft.jraft addresses, and any process on those hosts can bypass the login. Set cluster.token_file"
+            "a login is configured, but the node port has neither a token nor mutual TLS. It serves only loopback, members and raft.jraft addresses, and any process on those hosts can bypass the login. Set cluster.token_file"
         );
     }
     let mut options = NodeOptions::new(settings.node, settings.data);
-    options.members_only = bypassed_login.is_some();
+    options.members_only = members_only;
     options.listen = settings.listen;
     options.clock = clock;
     options.token = settings.security.token;

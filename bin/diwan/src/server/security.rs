@@ -7,9 +7,9 @@ use std::path::Path;
 
 use diwan_auth::{PasswordFile, RegistryKeys};
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
-use toml::Value;
 
 use super::config::{Cluster, ConfigError, Settings, Tls};
+use super::login;
 
 /// What proves that a node belongs to its cluster.
 #[derive(Debug, Default)]
@@ -31,38 +31,17 @@ impl Security {
     }
 }
 
-/// The settings that make clients log in, as table and key.
-const LOGINS: [(&str, &str); 11] = [
-    ("config", "login"),
-    ("saga", "login"),
-    ("saga", "users_file"),
-    ("tx", "login"),
-    ("tx", "users_file"),
-    ("job", "login"),
-    ("job", "access_token"),
-    ("mq", "login"),
-    ("mq", "users_file"),
-    ("registry", "access_keys_file"),
-    ("console", "listen"),
-];
-
-/// Returns the name of a configured login that the node port would bypass, because that port
-/// authenticates its peers neither by a token nor by their certificates.
-pub(super) fn bypassed_login(settings: &Settings) -> Option<String> {
+/// Returns true if the node port would bypass a configured login, because that port authenticates
+/// its peers neither by a token nor by their certificates.
+pub(super) fn bypasses_login(settings: &Settings) -> bool {
     let has_mutual_tls = settings.security.tls.is_some() && settings.tls.require_client_certificate;
-    if settings.security.token.is_some() || has_mutual_tls {
-        return None;
-    }
-    let is_set = |(table, key): &&(&str, &str)| match settings
+    let job_token = settings
         .table
-        .get(*table)
-        .and_then(|table| table.get(key))
-    {
-        None | Some(Value::Boolean(false)) => false,
-        Some(value) => value.as_str() != Some(""),
-    };
-    let (table, key) = LOGINS.iter().find(is_set)?;
-    Some(format!("{table}.{key}"))
+        .get("job")
+        .and_then(|job| job.get("access_token"));
+    let has_job_token = job_token.is_some_and(|token| token.as_str() != Some(""));
+    let has_login = login::is_configured(settings) || has_job_token;
+    has_login && settings.security.token.is_none() && !has_mutual_tls
 }
 
 fn token(path: &Path) -> Result<ClusterToken, ConfigError> {
