@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{diwan, free_address, said};
+use crate::support::{diwan, free_address, http, said};
 use crate::whole_node::{PATIENCE as TIMEOUT, Server, free_host};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -356,6 +356,25 @@ async fn an_optional_client_certificate_must_still_be_valid() {
             );
         }
     }
+}
+
+#[test]
+fn a_node_with_a_tls_only_otlp_port_reports_its_own_traces_port() {
+    let node = Node::start("[security]\nCERTIFICATE\ntls_only = true");
+    let is_own = |port: &Value| port["key"] == "observe.own_traces";
+    let report = node.server.until_json("/security/v1/ports", |report| {
+        report["ports"].as_array().unwrap().iter().any(is_own)
+    });
+    let mut ports = report["ports"].as_array().unwrap().iter();
+    let address = ports.find(|port| is_own(port)).unwrap()["address"]
+        .as_str()
+        .unwrap();
+    assert!(address.starts_with("127.0.0.1:"), "{address}");
+    let span = r#"{"resourceSpans":[{"scopeSpans":[{"spans":[{"name":"own",
+        "traceId":"0123456789abcdef0123456789abcdef","spanId":"0123456789abcdef"}]}]}]}"#;
+    let headers = "Host: localhost\r\nContent-Type: application/json\r\n";
+    let response = http(address, "POST /v1/traces", headers, span).unwrap();
+    assert_eq!(response.0, 200, "{response:?}");
 }
 
 #[tokio::test]

@@ -214,9 +214,10 @@ fn check_port_names(setting: &str, names: &[String]) -> Result<(), ConfigError> 
 
 /// Roles can share a socket, but a socket has only one policy.
 fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigError> {
+    let can_share = |port: &Port| port.kind.is_for_clients() && port.kind.key != "probe.listen";
     let clients = planned
         .iter()
-        .filter(|(port, address)| port.kind.is_for_clients() && address.port() != 0);
+        .filter(|(port, address)| can_share(port) && address.port() != 0);
     for (index, (one, address)) in clients.clone().enumerate() {
         let mut sharing = clients.clone().take(index).filter(|(_, at)| at == address);
         if let Some((other, _)) = sharing.find(|(other, _)| !one.has_same_transport(other)) {
