@@ -36,10 +36,6 @@ pub type Barrier = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + 
 /// Is told when a client has changed what others rely on: from where, who, what, and whether it was done.
 pub type OnChange = Box<dyn Fn(SocketAddr, Option<&str>, &str, bool) + Send + Sync>;
 
-/// Among the extensions of an HTTP request or of its answer: who has logged in to ask, for the audit log.
-#[derive(Clone, Debug)]
-pub struct LoggedIn(pub String);
-
 /// Why a command has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {

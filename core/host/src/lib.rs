@@ -14,8 +14,8 @@ mod wall;
 
 pub use clock::Clock;
 pub use host::{
-    Barrier, Early, Host, LoggedIn, OnChange, OnTaken, Options, Proposal, Proposer, SubmitError,
-    entry_takes, read, start,
+    Barrier, Early, Host, OnChange, OnTaken, Options, Proposal, Proposer, SubmitError, entry_takes,
+    read, start,
 };
 pub use replica::{Leader, Signal, Signals, State};
 pub use service::{Context, Ended, Output, Service};

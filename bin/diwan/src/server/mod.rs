@@ -135,6 +135,8 @@ Examples:
                           then, anywhere: diwan raft add-peer 10.0.0.4:8701 --peers 10.0.0.1:8701
   diwan server --config /etc/diwan.toml
 
+Give all nodes of a cluster the same token: DIWAN__CLUSTER__TOKEN_FILE=/etc/diwan/token (see docs/security.md).
+
 It is a service registry, too, for clients of SOFARegistry on this machine: 127.0.0.1:9600, :9603 and :9615; --no-registry
 if it is not to be one (see docs/registry.md); and a coordinator of distributed transactions for Seata's clients at
 127.0.0.1:8091, unless --no-tx (see docs/tx.md).

@@ -7,47 +7,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use diwan_auth::{AuthError, QueueKey};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key, verify};
 
 use super::signed_date;
 
-/// What somebody may want to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
-    /// Send to a topic.
-    Send,
-    /// Consume a topic.
-    Consume,
-    /// Belong to a group of consumers.
-    Group,
-    /// Make, change and delete topics and groups, and look at all of them.
-    Admin,
-}
-
-/// Somebody with a secret.
-#[derive(Debug)]
-pub struct User {
-    secret: Key,
-    /// What, and where; a name may end with a star.
-    rights: Vec<(Right, String)>,
-}
-
-impl User {
-    /// Whether it may do this with a topic or a group of that name.
-    pub(super) fn may(&self, right: Right, name: &str) -> bool {
-        self.rights.iter().any(|(its, pattern)| {
-            let fits = match pattern.strip_suffix('*') {
-                Some(begin) => name.starts_with(begin),
-                None => name == pattern,
-            };
-            fits && (*its == right || *its == Right::Admin)
-        })
-    }
-}
-
-type Known = HashMap<String, Arc<User>>;
+type Known = HashMap<String, Arc<QueueKey>>;
 
 /// All who may do something, by their access keys. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -115,31 +81,11 @@ impl Users {
     }
 
     fn read(lines: impl IntoIterator<Item = (String, String)>) -> Result<Known, String> {
-        let mut users = HashMap::new();
-        for (name, rest) in lines {
-            let mut words = rest.split_whitespace();
-            let secret = words.next().unwrap_or_default();
-            let rights = words.map(|word| match word.split_once(':') {
-                None if word == "admin" => Ok((Right::Admin, "*".to_owned())),
-                Some(("send", pattern)) => Ok((Right::Send, pattern.to_owned())),
-                Some(("consume", pattern)) => Ok((Right::Consume, pattern.to_owned())),
-                Some(("group", pattern)) => Ok((Right::Group, pattern.to_owned())),
-                _ => Err(format!(
-                    "{name}: `{word}` is neither admin nor send:, consume: or group: with a name"
-                )),
-            });
-            let user = User {
-                secret: Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes()),
-                rights: rights.collect::<Result<_, _>>()?,
-            };
-            if user.rights.is_empty() {
-                return Err(format!(
-                    "{name} may do nothing: say `admin`, or send:, consume: and group: with names"
-                ));
-            }
-            users.insert(name, Arc::new(user));
-        }
-        Ok(users)
+        let keys = lines.into_iter().map(|(name, definition)| {
+            let key = QueueKey::parse(&definition).map_err(|error| format!("{name}: {error}"))?;
+            Ok((name, Arc::new(key)))
+        });
+        keys.collect()
     }
 
     /// Whether anybody may do anything, because nobody is known.
@@ -147,28 +93,31 @@ impl Users {
         self.known.is_empty() && self.others.is_none()
     }
 
-    fn verified(
+    fn verified<'a>(
         &self,
         name: &str,
-        content: &[u8],
+        parts: impl IntoIterator<Item = &'a [u8]>,
         signature: &[u8],
-    ) -> Result<Arc<User>, AccessError> {
+    ) -> Result<Arc<QueueKey>, AccessError> {
         let other = || {
             let others = self.others.as_ref()?.read();
             let others = others.unwrap_or_else(PoisonError::into_inner);
             others.get(name).cloned()
         };
         let user = self.known.get(name).cloned().or_else(other);
-        user.filter(|user| verify(&user.secret, content, signature).is_ok())
-            .ok_or_else(|| AccessError::Signature(name.to_owned()))
+        let user = user.filter(|key| key.has_signed(parts, signature));
+        user.ok_or_else(|| {
+            AuthError::InvalidToken.counted();
+            AccessError::Signature(name.chars().take(100).collect())
+        })
     }
 
     /// Who has sent a command: all its fields but the signature are signed, in the order of their names, and its body.
     pub(super) fn of_command<'a>(
         &self,
         fields: impl Iterator<Item = (&'a str, &'a str)>,
-        body: &[u8],
-    ) -> Result<Arc<User>, AccessError> {
+        body: &'a [u8],
+    ) -> Result<Arc<QueueKey>, AccessError> {
         let mut fields: Vec<(&str, &str)> = fields.collect();
         fields.sort_unstable();
         let of = |name: &str| {
@@ -182,9 +131,8 @@ impl Users {
             .ok_or(AccessError::Nobody)?;
         let signature = STANDARD.decode(signature).unwrap_or_default();
         let signed = fields.iter().filter(|(name, _)| *name != "Signature");
-        let mut content: Vec<u8> = signed.flat_map(|(_, value)| value.bytes()).collect();
-        content.extend_from_slice(body);
-        self.verified(name, &content, &signature)
+        let parts = signed.map(|(_, value)| value.as_bytes()).chain([body]);
+        self.verified(name, parts, &signature)
     }
 
     /// Who calls over gRPC: `MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
@@ -193,7 +141,7 @@ impl Users {
         authorization: &str,
         date_time: &str,
         now: Timestamp,
-    ) -> Result<Arc<User>, AccessError> {
+    ) -> Result<Arc<QueueKey>, AccessError> {
         let parts = authorization.split_once(' ').map_or("", |(_, parts)| parts);
         let of = |name: &str| {
             let mut parts = parts
@@ -212,8 +160,9 @@ impl Users {
             u8::from_str_radix(two, 16).unwrap_or(0)
         });
         let signature: Vec<u8> = bytes.collect();
-        let user = self.verified(name, date_time.as_bytes(), &signature)?;
+        let user = self.verified(name, [date_time.as_bytes()], &signature)?;
         if !signed_date::is_recent(date_time, now, self.client_time_zone.as_ref()) {
+            AuthError::ExpiredToken.counted();
             return Err(AccessError::Expired(date_time.chars().take(40).collect()));
         }
         Ok(user)
@@ -222,7 +171,7 @@ impl Users {
 
 #[cfg(test)]
 mod tests {
-    use ring::hmac::sign;
+    use ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key, sign};
 
     use super::*;
 
@@ -236,31 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_by_name() {
-        let users = users();
-        let (ann, root) = (&users.known["ann"], &users.known["root"]);
-        for (right, name, ann_may) in [
-            (Right::Send, "orders-1", true),
-            (Right::Send, "stock", false),
-            (Right::Consume, "orders-1", false),
-            (Right::Group, "billing", true),
-            (Right::Group, "billing2", false),
-            (Right::Admin, "", false),
-        ] {
-            assert_eq!(ann.may(right, name), ann_may, "{right:?} {name}");
-            assert!(root.may(right, name));
-        }
-        for wrong in ["secret", "secret rule:x", "secret send"] {
-            Users::new([("x".to_owned(), wrong.to_owned())]).unwrap_err();
-        }
-    }
-
-    #[test]
     fn others_come_and_go() {
         assert!(Users::default().is_open());
         let users = users().with_others();
         let tag = sign(&Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"new"), b"x");
-        let is_known = || users.verified("bob", b"x", tag.as_ref()).is_ok();
+        let is_known = || users.verified("bob", [&b"x"[..]], tag.as_ref()).is_ok();
         assert!(!is_known());
         let line = |line: &str| [("bob".to_owned(), line.to_owned())];
         users.set_others(line("new consume:orders")).unwrap();

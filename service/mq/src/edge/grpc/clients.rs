@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use diwan_auth::{QueueKey, Right};
 use diwan_rocketmq::proto::{Code, PubSub, Settings, Status};
 use http::HeaderMap;
 use jiff::Timestamp;
@@ -15,7 +16,7 @@ use jiff::Timestamp;
 use super::body::Answer;
 use super::{name_of, status};
 use crate::edge::Messages;
-use crate::edge::access::{AccessError, Right, User};
+use crate::edge::access::AccessError;
 
 /// What was given out over one connection, and stays hidden while its client is heard there.
 ///
@@ -38,7 +39,7 @@ pub(super) struct Client {
     pub(super) lease: Lease,
     pub(super) peer: SocketAddr,
     /// Who it has proved to be; None where nobody has to.
-    pub(super) user: Option<Arc<User>>,
+    pub(super) user: Option<Arc<QueueKey>>,
 }
 
 impl Client {

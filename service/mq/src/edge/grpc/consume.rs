@@ -2,6 +2,7 @@
 
 use std::time::Duration as StdDuration;
 
+use diwan_auth::Right;
 use diwan_rocketmq::check_group;
 use diwan_rocketmq::proto::{
     AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 use super::body::{Answer, INVALID_ARGUMENT};
 use super::clients::Client;
 use super::{RENEWED_MS, convert, name_of, ok, receipt, settings, status};
-use crate::edge::access::Right;
 use crate::edge::filter::Filter;
 use crate::edge::{Messages, take};
 use crate::state::{self, Command, Name, Pop, Receipt};

@@ -1,5 +1,6 @@
 //! Messages that come, and what becomes of their transactions.
 
+use diwan_auth::Right;
 use diwan_rocketmq::key;
 use diwan_rocketmq::proto::{
     Code, EndTransactionRequest, Message, RecallMessageRequest, RecallMessageResponse,
@@ -9,7 +10,6 @@ use diwan_rocketmq::proto::{
 
 use super::clients::Client;
 use super::{convert, name_of, ok, status};
-use crate::edge::access::Right;
 use crate::edge::message::Outgoing;
 use crate::edge::{ChangeError, Messages, delay, route};
 use crate::state::{Command, DeliveryTime, Place, Refusal};

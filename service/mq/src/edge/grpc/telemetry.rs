@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use diwan_auth::Right;
 use diwan_rocketmq::proto::{
     Code, PubSub, ReconnectEndpointsCommand, RecoverOrphanedTransactionCommand, Settings,
     Telemetry, TelemetryCommand,
@@ -12,7 +13,6 @@ use prost::Message as _;
 use super::body::{Answer, INVALID_ARGUMENT, Requests};
 use super::clients::{Client, Session};
 use super::{consume, convert, name_of, ok, settings, status};
-use crate::edge::access::Right;
 use crate::edge::{Delivered, Messages};
 use crate::state::Command;
 

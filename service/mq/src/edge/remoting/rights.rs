@@ -1,10 +1,11 @@
 //! What each command needs.
 
+use diwan_auth::Right;
 use diwan_rocketmq::codes::{request as code, response};
 
 use super::request::{Reply, Request, text_of};
 use crate::edge::Messages;
-use crate::edge::access::{AccessError, Right};
+use crate::edge::access::AccessError;
 
 /// Whether whoever has sent a request may want that.
 pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {

@@ -1,11 +1,11 @@
 //! Messages that wait: for their transaction, for their time, to be consumed again.
 
+use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::{key, sys_flag};
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
-use crate::edge::access::Right;
 use crate::edge::{ChangeError, Messages, delay};
 use crate::state::{Back, Command, Place, Refusal, checksum};
 
