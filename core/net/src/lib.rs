@@ -28,6 +28,7 @@ mod session;
 mod socket;
 mod stats;
 mod stream;
+mod system_roots;
 mod tls;
 mod workers;
 

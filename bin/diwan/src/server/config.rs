@@ -212,6 +212,21 @@ section! { Console {
     listen: Option<SocketAddr> = None,
     certificate: Option<PathBuf> = None,
     key: Option<PathBuf> = None,
+    oidc: ConsoleOidc = ConsoleOidc::default(),
+} }
+
+section! { ConsoleOidc {
+    issuer: Option<String> = None,
+    client_id: Option<String> = None,
+    client_secret_file: Option<PathBuf> = None,
+    public_url: Option<String> = None,
+    ca_file: Option<PathBuf> = None,
+    scopes: Vec<String> = vec!["profile".to_owned()],
+    name_claim: String = "preferred_username".to_owned(),
+    groups_claim: String = "groups".to_owned(),
+    admin_groups: Vec<String> = Vec::new(),
+    operator_groups: Vec<String> = Vec::new(),
+    viewer_groups: Vec<String> = Vec::new(),
 } }
 
 section! { Probe {
@@ -281,7 +296,7 @@ section! { Tls {
 } }
 
 /// The tables of the file and their keys, beside those of the roles; the first one is the file itself.
-const TABLES: [(&str, Keys); 13] = [
+const TABLES: [(&str, Keys); 14] = [
     ("", File::KEYS),
     ("log", Log::KEYS),
     ("raft", Raft::KEYS),
@@ -294,6 +309,7 @@ const TABLES: [(&str, Keys); 13] = [
     ("engine", Engine::KEYS),
     ("probe", Probe::KEYS),
     ("console", Console::KEYS),
+    ("console.oidc", ConsoleOidc::KEYS),
     ("security", ClientSecurity::KEYS),
 ];
 
@@ -632,21 +648,37 @@ fn check_group(name: &str) -> Result<(), ConfigError> {
 fn parse(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
     let mut given = BTreeSet::new();
     let document = toml::de::DeTable::parse(text).map_err(malformed)?;
-    for (key, value) in document.get_ref() {
-        check_key(text, "", key)?;
-        if let Some(table) = value.get_ref().as_table()
-            && keys().any(|(table, _)| table == key.get_ref().as_ref())
-        {
-            for inner in table.keys() {
-                check_key(text, key.get_ref(), inner)?;
-                given.insert(format!("{}.{}", key.get_ref(), inner.get_ref()));
-            }
-        } else {
-            given.insert(key.get_ref().to_string());
-        }
-    }
+    check_table(text, "", document.get_ref(), &mut given)?;
     let file = toml::from_str(text).map_err(malformed)?;
     Ok((file, given))
+}
+
+/// Returns the dotted name of a key.
+pub(super) fn full_name(table: &str, key: &str) -> String {
+    match table {
+        "" => key.to_owned(),
+        table => format!("{table}.{key}"),
+    }
+}
+
+/// Checks the keys of a table and of the tables in it, and adds their names to `given`.
+fn check_table(
+    text: &str,
+    table: &str,
+    content: &toml::de::DeTable<'_>,
+    given: &mut BTreeSet<String>,
+) -> Result<(), ConfigError> {
+    for (key, value) in content {
+        check_key(text, table, key)?;
+        let name = full_name(table, key.get_ref());
+        match value.get_ref().as_table() {
+            Some(inner) if tables().any(|(known, _)| known == name) => {
+                check_table(text, &name, inner, given)?;
+            }
+            _ => drop(given.insert(name)),
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a key that nobody reads, and says which one may have been meant.
@@ -660,10 +692,6 @@ fn check_key(
         return Ok(());
     }
     let line = text[..key.span().start].matches('\n').count() + 1;
-    let full = |table: &str, key: &str| match table {
-        "" => key.to_owned(),
-        table => format!("{table}.{key}"),
-    };
     // A key in the wrong table is nearer than another key in the right one.
     let nearest = keys().min_by_key(|(its_table, key)| {
         (strsim::damerau_levenshtein(key, name), *its_table != table)
@@ -671,8 +699,8 @@ fn check_key(
     let (its_table, nearest) = nearest.unwrap_or_default();
     Err(ConfigError(format!(
         "line {line}: unknown key `{}`; did you mean `{}`?",
-        full(table, name),
-        full(its_table, nearest)
+        full_name(table, name),
+        full_name(its_table, nearest)
     )))
 }
 

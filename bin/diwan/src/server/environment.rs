@@ -3,17 +3,13 @@
 
 use toml::{Table, Value};
 
-use super::config::{ConfigError, keys, malformed, tables};
+use super::config::{ConfigError, full_name, keys, malformed, tables};
 
 const PREFIX: &str = "DIWAN__";
 
 /// The variable that is a key.
 pub(super) fn variable_of(table: &str, key: &str) -> String {
-    let table = match table {
-        "" => String::new(),
-        table => format!("{table}__"),
-    };
-    format!("{PREFIX}{table}{key}").to_uppercase()
+    format!("{PREFIX}{}", full_name(table, key).replace('.', "__")).to_uppercase()
 }
 
 /// A value as it is written in a file. A text needs no quotes, even if it looks like a number, and a list no brackets. Keys without a default are texts.
@@ -47,8 +43,8 @@ pub(super) fn merge(
         let Some(name) = variable.strip_prefix(PREFIX) else {
             continue;
         };
-        let name = name.to_ascii_lowercase();
-        let (table, key) = name.split_once("__").unwrap_or(("", &name));
+        let name = name.to_ascii_lowercase().replace("__", ".");
+        let (table, key) = name.rsplit_once('.').unwrap_or(("", &name));
         if !keys().any(|known| known == (table, key)) {
             return Err(ConfigError(format!("{variable}: there is no such key")));
         }
@@ -56,18 +52,16 @@ pub(super) fn merge(
             Some(all) => all,
             None => merged.insert(toml::from_str(text).map_err(malformed)?),
         };
-        let of_table = match table {
-            "" => all,
-            table => {
-                let inner = all.entry(table).or_insert_with(|| Table::new().into());
-                let wrong = || ConfigError(format!("{table}: this is no table"));
-                inner.as_table_mut().ok_or_else(wrong)?
-            }
-        };
+        let mut of_table = all;
+        for part in table.split_terminator('.') {
+            let inner = of_table.entry(part).or_insert_with(|| Table::new().into());
+            let wrong = || ConfigError(format!("{table}: this is no table"));
+            of_table = inner.as_table_mut().ok_or_else(wrong)?;
+        }
         let defaults =
             |name: &str| Some((tables().find(|(table, _)| *table == name)?.1.defaults)());
         // A whole table may be given, too.
-        let whole = defaults(key).filter(|_| table.is_empty()).map(Value::Table);
+        let whole = defaults(&name).map(Value::Table);
         let default = whole.or_else(|| defaults(table)?.remove(key));
         of_table.insert(key.to_owned(), value(&text_of, default.as_ref()));
     }

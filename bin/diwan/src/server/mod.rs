@@ -27,6 +27,7 @@ mod meta;
 mod metrics;
 mod mq;
 mod observe;
+mod oidc;
 pub(crate) mod ports;
 mod probe;
 mod quota;

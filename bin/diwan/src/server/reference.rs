@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use toml::{Table, Value};
 
 use super::ROLES;
-use super::config::{ConfigError, ServerArguments, Settings, tables};
+use super::config::{ConfigError, ServerArguments, Settings, full_name, tables};
 use super::environment::variable_of;
 
 /// Keys by table. Of a port it says who connects there.
-const MEANINGS: [(&str, &[(&str, &str)]); 22] = [
+const MEANINGS: [(&str, &[(&str, &str)]); 23] = [
     (
         "",
         &[
@@ -204,6 +204,43 @@ const MEANINGS: [(&str, &[(&str, &str)]); 22] = [
                 "its certificate chain, PEM; that of the table `security` or `tls` if left out",
             ),
             ("key", "its key"),
+        ],
+    ),
+    (
+        "console.oidc",
+        &[
+            (
+                "issuer",
+                "URL of the OpenID Connect provider; single sign-on is off if left out",
+            ),
+            ("client_id", "the console's client ID at the provider"),
+            (
+                "client_secret_file",
+                "file with the client secret; a public client has none",
+            ),
+            (
+                "public_url",
+                "the console's address in users' browsers, such as https://diwan.example.com",
+            ),
+            (
+                "ca_file",
+                "authorities of the provider's certificate, PEM; the system's if left out",
+            ),
+            ("scopes", "scopes to request in addition to openid"),
+            (
+                "name_claim",
+                "claim with the user's name; sub is used if it is missing",
+            ),
+            (
+                "groups_claim",
+                "claim with the user's groups; dots select a nested claim",
+            ),
+            ("admin_groups", "groups whose members get the role admin"),
+            (
+                "operator_groups",
+                "groups whose members get the role operator",
+            ),
+            ("viewer_groups", "groups whose members get the role viewer"),
         ],
     ),
     (
@@ -485,7 +522,7 @@ fn own_keys() -> impl Iterator<Item = (&'static str, Vec<&'static str>, Table)> 
     let names: BTreeSet<&str> = tables().map(|(table, _)| table).collect();
     tables().map(move |(table, keys)| {
         let own = keys.names.iter().copied();
-        let own = own.filter(|key| !table.is_empty() || !names.contains(key));
+        let own = own.filter(|key| !names.contains(&*full_name(table, key)));
         (table, own.collect(), (keys.defaults)())
     })
 }
@@ -534,13 +571,11 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
     for (table, keys, defaults) in own_keys() {
         let role = settings.roles.iter().find(|(role, _)| role.name == table);
         for key in keys {
-            let full = match table {
-                "" => key.to_owned(),
-                table => format!("{table}.{key}"),
-            };
-            let of = |all: &Table| match table {
-                "" => all.get(key).cloned(),
-                table => all.get(table)?.as_table()?.get(key).cloned(),
+            let full = full_name(table, key);
+            let of = |all: &Table| {
+                let mut path = table.split_terminator('.');
+                let inner = path.try_fold(all, |outer, name| outer.get(name)?.as_table());
+                inner?.get(key).cloned()
             };
             let by_command_line = match &*full {
                 "data" => given(arguments.data.is_some(), "--data", settings.data.display()),
@@ -661,11 +696,11 @@ mod tests {
         let read = |text: &str| {
             toml::from_str::<Table>(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
         };
-        assert!(
-            read(&printed)
-                .values()
-                .all(|table| table.as_table().is_some_and(Table::is_empty))
-        );
+        fn has_only_tables(table: &Table) -> bool {
+            let mut values = table.values();
+            values.all(|value| value.as_table().is_some_and(has_only_tables))
+        }
+        assert!(has_only_tables(&read(&printed)));
         let set: String = printed
             .lines()
             .filter(|line| !line.starts_with("# ") && !line.ends_with(" = "))

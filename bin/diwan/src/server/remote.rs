@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
 use diwan_meter::{Counter, Gauge, Named};
 use diwan_net::admission::AdmittedStream;
@@ -24,6 +25,7 @@ use super::access::reject_foreign_pages;
 use super::admin::{self, Admin, error};
 use super::config::{ConfigError, Console, Tls};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
+use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::{ServeError, certificate, console, io as failed};
 use crate::listener::{serve_connection, with_body_rules};
 
@@ -44,6 +46,7 @@ pub(super) struct Port {
     pub(super) at: SocketAddr,
     files: [PathBuf; 2],
     tls: ServerTls,
+    oidc: Option<Oidc>,
 }
 
 fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
@@ -62,7 +65,11 @@ fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
 
 impl Port {
     pub(super) fn read(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
+        let oidc = Oidc::read(&table.oidc)?;
         let Some(at) = table.listen else {
+            if oidc.is_some() {
+                return Err(ConfigError("console.oidc needs console.listen".to_owned()));
+            }
             return Ok(None);
         };
         let wrong = |what: &str| ConfigError(format!("console.listen = {at}: {what}"));
@@ -75,7 +82,12 @@ impl Port {
         })?;
         let files = [chain, key];
         let tls = load(&files)?;
-        Ok(Some(Self { at, files, tls }))
+        Ok(Some(Self {
+            at,
+            files,
+            tls,
+            oidc,
+        }))
     }
 
     pub(super) async fn bind(self) -> Result<Encrypted, ServeError> {
@@ -89,7 +101,11 @@ impl Port {
             Ok(())
         }));
         tokio::spawn(encrypt(listener, self.tls, ready));
-        Ok(Encrypted { local, connections })
+        Ok(Encrypted {
+            local,
+            connections,
+            oidc: self.oidc,
+        })
     }
 }
 
@@ -132,13 +148,17 @@ async fn encrypt(
 pub(super) struct Encrypted {
     local: SocketAddr,
     connections: mpsc::Receiver<(TlsStream<AdmittedStream>, SocketAddr)>,
+    oidc: Option<Oidc>,
 }
 
 /// Serves until the process ends.
 pub(super) async fn serve(mut listener: Encrypted, admin: Admin) {
     tracing::info!(listen = %listener.local, "console for other machines");
-    tokio::spawn(warn_without_users(admin.users.clone()));
-    let login = middleware::from_fn_with_state(admin.clone(), logged_in);
+    let oidc = listener.oidc.take().map(Arc::new);
+    if oidc.is_none() {
+        tokio::spawn(warn_without_users(admin.users.clone()));
+    }
+    let login = middleware::from_fn_with_state((admin.clone(), oidc), logged_in);
     let own_pages = BrowserPolicy {
         serves_pages: true,
         loopback_only: false,
@@ -165,17 +185,21 @@ async fn warn_without_users(users: Authenticator) {
 }
 
 fn token(headers: &HeaderMap) -> Option<&str> {
+    bearer_token(headers).or_else(|| cookie_value(headers, COOKIE))
+}
+
+fn cookie_value<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
     // HTTP/2 may send each cookie in a header of its own.
     let lines = headers.get_all(header::COOKIE).into_iter();
     let cookies = lines
         .filter_map(|line| line.to_str().ok())
         .flat_map(|line| line.split("; "));
     let mut cookies = cookies.filter_map(|cookie| cookie.split_once('='));
-    bearer_token(headers).or_else(|| Some(cookies.find(|(name, _)| *name == COOKIE)?.1))
+    Some(cookies.find(|(name, _)| *name == wanted)?.1)
 }
 
 async fn logged_in(
-    State(admin): State<Admin>,
+    State((admin, oidc)): State<(Admin, Option<Arc<Oidc>>)>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     mut request: Request,
     next: Next,
@@ -187,7 +211,15 @@ async fn logged_in(
     let users = &admin.users;
     let token = token(request.headers()).unwrap_or_default();
     match (request.method(), request.uri().path()) {
-        (&Method::GET, "/login") => return page(request.uri().query() == Some("wrong")),
+        (&Method::GET, "/login") => {
+            let is_wrong = request.uri().query() == Some("wrong");
+            let alert = is_wrong.then_some("Name or password is wrong, or this user has no role.");
+            return page(alert, oidc.as_deref());
+        }
+        (&Method::GET, "/login/oidc") => return start_oidc(oidc.as_deref(), remote).await,
+        (&Method::GET, "/login/oidc/callback") => {
+            return finish_oidc(oidc.as_deref(), users, remote, request).await;
+        }
         (&Method::POST, "/login") => return log_in(users, remote, request).await,
         (&Method::GET, "/console.css") => return console::style(),
         (&Method::POST, "/logout") => return log_out(users, token).await,
@@ -265,6 +297,46 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
     }
 }
 
+fn oidc_is_off() -> Response {
+    error(StatusCode::NOT_FOUND, "console.oidc is not set", json!({}))
+}
+
+fn oidc_failed(oidc: &Oidc, error: &LoginError, remote: SocketAddr) -> Response {
+    let alert = format!("Login failed: {}.", error.report(remote));
+    (error.status(), page(Some(&alert), Some(oidc))).into_response()
+}
+
+async fn start_oidc(oidc: Option<&Oidc>, remote: SocketAddr) -> Response {
+    let Some(oidc) = oidc else {
+        return oidc_is_off();
+    };
+    let started = oidc.start().await;
+    started.unwrap_or_else(|error| oidc_failed(oidc, &error, remote))
+}
+
+async fn finish_oidc(
+    oidc: Option<&Oidc>,
+    users: &Authenticator,
+    remote: SocketAddr,
+    request: Request,
+) -> Response {
+    let Some(oidc) = oidc else {
+        return oidc_is_off();
+    };
+    let (head, _) = request.into_parts();
+    let secret = cookie_value(&head.headers, FLOW_COOKIE);
+    match oidc.finish(&head.uri, secret, users, remote).await {
+        Ok(token) => {
+            let cookies = [cookie(&token, TOKEN_SECONDS), Oidc::expired_cookie()];
+            let cookies = AppendHeaders(cookies.map(|cookie| (header::SET_COOKIE, cookie)));
+            // A redirect would continue the provider's cross-site navigation, and the browser would
+            // withhold the `SameSite=Strict` cookie. A page starts a new navigation.
+            (cookies, html(include_str!("logged_in.html").to_owned())).into_response()
+        }
+        Err(error) => oidc_failed(oidc, &error, remote),
+    }
+}
+
 fn cookie(token: &str, seconds: u64) -> String {
     format!("{COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict")
 }
@@ -278,13 +350,25 @@ fn with_cookie(token: &str, seconds: u64, to: &str) -> Response {
         .into_response()
 }
 
-fn page(is_wrong: bool) -> Response {
+fn escape(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('"', "&quot;");
+    text.replace('<', "&lt;").replace('>', "&gt;")
+}
+
+fn page(alert: Option<&str>, oidc: Option<&Oidc>) -> Response {
+    let alert = alert.map(|alert| format!("<p role=\"alert\">{}</p>", escape(alert)));
+    let link = oidc.map(|oidc| {
+        let url = escape(&oidc.start_url());
+        format!("<p><a href=\"{url}\">Log in with SSO</a></p>")
+    });
+    let text = include_str!("login.html")
+        .replace("<!-- alert -->", &alert.unwrap_or_default())
+        .replace("<!-- sso -->", &link.unwrap_or_default());
+    html(text)
+}
+
+fn html(text: String) -> Response {
     let policy = console::POLICY.replace("form-action 'none'", "form-action 'self'");
-    let alert = match is_wrong {
-        true => "<p role=\"alert\">Name or password is wrong, or this user has no role.</p>",
-        false => "",
-    };
-    let text = include_str!("login.html").replace("<!-- alert -->", alert);
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8".to_owned()),
         (header::CONTENT_SECURITY_POLICY, policy),

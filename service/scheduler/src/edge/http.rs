@@ -1,14 +1,13 @@
 //! Calls over HTTP, to executors and to those who are told of alarms.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use std::{env, fs, io};
 
 use bytes::Bytes;
-use diwan_net::{ClientTls, Pem};
+use diwan_net::ClientTls;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST};
@@ -28,13 +27,6 @@ const SECURE_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// How long a connection waits for another call: executors keep them for several seconds.
 const IDLE: Duration = Duration::from_secs(1);
-/// Where systems keep the authorities that they trust: Debian and Alpine, Fedora, SUSE, and others.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -127,15 +119,7 @@ pub(super) struct Client {
 
 /// Trusts whom the system trusts.
 fn system_trust() -> Result<ClientTls, String> {
-    let own = env::var("SSL_CERT_FILE").ok();
-    let files = own.iter().map(String::as_str).chain(SYSTEM_ROOTS);
-    let file = { files }.find(|file| Path::new(file).exists());
-    let file = file.ok_or("this system has no file of authorities: set job.ca_file")?;
-    let pem = Pem {
-        ca: Some(fs::read(file).map_err(|error| format!("{file}: {error}"))?),
-        ..Pem::default()
-    };
-    ClientTls::from_pem(&pem, "localhost", true).map_err(|error| format!("{file}: {error}"))
+    ClientTls::from_system_roots("localhost").map_err(|error| format!("{error}; set job.ca_file"))
 }
 
 async fn begin(

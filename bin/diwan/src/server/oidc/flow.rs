@@ -1,0 +1,73 @@
+//! The secret of one login, from which its `state`, `nonce` and PKCE verifier are derived.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use diwan_auth::{constant_time_eq, random_token};
+use ring::digest::{SHA256, digest};
+
+/// The prefix keeps other hosts of the same domain from setting the cookie.
+pub(in crate::server) const COOKIE: &str = "__Host-diwan-oidc";
+const LIFETIME_SECONDS: u64 = 600;
+
+pub(super) struct Flow {
+    secret: String,
+}
+
+fn hash(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
+}
+
+/// `Lax` is needed, because the provider's redirect is a navigation from another site.
+pub(super) fn cookie(value: &str, seconds: u64) -> String {
+    format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Lax")
+}
+
+impl Flow {
+    pub(super) fn new() -> Self {
+        Self {
+            secret: random_token(),
+        }
+    }
+
+    /// Returns the flow of a browser's cookie, if `state` belongs to it.
+    pub(super) fn resume(secret: Option<&str>, state: &str) -> Option<Self> {
+        let secret = secret.filter(|secret| !secret.is_empty())?.to_owned();
+        Some(Self { secret }).filter(|flow| constant_time_eq(flow.state(), state))
+    }
+
+    pub(super) fn cookie(&self) -> String {
+        cookie(&self.secret, LIFETIME_SECONDS)
+    }
+
+    pub(super) fn state(&self) -> String {
+        hash(&format!("state:{}", self.secret))
+    }
+
+    pub(super) fn nonce(&self) -> String {
+        hash(&format!("nonce:{}", self.secret))
+    }
+
+    pub(super) fn code_verifier(&self) -> String {
+        hash(&format!("verifier:{}", self.secret))
+    }
+
+    /// Uses the method `S256` of RFC 7636.
+    pub(super) fn code_challenge(&self) -> String {
+        hash(&self.code_verifier())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flow_resumes_only_with_its_own_state() {
+        let (flow, other) = (Flow::new(), Flow::new());
+        let resumed = Flow::resume(Some(&flow.secret), &flow.state()).unwrap();
+        assert_eq!(resumed.code_verifier(), flow.code_verifier());
+        assert!(Flow::resume(Some(&flow.secret), &other.state()).is_none());
+        assert!(Flow::resume(None, &flow.state()).is_none());
+        assert!(Flow::resume(Some(""), &hash("state:")).is_none());
+    }
+}

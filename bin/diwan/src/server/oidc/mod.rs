@@ -1,0 +1,124 @@
+//! Console logins through an OpenID Connect provider: the authorization code flow with PKCE.
+//!
+//! The node stores nothing about a login in progress. The browser carries one random secret in a
+//! cookie, so the callback may arrive at any node.
+
+mod claims;
+mod client;
+mod error;
+mod flow;
+mod id_token;
+mod provider;
+mod settings;
+
+use std::net::SocketAddr;
+
+use axum::extract::Query;
+use axum::http::{Uri, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use diwan_auth::Authenticator;
+use diwan_meter::{Counter, Named};
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+
+pub(super) use self::error::LoginError;
+pub(super) use self::flow::COOKIE as FLOW_COOKIE;
+use self::flow::Flow;
+use self::provider::Provider;
+use self::settings::Settings;
+use super::config::{ConfigError, ConsoleOidc};
+
+/// The maximum number of logins that wait for the provider at the same time.
+const CONCURRENT_MAX: usize = 32;
+
+/// The node's client of one provider.
+#[derive(Debug)]
+pub(super) struct Oidc {
+    settings: Settings,
+    provider: Provider,
+    permits: Semaphore,
+}
+
+/// The query with which the provider redirects the browser back.
+#[derive(Deserialize)]
+struct Callback {
+    #[serde(default)]
+    state: String,
+    code: Option<String>,
+    error: Option<String>,
+    iss: Option<String>,
+}
+
+impl Oidc {
+    /// Returns `None` if the section is empty. The provider is not contacted before the first login.
+    pub(super) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
+        let Some(settings) = Settings::read(section)? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            provider: Provider::new(&settings),
+            settings,
+            permits: Semaphore::new(CONCURRENT_MAX),
+        }))
+    }
+
+    /// Returns the URL that starts a login. It is absolute, because the flow's cookie must be set
+    /// for the host that receives the callback.
+    pub(super) fn start_url(&self) -> String {
+        format!("{}/login/oidc", self.settings.public_url)
+    }
+
+    /// Redirects the browser to the provider.
+    pub(super) async fn start(&self) -> Result<Response, LoginError> {
+        let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
+        let flow = Flow::new();
+        let url = self.provider.authorization_url(&self.settings, &flow);
+        let redirect = Redirect::to(&url.await?);
+        let headers = [
+            (header::SET_COOKIE, flow.cookie()),
+            (header::CACHE_CONTROL, "no-store".to_owned()),
+        ];
+        Ok((headers, redirect).into_response())
+    }
+
+    /// Handles the callback and returns a session token. `secret` is the value of [`FLOW_COOKIE`].
+    pub(super) async fn finish(
+        &self,
+        uri: &Uri,
+        secret: Option<&str>,
+        users: &Authenticator,
+        remote: SocketAddr,
+    ) -> Result<String, LoginError> {
+        static LOGINS: Named<Counter> = Named::new(
+            "diwan_console_oidc_logins",
+            "Successful console logins through OpenID Connect",
+        );
+        let Query(callback) =
+            Query::<Callback>::try_from_uri(uri).map_err(|_| LoginError::State)?;
+        let flow = Flow::resume(secret, &callback.state).ok_or(LoginError::State)?;
+        // The parameter shows a response of another provider (RFC 9207).
+        if callback.iss.is_some_and(|iss| iss != self.settings.issuer) {
+            return Err(LoginError::State);
+        }
+        let Some(code) = callback.code else {
+            return Err(LoginError::denied(&callback.error.unwrap_or_default()));
+        };
+        let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
+        let claims = self.provider.redeem(&self.settings, &flow, &code).await?;
+        // The prefix keeps these users apart from the node's own in the audit log.
+        let name = format!("oidc:{}", claims.name(&self.settings.name_claim));
+        let groups = claims.groups(&self.settings.groups_claim);
+        let Some(role) = self.settings.role_of(&groups.unwrap_or_default()) else {
+            return Err(LoginError::NoRole(name));
+        };
+        let token = users.external_session(&name, role).await?;
+        LOGINS.add(1);
+        tracing::info!(name, ?role, %remote, "logged in at the console");
+        Ok(token)
+    }
+
+    /// Returns the `Set-Cookie` value that ends a flow.
+    pub(super) fn expired_cookie() -> String {
+        flow::cookie("", 0)
+    }
+}

@@ -1,0 +1,194 @@
+//! The provider's endpoints: discovery, signing keys, tokens and UserInfo.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+
+use super::LoginError;
+use super::claims::Claims;
+use super::client::{Client, https_url};
+use super::flow::Flow;
+use super::id_token::{Expected, KeySet, TokenError};
+use super::settings::Settings;
+
+/// A key that the provider has withdrawn is accepted for at most this long.
+const CACHE_LIFETIME: Duration = Duration::from_secs(600);
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+#[derive(Debug)]
+pub(super) struct Provider {
+    client: Client,
+    cache: Mutex<Option<Arc<Discovered>>>,
+}
+
+#[derive(Debug)]
+struct Discovered {
+    metadata: Metadata,
+    keys: KeySet,
+    at: Instant,
+}
+
+/// OpenID Connect Discovery 1.0, section 3.
+#[derive(Debug, Deserialize)]
+struct Metadata {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    #[serde(default)]
+    token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
+    access_token: Option<String>,
+}
+
+fn encode(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    let fields = fields.iter();
+    let fields = fields.map(|(name, value)| format!("{name}={}", encode(value)));
+    fields.collect::<Vec<_>>().join("&")
+}
+
+impl Provider {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            client: Client(settings.trust.clone()),
+            cache: Mutex::default(),
+        }
+    }
+
+    async fn discovered(&self, issuer: &str) -> Result<Arc<Discovered>, LoginError> {
+        let cached = self
+            .cache
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        match cached.filter(|cached| cached.at.elapsed() < CACHE_LIFETIME) {
+            Some(cached) => Ok(cached),
+            None => self.discover(issuer).await,
+        }
+    }
+
+    async fn discover(&self, issuer: &str) -> Result<Arc<Discovered>, LoginError> {
+        let base = issuer.trim_end_matches('/');
+        let url = format!("{base}/.well-known/openid-configuration");
+        let metadata: Metadata = self.client.json(&url, None, None).await?;
+        if metadata.issuer != issuer {
+            let why = format!("{url} names the issuer {:?}", metadata.issuer);
+            return Err(LoginError::Provider(why));
+        }
+        if https_url(&metadata.authorization_endpoint).is_none() {
+            let why = format!("{url}: authorization_endpoint is not an https:// URL");
+            return Err(LoginError::Provider(why));
+        }
+        let discovered = Arc::new(Discovered {
+            keys: self.client.json(&metadata.jwks_uri, None, None).await?,
+            metadata,
+            at: Instant::now(),
+        });
+        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = Some(discovered.clone());
+        Ok(discovered)
+    }
+
+    pub(super) async fn authorization_url(
+        &self,
+        settings: &Settings,
+        flow: &Flow,
+    ) -> Result<String, LoginError> {
+        let discovered = self.discovered(&settings.issuer).await?;
+        let endpoint = &discovered.metadata.authorization_endpoint;
+        let query = form(&[
+            ("response_type", "code"),
+            ("client_id", &settings.client_id),
+            ("redirect_uri", &settings.redirect_url()),
+            ("scope", &settings.scope),
+            ("state", &flow.state()),
+            ("nonce", &flow.nonce()),
+            ("code_challenge", &flow.code_challenge()),
+            ("code_challenge_method", "S256"),
+        ]);
+        let separator = if endpoint.contains('?') { '&' } else { '?' };
+        Ok(format!("{endpoint}{separator}{query}"))
+    }
+
+    /// Exchanges an authorization code for the verified claims of its user.
+    pub(super) async fn redeem(
+        &self,
+        settings: &Settings,
+        flow: &Flow,
+        code: &str,
+    ) -> Result<Claims, LoginError> {
+        let discovered = self.discovered(&settings.issuer).await?;
+        let metadata = &discovered.metadata;
+        let tokens = self.tokens(settings, metadata, flow, code).await?;
+        let expected = Expected {
+            issuer: &settings.issuer,
+            client_id: &settings.client_id,
+            nonce: &flow.nonce(),
+        };
+        let verified = match discovered.keys.verify(&tokens.id_token, &expected) {
+            // The provider may have rotated its keys. The token came from the provider itself, so
+            // an anonymous client cannot cause this refresh.
+            Err(TokenError::UnknownKey) => {
+                let refreshed = self.discover(&settings.issuer).await?;
+                refreshed.keys.verify(&tokens.id_token, &expected)
+            }
+            verified => verified,
+        };
+        let mut claims = verified.map_err(|error| LoginError::Token(error.to_string()))?;
+        // In the code flow, many providers return the claims of a scope only from UserInfo.
+        if claims.groups(&settings.groups_claim).is_none()
+            && let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, tokens.access_token)
+        {
+            let info = self.client.json(url, Some(format!("Bearer {token}")), None);
+            if !claims.add_user_info(info.await?) {
+                return Err(LoginError::Provider(format!("{url} names another subject")));
+            }
+        }
+        Ok(claims)
+    }
+
+    async fn tokens(
+        &self,
+        settings: &Settings,
+        metadata: &Metadata,
+        flow: &Flow,
+        code: &str,
+    ) -> Result<Tokens, LoginError> {
+        let (redirect_url, verifier) = (settings.redirect_url(), flow.code_verifier());
+        let mut fields = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &redirect_url),
+            ("code_verifier", &verifier),
+        ];
+        let methods = &metadata.token_endpoint_auth_methods_supported;
+        let has_basic = methods.is_empty() || methods.iter().any(|it| it == "client_secret_basic");
+        let mut authorization = None;
+        match settings.client_secret() {
+            Some(secret) if has_basic => {
+                let credentials = format!("{}:{}", encode(&settings.client_id), encode(secret));
+                authorization = Some(format!("Basic {}", STANDARD.encode(credentials)));
+            }
+            secret => {
+                fields.push(("client_id", &settings.client_id));
+                fields.extend(secret.map(|secret| ("client_secret", secret)));
+            }
+        }
+        let url = &metadata.token_endpoint;
+        self.client
+            .json(url, authorization, Some(form(&fields)))
+            .await
+    }
+}
