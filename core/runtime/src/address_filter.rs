@@ -32,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A member that only other members know is trusted for this long.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 
-/// What a source address may do.
+/// The permissions of a source address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
     /// Everything.

@@ -101,7 +101,7 @@ struct InFlightMessage {
     attempts: u32,
     receipt: u64,
     hidden_until_ms: u64,
-    /// The same deadline as a wall time, if that differs. Remoting clients compare it with their
+    /// The deadline as a wall time, if that differs. Remoting clients compare it with their
     /// own clock, and return it as their receipt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wall_until_ms: Option<u64>,

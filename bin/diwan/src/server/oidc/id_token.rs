@@ -97,7 +97,7 @@ static RING: CryptoProvider = CryptoProvider {
     jwk_utils: JwkUtils::new_unimplemented(),
 };
 
-/// Verifies public-key signatures. HMAC is rejected, because anybody can read a JWKS.
+/// Verifies public-key signatures. HMAC is rejected, because the keys in a JWKS are public.
 struct Verifier(Algorithm, DecodingKey);
 
 impl JwtVerifier for Verifier {
