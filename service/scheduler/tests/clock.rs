@@ -1,6 +1,7 @@
 //! The log's time stands still while nobody leads; wall clocks go on, and jump.
 
 use diwan_host::Service as _;
+use diwan_log::LogTime;
 use diwan_scheduler::state::{Command, Misfire, Reason, Spec, Why};
 use diwan_scheduler::{PlanRequest, Schedule};
 
@@ -116,6 +117,45 @@ fn due_times_that_ran_early_run_again_only_after_a_repair() {
     world.repair();
     world.sleep(10_000);
     assert_eq!(world.dues()[360..], [2]);
+}
+
+#[test]
+fn many_jobs_are_corrected_in_batches_with_the_same_result() {
+    let outcome = |other_jobs: usize, pauses: bool| {
+        let mut world = World::new(Misfire::FireAll);
+        world.apply(Command::Remove("poll".into())).unwrap();
+        for number in 0..other_jobs {
+            let (name, spec) = (format!("other-{number}"), Box::default());
+            world
+                .apply(Command::Put {
+                    name,
+                    spec,
+                    paused: None,
+                })
+                .unwrap();
+        }
+        // This job is in the last batch.
+        world.put(Misfire::FireAll, 10_000);
+        world.tell_wall(BEGINNING_MS + 60_000);
+        world.set_wall(BEGINNING_MS);
+        world.apply(Command::Tick).unwrap();
+        let is_corrected = world.job().decided_until_ms <= BEGINNING_MS;
+        assert_eq!(is_corrected, other_jobs == 0);
+        if pauses {
+            world.apply(Command::Pause("poll".into())).unwrap();
+        }
+        while world.state.due() == Some(LogTime(0)) {
+            world.apply(Command::Tick).unwrap();
+        }
+        world.sleep(75_000);
+        world.apply(Command::Resume("poll".into())).unwrap();
+        (0..3).for_each(|_| world.sleep(10_000));
+        world.dues()
+    };
+    assert_eq!(outcome(0, false), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+    for pauses in [false, true] {
+        assert_eq!(outcome(25_000, pauses), outcome(0, pauses), "{pauses}");
+    }
 }
 
 #[test]

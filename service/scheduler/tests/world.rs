@@ -84,9 +84,14 @@ impl World {
         self.state.job("poll").unwrap().clone()
     }
 
+    /// Sets the wall time of the following entries.
+    pub fn set_wall(&mut self, wall_ms: u64) {
+        self.wall_offset_ms = wall_ms as i64 - self.now_ms as i64;
+    }
+
     /// The leader says what its wall clock shows.
     pub fn tell_wall(&mut self, wall_ms: u64) {
-        self.wall_offset_ms = wall_ms as i64 - self.now_ms as i64;
+        self.set_wall(wall_ms);
         let told = Command::Time { epoch: 1, wall_ms };
         self.apply(told).unwrap();
         self.plan();

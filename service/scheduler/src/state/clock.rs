@@ -2,26 +2,40 @@
 //!
 //! After a clock that was ahead is corrected, all jobs continue from the corrected time. A due time
 //! that already ran under the wrong clock does not run again, unless an operator repairs the log.
+//!
+//! The jobs are corrected in batches, because a million of them would block the log for seconds.
+//! Until the last batch no due time is decided, and a command first corrects the job that it names.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use diwan_host::{Context, Output};
+use serde::{Deserialize, Serialize};
 
-use super::{Job, LATE_MS, Misfire, Reason, RunState, Scheduler};
+use super::{Command, Job, LATE_MS, Misfire, Reason, RunState, Scheduler};
 
 /// A larger step forward means that there was no leader for a while, or that the clock was set.
 const JUMP_MS: i64 = 1_000;
 /// Periods of early runs that are kept per job.
 const PERIODS_MAX: usize = 100;
+/// Number of jobs that one command examines.
+const CORRECTION_BATCH: usize = 10_000;
+
+/// An unfinished pass over the jobs that existed when the clock was set back or the log was repaired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Correction {
+    /// The time to which the clock was set back, or `None` for a repair.
+    set_back_to_ms: Option<u64>,
+    /// The jobs that no batch has examined yet.
+    remaining: RangeInclusive<i32>,
+    /// The remaining jobs that a command has already corrected.
+    corrected: BTreeSet<i32>,
+}
 
 impl Scheduler {
     /// Takes the time from an entry. `reported_ms` is the time in a `Time` command.
-    pub(super) fn update_clock(
-        &mut self,
-        at: Context,
-        reported_ms: Option<u64>,
-        output: &mut Output<Self>,
-    ) {
+    pub(super) fn update_clock(&mut self, at: Context, reported_ms: Option<u64>) {
         let head = &mut self.head;
         let is_new_leader = head.epoch != at.epoch;
         (head.epoch, head.version) = (at.epoch, at.version);
@@ -30,7 +44,7 @@ impl Scheduler {
         let now_ms = head.ahead_ms.wall_ms(at.now);
         let has_jumped = head.ahead_ms.0.saturating_sub(offset_before.0) > JUMP_MS;
         if at.wall.is_some() && now_ms + LATE_MS < head.now_ms {
-            self.set_back(now_ms, output);
+            self.set_back(now_ms);
         }
         self.head.now_ms = self.head.now_ms.max(now_ms);
         if is_new_leader || has_jumped {
@@ -38,25 +52,99 @@ impl Scheduler {
             self.head.leads_since_ms = self.head.now_ms;
         }
         if at.wall.is_some_and(|wall| wall.is_repair) {
-            for id in self.job_ids(|job| job.rare().ran_early_until_ms > 0) {
-                if let Some(job) = self.jobs.get_mut(id) {
-                    job.change_rare(|rare| {
-                        rare.ran_early.clear();
-                        rare.ran_early_until_ms = 0;
-                    });
-                }
+            self.start_correction(None);
+        }
+    }
+
+    fn start_correction(&mut self, set_back_to_ms: Option<u64>) {
+        self.head.corrections.push_back(Correction {
+            set_back_to_ms,
+            remaining: 1..=self.head.last_job,
+            corrected: BTreeSet::new(),
+        });
+    }
+
+    /// Corrects the next batch of jobs, and the job that `command` is about to change.
+    pub(super) fn correct_jobs(&mut self, command: &Command, output: &mut Output<Self>) {
+        let mut budget = CORRECTION_BATCH;
+        while budget > 0
+            && let Some(correction) = self.head.corrections.front_mut()
+        {
+            let (id, last) = (*correction.remaining.start(), *correction.remaining.end());
+            if id > last {
+                self.head.corrections.pop_front();
+                continue;
+            }
+            budget -= 1;
+            correction.remaining = id + 1..=last;
+            if !correction.corrected.remove(&id) {
+                let set_back_to_ms = correction.set_back_to_ms;
+                self.correct_job(id, set_back_to_ms, output);
+            }
+        }
+        for index in 0..self.head.corrections.len() {
+            let Some(id) = self.job_of(command) else {
+                return;
+            };
+            let correction = &mut self.head.corrections[index];
+            if correction.remaining.contains(&id) && correction.corrected.insert(id) {
+                let set_back_to_ms = correction.set_back_to_ms;
+                self.correct_job(id, set_back_to_ms, output);
             }
         }
     }
 
-    fn job_ids(&self, is_wanted: impl Fn(&Job) -> bool) -> Vec<i32> {
-        let jobs = self.jobs.pages().iter();
-        jobs.filter(|job| is_wanted(job))
-            .map(|job| job.id)
-            .collect()
+    /// Returns the job whose schedule or progress a command can change.
+    fn job_of(&self, command: &Command) -> Option<i32> {
+        match command {
+            Command::Put { name, .. }
+            | Command::Trigger { name, .. }
+            | Command::Remove(name)
+            | Command::Pause(name)
+            | Command::Resume(name)
+            | Command::Kill(name) => self.job(name).map(|job| job.id),
+            Command::Planned { job, .. } => Some(*job),
+            Command::Sent { run, .. }
+            | Command::Refused { run, .. }
+            | Command::Skipped { run, .. }
+            | Command::Result { run, .. }
+            | Command::Lost { run, .. } => {
+                let taken_back = || self.head.taken_back.get(run);
+                self.run(*run)
+                    .map(|run| &**run)
+                    .or_else(taken_back)
+                    .map(|run| run.job)
+            }
+            Command::Alarmed(_)
+            | Command::Register { .. }
+            | Command::Deregister { .. }
+            | Command::Tick
+            | Command::Time { .. }
+            | Command::Restored { .. } => None,
+        }
     }
 
-    fn set_back(&mut self, now_ms: u64, output: &mut Output<Self>) {
+    fn correct_job(&mut self, id: i32, set_back_to_ms: Option<u64>, output: &mut Output<Self>) {
+        // Borrowing a job mutably copies its page while a snapshot is being written.
+        let is_affected = self.jobs.get(id).is_some_and(|job| match set_back_to_ms {
+            Some(now_ms) => job.has_time_after(now_ms),
+            None => job.rare().ran_early_until_ms > 0,
+        });
+        let Some(job) = is_affected.then(|| self.jobs.get_mut(id)).flatten() else {
+            return;
+        };
+        if let Some(now_ms) = set_back_to_ms {
+            job.set_back(now_ms);
+            self.plan(id, output);
+        } else {
+            job.change_rare(|rare| {
+                rare.ran_early.clear();
+                rare.ran_early_until_ms = 0;
+            });
+        }
+    }
+
+    fn set_back(&mut self, now_ms: u64) {
         let step_ms = self.head.now_ms - now_ms;
         self.head.now_ms = now_ms;
         self.head.leads_since_ms = now_ms;
@@ -69,12 +157,7 @@ impl Scheduler {
                 Arc::make_mut(run).send_at_ms = run.send_at_ms.saturating_sub(step_ms).max(now_ms);
             }
         }
-        for id in self.job_ids(|job| job.has_time_after(now_ms)) {
-            if let Some(job) = self.jobs.get_mut(id) {
-                job.set_back(now_ms);
-            }
-            self.plan(id, output);
-        }
+        self.start_correction(Some(now_ms));
     }
 }
 

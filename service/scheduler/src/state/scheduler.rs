@@ -9,6 +9,7 @@ use diwan_host::{Context, Output, Service, State, WallOffset, json};
 use diwan_log::{LogTime, SnapshotWriter};
 use serde::{Deserialize, Serialize};
 
+use super::clock::Correction;
 use super::decide::request;
 use super::executors::Presence;
 use super::firings::Firings;
@@ -72,7 +73,7 @@ pub(super) struct Head {
     pub(super) version: u32,
     pub(super) epoch: u64,
     pub(super) leads_since_ms: u64,
-    last_job: i32,
+    pub(super) last_job: i32,
     pub(super) last_run: u64,
     pub(super) totals: Totals,
     /// Runs that have ended, the oldest first.
@@ -84,6 +85,8 @@ pub(super) struct Head {
     pub(super) alarms: BTreeMap<u64, Alarm>,
     #[serde(default, skip_serializing_if = "Firings::is_empty")]
     pub(super) firings: Firings,
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub(super) corrections: VecDeque<Correction>,
 }
 
 /// All jobs, runs and executors.
@@ -358,7 +361,8 @@ impl Service for Scheduler {
             Command::Time { epoch, wall_ms } if epoch == at.epoch => Some(wall_ms),
             _ => None,
         };
-        self.update_clock(at, wall_ms, output);
+        self.update_clock(at, wall_ms);
+        self.correct_jobs(&command, output);
         let now_ms = self.head.now_ms;
         let answer = match command {
             Command::Put { name, spec, paused } => self.put(name, *spec, paused, output),
@@ -467,6 +471,7 @@ impl Service for Scheduler {
             }
         };
         while !self.is_full()
+            && self.head.corrections.is_empty()
             && let Some((due_ms, id)) = self.jobs.next_due()
             && due_ms <= now_ms + AHEAD_MS
         {
@@ -476,6 +481,9 @@ impl Service for Scheduler {
     }
 
     fn due(&self) -> Option<LogTime> {
+        if !self.head.corrections.is_empty() {
+            return Some(LogTime(0));
+        }
         let next_due = self.jobs.next_due();
         let decide_ms = next_due.map(|(due_ms, _)| due_ms.saturating_sub(AHEAD_MS));
         let executors = self.executors.values();
