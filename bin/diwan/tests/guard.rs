@@ -129,6 +129,33 @@ fn rules_are_listed_checked_and_remembered() {
 
 /// What Sentinel 1.8.9 answers as a token server without resources of its own.
 #[test]
+fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
+    let root = tempfile::tempdir().unwrap();
+    let server = TokenServer::start(root.path());
+    server.node.until("GET /raft/quota", |(_, group)| {
+        let group: serde_json::Value = serde_json::from_str(group).unwrap();
+        group["version"] == group["program_version"]
+    });
+    for command in [
+        "modifyFlowConfig?data=%7B%22maxAllowedQps%22%3A1234%7D",
+        "modifyFlowRules?namespace=shop&data=%5B%5D",
+    ] {
+        let response = server.command(&format!("cluster/server/{command}"));
+        assert_eq!(response, Some((200, "success".to_owned())));
+    }
+    for command in [
+        "fetchConfig",
+        "fetchConfig?namespace=shop",
+        "fetchConfig?namespace=new",
+    ] {
+        let (_, config) = server
+            .command(&format!("cluster/server/{command}"))
+            .unwrap();
+        assert!(config.contains("1234"), "{command}: {config}");
+    }
+}
+
+#[test]
 fn general_commands_are_answered_as_the_original_does() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());

@@ -207,9 +207,11 @@ impl Quota {
             "cluster/server/modifyFlowConfig" => self.configure(namespace, data(parameters)).await,
             "cluster/server/info" => Ok(self.info().to_string()),
             "cluster/server/fetchConfig" if !namespace.is_empty() => {
-                let config =
-                    self.look(|quotas| quotas.namespaces().get(namespace).map(|one| one.config));
-                Ok(json!({ "flow": config.unwrap_or_default() }).to_string())
+                let config = self.look(|quotas| {
+                    let own = quotas.namespaces().get(namespace);
+                    own.map_or(quotas.global_config(), |own| own.config)
+                });
+                Ok(json!({ "flow": config }).to_string())
             }
             "cluster/server/fetchConfig" => {
                 let info = self.info();
@@ -348,7 +350,7 @@ impl Quota {
             self.look(|quotas| quotas.namespaces().keys().cloned().collect());
         let connections = self.clients().into_iter();
         let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
-        let flow = json!(FlowConfig::default());
+        let flow = json!(self.look(|quotas| quotas.global_config()));
         let limits = self.look(|quotas| {
             let all = quotas.namespaces().iter();
             let all = all.map(|(name, one)| (name.clone(), one.config.max_allowed_qps));

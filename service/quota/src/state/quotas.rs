@@ -109,6 +109,9 @@ pub struct Quotas {
     revision: u64,
     /// Shared with snapshots that are being written.
     namespaces: Arc<BTreeMap<String, Arc<Namespace>>>,
+    /// The last configuration that was set without a namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    global_config: Option<FlowConfig>,
 }
 
 impl Quotas {
@@ -124,6 +127,11 @@ impl Quotas {
         Some((namespace.revision, rules))
     }
 
+    /// Returns the configuration that a new application starts with.
+    pub fn global_config(&self) -> FlowConfig {
+        self.global_config.unwrap_or_default()
+    }
+
     /// The applications by name.
     pub fn namespaces(&self) -> &BTreeMap<String, Arc<Namespace>> {
         &self.namespaces
@@ -135,11 +143,15 @@ impl Quotas {
         name: &str,
         change: impl FnOnce(&mut Namespace) -> Result<(), Refusal>,
     ) -> Answer {
+        let new = Namespace {
+            config: self.global_config(),
+            ..Namespace::default()
+        };
         let all = Arc::make_mut(&mut self.namespaces);
         if !all.contains_key(name) && all.len() >= NAMESPACES_MAX {
             return Err(Refusal::TooMany(NAMESPACES_MAX));
         }
-        let mut namespace = Arc::unwrap_or_clone(all.get(name).cloned().unwrap_or_default());
+        let mut namespace = all.get(name).map_or(new, |known| Namespace::clone(known));
         let before = (namespace.revision, namespace.rules.clone());
         change(&mut namespace)?;
         self.revision += 1;
@@ -154,7 +166,8 @@ impl Quotas {
     }
 }
 
-/// From this version of the log on, changes are dated by the wall clock.
+/// From this version of the log on, changes are dated by the wall clock, and a configuration without
+/// a namespace also applies to applications that are added later.
 const DATED_SINCE: u32 = 2;
 
 impl Service for Quotas {
@@ -207,6 +220,9 @@ impl Service for Quotas {
                 Ok(answer)
             }
             Command::Config { namespace, config } if namespace.is_empty() => {
+                if at.version >= DATED_SINCE {
+                    self.global_config = Some(config);
+                }
                 for namespace in Arc::make_mut(&mut self.namespaces).values_mut() {
                     Arc::make_mut(namespace).config = config;
                 }
