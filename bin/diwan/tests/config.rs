@@ -336,14 +336,14 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
     servers[0].done(&["users", "rm", "ann"]);
     assert_eq!(servers[0].nacos(read, &bearer, "").0, 403);
 
-    // Apollo's applications are known by their keys, if they have one.
+    // While the login is on, Apollo's port rejects every request without a valid signature.
     servers[0].done(&["put", "limits", &file.to_string_lossy()]);
     let ask = |path: &str, headers: &str| {
         let headers = format!("Host: {}\r\n{headers}", servers[0].apollo);
         http(&servers[0].apollo, path, &headers, "").unwrap().0
     };
     let path = "GET /configs/public/DEFAULT_GROUP/limits";
-    assert_eq!(ask(path, ""), 200);
+    assert_eq!(ask(path, ""), 401);
     servers[0].done(&["access-key", "add", "public"]);
     assert_eq!(ask(path, ""), 401);
     assert_eq!(
@@ -354,5 +354,5 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
         401
     );
     servers[0].done(&["access-key", "rm", "public"]);
-    assert_eq!(ask(path, ""), 200);
+    assert_eq!(ask(path, ""), 401);
 }

@@ -494,6 +494,16 @@ fn access_keys_are_in_the_log() {
         .for_each(|registry| registry.node.until_ready());
     let mut other = nodes.remove(2);
     let first = &nodes[0];
+    let put =
+        r#"{"dataId":"registry.access.keys","instanceId":"9600","group":"CONFIG","data":"{}"}"#;
+    assert_eq!(
+        ask(&first.meta, "POST /persistentData/put", JSON, put).0,
+        403
+    );
+    assert_eq!(
+        ask(&first.meta, "POST /persistentData/remove", JSON, put).0,
+        403
+    );
     until(|| other.run(&["nodes"]).0, |code| *code == 0);
     let count =
         || other.json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64();
@@ -519,15 +529,9 @@ fn access_keys_are_in_the_log() {
     );
     drop(refused);
 
-    let put =
-        r#"{"dataId":"registry.access.keys","instanceId":"9600","group":"CONFIG","data":"{}"}"#;
     assert_eq!(
         ask(&first.meta, "POST /persistentData/put", JSON, put).0,
-        403
-    );
-    assert_eq!(
-        ask(&first.meta, "POST /persistentData/remove", JSON, put).0,
-        403
+        401
     );
     let (code, _, err) = first.run(&["keys", "remove", "nobody"]);
     assert!(

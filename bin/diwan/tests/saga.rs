@@ -643,7 +643,7 @@ fn a_port_with_users_wants_a_name_and_its_password() {
     let ask = |headers: &str| http(&world.listen, "GET /saga/v1/sagas", headers, "").unwrap();
     let (code, said) = ask("");
     assert!(
-        code == 401 && said.contains("saga.users_file"),
+        code == 401 && said.contains("a login is required"),
         "{code} {said}"
     );
     assert_eq!(ask("Authorization: Basic YW5uOndyb25n\r\n").0, 401);
