@@ -52,8 +52,9 @@ class Node:
         """Returns the requests or messages per second, and the node's processor time for each in microseconds."""
         send = [f"{TARGET}/mqload", f"--broker=127.0.0.1:{self.broker}", f"--pid={self.process.pid}", f"--secret={self.secret}"]
         send += [f"--seconds={seconds}"]
+        query = [f"{TARGET}/configload", f"127.0.0.1:{self.nacos}", "--clients=64", f"--query-seconds={seconds}", f"--token={token}"]
         command = {
-            "Nacos query, 1 KiB": [f"{TARGET}/configload", f"127.0.0.1:{self.nacos}", "--clients=64", f"--query-seconds={seconds}", f"--token={token}"],
+            "Nacos query, 1 KiB": query,
             "RocketMQ send, 128 B": [*send, "--batch=1", "--in-flight=64"],
             "RocketMQ send, 1 KiB": [*send, "--batch=1", "--in-flight=64", "--bytes=1024"],
             "RocketMQ send, 64 x 128 B": send,

@@ -189,6 +189,16 @@ fn web_pages_cannot_use_sentinels_commands() {
         );
         assert_eq!(response.unwrap().0, status, "{headers}");
     }
+    let heartbeat = "POST /registry/machine?app=shop&ip=127.0.0.1&port=1";
+    for (header, status) in [("Accept: */*", 200), ("Origin: http://laptop", 403)] {
+        let response = crate::support::http(
+            &address,
+            heartbeat,
+            &format!("Host: laptop\r\n{header}\r\n"),
+            "",
+        );
+        assert_eq!(response.unwrap().0, status, "{header}");
+    }
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::client::{Client, Headers, Response, grpc_frame, next_chunk};
 use super::node::{ALL_LOGINS, BEARER_TOKEN, JOB_TOKEN, Node, PASSWORD};
 use super::node::{apollo_signature, bearer, hmac_sha1};
-use super::table::{Row, read, rows};
+use super::table::{Row, documented_ports, read, rows};
 use crate::support::remoting;
 
 /// The callers that each permission accepts. All others must be rejected.
@@ -275,6 +275,18 @@ async fn http_routes_accept_exactly_the_listed_callers() {
         }
     }
     fixture.finish();
+}
+
+#[test]
+fn the_port_table_lists_every_open_port() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), ALL_LOGINS, &[]);
+    let report = node.server.get("/security/v1/ports");
+    let open = report["ports"].as_array().unwrap().iter();
+    let mut open: BTreeSet<&str> = open.map(|port| port["key"].as_str().unwrap()).collect();
+    open.insert("config.nacos + 1000");
+    let documented = documented_ports();
+    assert_eq!(open, documented.keys().map(String::as_str).collect());
 }
 
 fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {

@@ -28,7 +28,7 @@ pub fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap()
 }
 
-/// Returns the texts between backticks.
+/// Returns the strings between backticks.
 fn quoted(text: &str) -> Vec<String> {
     text.split('`')
         .skip(1)

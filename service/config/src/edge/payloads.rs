@@ -14,7 +14,7 @@ use tonic_prost::ProstCodec;
 
 use super::Refusals;
 
-/// The same limit as in Nacos.
+/// Nacos has the same limit.
 const MESSAGE_BYTES_MAX: usize = 10 << 20;
 
 /// The payloads of one call.

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use diwan_archive::Status;
 use diwan_auth::BrowserPolicy;
 use diwan_host::Options;
@@ -110,15 +112,10 @@ impl Config {
         );
         let tokens = own.transport.listen("quota.listen", self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
-        // Sentinel's commands make changes on GET, so even an image in a web page could send one.
-        let policy = BrowserPolicy {
-            serves_pages: false,
-            loopback_only: !self.open,
-        };
         let commands = quota
             .clone()
             .commands()
-            .layer(from_fn_with_state(policy, reject_foreign_pages));
+            .layer(from_fn_with_state(self.open, reject_web_pages));
         let commands = own.http.serve("quota.commands", self.commands, commands);
         for (key, addr, listens) in [
             ("quota.listen", self.listen, tokens),
@@ -129,6 +126,21 @@ impl Config {
         tracing::info!(tokens = %self.listen, commands = %self.commands, "shared limits");
         Ok(quota)
     }
+}
+
+/// Sentinel's commands make changes on GET, so even an image in a web page could send one.
+async fn reject_web_pages(State(is_open): State<bool>, request: Request, next: Next) -> Response {
+    // A heartbeat's `Host` comes from a reverse lookup, so it can be any alias of 127.0.0.1.
+    // Source: alibaba/Sentinel:sentinel-transport/sentinel-transport-simple-http/src/main/java/com/alibaba/csp/sentinel/transport/heartbeat/client/SimpleHttpClient.java
+    let is_heartbeat = matches!(
+        request.uri().path().trim_matches('/'),
+        "registry/machine" | "guard/report"
+    );
+    let policy = BrowserPolicy {
+        serves_pages: false,
+        loopback_only: !is_open && !is_heartbeat,
+    };
+    reject_foreign_pages(State(policy), request, next).await
 }
 
 impl Running for Quota {
