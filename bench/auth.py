@@ -66,8 +66,8 @@ class Node:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--rounds", type=int, default=31)
+    parser.add_argument("--seconds", type=int, default=1)
     args = parser.parse_args()
     in_own_network()
     for case in ["Nacos query, 1 KiB", "RocketMQ send, 128 B", "RocketMQ send, 1 KiB", "RocketMQ send, 64 x 128 B"]:
