@@ -119,20 +119,17 @@ impl Users {
         body: &'a [u8],
     ) -> Result<Arc<QueueKey>, AccessError> {
         let mut fields: Vec<(&str, &str)> = fields.collect();
-        fields.sort_unstable();
-        let of = |name: &str| {
-            fields
-                .iter()
-                .find(|(its, _)| *its == name)
-                .map(|(_, value)| *value)
-        };
-        let (name, signature) = of("AccessKey")
-            .zip(of("Signature"))
+        // Most names are one letter, for which this is faster than calling `memcmp`.
+        fields.sort_by(|(one, _), (other, _)| one.bytes().cmp(other.bytes()));
+        let value_of = |wanted: &str| fields.iter().find(|(name, _)| *name == wanted);
+        let ((_, name), (_, signature)) = value_of("AccessKey")
+            .zip(value_of("Signature"))
             .ok_or(AccessError::Nobody)?;
-        let signature = STANDARD.decode(signature).unwrap_or_default();
+        let mut decoded = [0; 32];
+        let length = STANDARD.decode_slice(signature, &mut decoded).unwrap_or(0);
         let signed = fields.iter().filter(|(name, _)| *name != "Signature");
         let parts = signed.map(|(_, value)| value.as_bytes()).chain([body]);
-        self.verified(name, parts, &signature)
+        self.verified(name, parts, &decoded[..length])
     }
 
     /// Who calls over gRPC: `MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.

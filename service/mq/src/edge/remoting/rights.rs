@@ -1,11 +1,16 @@
 //! What each command needs.
 
+use std::borrow::Cow;
+
 use diwan_auth::Right;
 use diwan_rocketmq::codes::{request as code, response};
 
 use super::request::{Reply, Request, text_of};
 use crate::edge::Messages;
 use crate::edge::access::AccessError;
+
+/// A right with the name of its topic or group.
+type Need<'a> = (Right, Cow<'a, str>);
 
 /// Whether whoever has sent a request may want that.
 pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {
@@ -31,17 +36,17 @@ pub(super) fn check_topic(
 }
 
 /// What a group wants again belongs to the group.
-fn of_topic(right: Right, topic: &str) -> (Right, String) {
+fn of_topic(right: Right, topic: &str) -> Need<'_> {
     match topic.strip_prefix("%RETRY%") {
-        Some(group) => (Right::Group, group.to_owned()),
-        None => (right, topic.to_owned()),
+        Some(group) => (Right::Group, group.into()),
+        None => (right, topic.into()),
     }
 }
 
-fn check_all(
+fn check_all<'a>(
     messages: &Messages,
     request: &Request,
-    wanted: impl Fn() -> Vec<(Right, String)>,
+    wanted: impl Fn() -> Vec<Need<'a>>,
 ) -> Result<(), Reply> {
     let users = &messages.settings().users;
     if users.is_open() {
@@ -56,27 +61,24 @@ fn check_all(
         .find(|(right, name)| !user.may(*right, name))
     {
         None => Ok(()),
-        Some((_, name)) => Err(refused(&AccessError::Forbidden(name.clone()))),
+        Some((_, name)) => Err(refused(&AccessError::Forbidden(name.to_string()))),
     }
 }
 
 /// What somebody has to be allowed to do for a request.
-fn wanted(request: &Request) -> Vec<(Right, String)> {
-    let field = |name: &str| {
-        let value = request.command.fields.get(name);
-        value.unwrap_or_default().to_owned()
-    };
-    let group = || vec![(Right::Group, field("consumerGroup"))];
+fn wanted(request: &Request) -> Vec<Need<'_>> {
+    let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
+    let group = || vec![(Right::Group, field("consumerGroup").into())];
     match request.command.code {
         code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE | code::RECALL_MESSAGE => {
-            vec![of_topic(Right::Send, &field("topic"))]
+            vec![of_topic(Right::Send, field("topic"))]
         }
         code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
-            vec![of_topic(Right::Send, &field("b"))]
+            vec![of_topic(Right::Send, field("b"))]
         }
         code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::POP_MESSAGE => {
             let mut wanted = group();
-            wanted.push(of_topic(Right::Consume, &field("topic")));
+            wanted.push(of_topic(Right::Consume, field("topic")));
             wanted
         }
         code::QUERY_CONSUMER_OFFSET
@@ -84,10 +86,10 @@ fn wanted(request: &Request) -> Vec<(Right, String)> {
         | code::ACK_MESSAGE
         | code::CHANGE_MESSAGE_INVISIBLETIME
         | code::GET_CONSUMER_LIST_BY_GROUP => group(),
-        code::CONSUMER_SEND_MSG_BACK => vec![(Right::Group, field("group"))],
+        code::CONSUMER_SEND_MSG_BACK => vec![(Right::Group, field("group").into())],
         code::HEART_BEAT | code::LOCK_BATCH_MQ | code::UNLOCK_BATCH_MQ => {
             let groups = groups(request).into_iter();
-            groups.map(|name| (Right::Group, name)).collect()
+            groups.map(|name| (Right::Group, name.into())).collect()
         }
         // It depends on the message.
         code::END_TRANSACTION => Vec::new(),
@@ -99,7 +101,7 @@ fn wanted(request: &Request) -> Vec<(Right, String)> {
         | code::GET_MIN_OFFSET
         | code::SEARCH_OFFSET_BY_TIMESTAMP
         | code::GET_EARLIEST_MSG_STORETIME => Vec::new(),
-        _ => vec![(Right::Admin, String::new())],
+        _ => vec![(Right::Admin, "".into())],
     }
 }
 
@@ -152,9 +154,7 @@ mod tests {
             command.fields.add("consumerGroup", "stranger");
             command.fields.add("topic", "%RETRY%billing");
             let body = bytes::Bytes::new();
-            assert!(
-                wanted(&Request { command, body }).contains(&(Right::Group, "billing".to_owned()))
-            );
+            assert!(wanted(&Request { command, body }).contains(&(Right::Group, "billing".into())));
         }
     }
 }
