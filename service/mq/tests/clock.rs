@@ -146,6 +146,23 @@ fn timeouts_keep_their_length_across_jumps_and_the_upgrade() {
 }
 
 #[test]
+fn timeouts_expire_on_an_idle_log_whose_leader_keeps_changing() {
+    let mut log = Log::default();
+    set_clock(&mut log, 4, 0);
+    send(&mut log, "popped", DeliveryTime::Now);
+    assert!(lock(&mut log, "first"));
+    assert_eq!(pop(&mut log).len(), 1);
+    // No leader appends a second entry, so the log's time does not advance.
+    for seconds in (5..=60).step_by(5) {
+        log.epoch += 1;
+        log.wall_offset_ms = Some(seconds * 1_000);
+        assert_eq!(pop(&mut log).len(), usize::from(seconds == 60), "{seconds}");
+        assert_eq!(lock(&mut log, "second"), seconds == 60, "{seconds}");
+        log.restore();
+    }
+}
+
+#[test]
 fn a_remoting_receipt_holds_a_wall_time_and_survives_a_jump() {
     let mut log = Log::default();
     set_clock(&mut log, 4, 5 * HOUR);

@@ -17,6 +17,7 @@ pub struct Log {
     pub entries: Vec<Bytes>,
     pub now_ms: u64,
     pub version: u32,
+    pub epoch: u64,
     /// How far the wall clock is ahead. With `None`, entries carry no wall time.
     pub wall_offset_ms: Option<u64>,
 }
@@ -36,6 +37,7 @@ impl Log {
             signals,
             entries: Vec::new(),
             version,
+            epoch: 1,
             wall_offset_ms: None,
             now_ms: 1_800_000_000_000,
         };
@@ -53,7 +55,7 @@ impl Log {
         self.entries.push(entry.clone());
         let command = Entry {
             index: self.entries.len() as u64,
-            epoch: 1,
+            epoch: self.epoch,
             time: LogTime(self.now_ms * 1_000),
             version: self.version,
             data: &entry,

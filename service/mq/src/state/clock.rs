@@ -3,8 +3,9 @@
 //! Timers and retention use the wall clock. Without a correction, a clock that was a year ahead
 //! would stop them for a year. Store times are part of the messages and stay as they are.
 //!
-//! Locks, claims, invisibility, transaction checks and deduplication use the timeout clock. It is
-//! the wall clock before log version 4, and from then on it advances with the log's time.
+//! Locks, claims, invisibility and transaction checks use the timeout clock. It is the wall clock
+//! before log version 4. From then on it advances with the log's time, and by the time between
+//! one leader's last entry and the next leader's first.
 
 use diwan_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,13 @@ impl Broker {
         let log_time = clock.offset.log_time(wall_ms);
         let offset = clock.timeout_offset;
         offset.map_or(wall_ms, |offset| offset.wall_ms(log_time))
+    }
+
+    /// Converts the current wall time to the clock of the deduplication window. It leaves out the
+    /// time without a leader, because producers retry afterwards.
+    pub(super) fn deduplication_ms(&self, wall_ms: u64) -> u64 {
+        self.timeout_ms(wall_ms)
+            .saturating_sub(self.head.clock.missed_ms)
     }
 
     pub(super) fn moment(&self, wall_ms: u64) -> Moment {

@@ -150,7 +150,7 @@ impl Broker {
             self.deliver(&waiter, place, now_ms, output)
         };
         if let Some(unique) = &put.unique {
-            let since_ms = self.timeout_ms(now_ms);
+            let since_ms = self.deduplication_ms(now_ms);
             self.recent.add(&topic, unique, stored, since_ms);
         }
         Ok(stored)
@@ -159,7 +159,7 @@ impl Broker {
     /// A message will not be delivered.
     pub(super) fn withdraw(&mut self, place: Place, now_ms: u64) {
         if self.has_version_3() {
-            let since_ms = self.timeout_ms(now_ms);
+            let since_ms = self.deduplication_ms(now_ms);
             self.head.withdrawn.add(place, since_ms);
         }
     }

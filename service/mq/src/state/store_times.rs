@@ -17,9 +17,12 @@ const CORRECTIONS_MAX: usize = 100;
 pub(super) struct StoreTimes {
     #[serde(rename = "ahead_ms")]
     pub(super) offset: WallOffset,
-    /// The timeout clock minus the log's time. It is set once, when the log reaches version 4.
+    /// The timeout clock minus the log's time. It is set when the log reaches version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) timeout_offset: Option<WallOffset>,
+    /// The total time that the log's clock has missed in changes of leader since then.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) missed_ms: u64,
     /// Each offset with the index of the first entry that it applies to.
     history: VecDeque<(u64, WallOffset)>,
     /// The log's version at the last entry.
@@ -36,9 +39,17 @@ pub(super) struct StoreTimes {
 impl StoreTimes {
     /// Takes the time from an entry. `reported_ms` is the time in a `Clock` command.
     pub(super) fn update(&mut self, context: Context, reported_ms: Option<u64>) {
+        let (is_new_leader, offset_before) = (self.epoch != context.epoch, self.offset);
         (self.version, self.epoch) = (context.version, context.epoch);
         self.last_ms = context.wall.map_or(self.last_ms, |wall| wall.ms);
         self.offset.update(context, reported_ms);
+        if is_new_leader && let Some(timeout_offset) = &mut self.timeout_offset {
+            // A new leader continues from the log's time of the last entry. Without this, an idle
+            // log would restart every timeout at each change of leader.
+            let missed_ms = self.offset.0.saturating_sub(offset_before.0).max(0);
+            timeout_offset.0 = timeout_offset.0.saturating_add(missed_ms);
+            self.missed_ms = self.missed_ms.saturating_add(missed_ms.unsigned_abs());
+        }
         if self.offset_at(u64::MAX).0.abs_diff(self.offset.0) >= STEP_MS {
             self.history.push_back((context.index, self.offset));
         }
