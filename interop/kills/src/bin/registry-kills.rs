@@ -52,6 +52,8 @@ struct Arguments {
 }
 
 const SERVICES: usize = 3;
+/// A long run can trigger the shrink guard, which by default keeps dead instances for five minutes.
+const GUARD_MS: u64 = 10_000;
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
 /// A service and an instance's name, which is also what it publishes.
@@ -132,7 +134,7 @@ fn nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> 
         let config = directory.join("config.toml");
         let text = format!(
             "node = \"{address}\"\nadmin = \"127.0.0.1:{}\"\ndata = {:?}\npeers = {all:?}\n[tx]\nenabled = false\n[saga]\nenabled = false\n[registry]\nenabled = true\n\
-             listen = \"{ip}:{}\"\nsession_http = \"{ip}:{}\"\nmeta_http = \"{ip}:{}\"\n",
+             listen = \"{ip}:{}\"\nsession_http = \"{ip}:{}\"\nmeta_http = \"{ip}:{}\"\nguard_ms = {GUARD_MS}\n",
             port + 1,
             directory.join("data"),
             port + 2,
@@ -219,8 +221,8 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         }
         establish(&shared)?;
         shared.churn.store(false, Ordering::Relaxed);
-        // As long as a lost node's instances are kept, and a little more.
-        wait(&shared, Duration::from_secs(45), |truth| {
+        // A lost node's instances are kept for 30 s, and then the shrink guard may hold them.
+        wait(&shared, Duration::from_millis(45_000 + GUARD_MS), |truth| {
             all_know(truth, arguments.clients)
         })?;
         let truth = shared.truth();
