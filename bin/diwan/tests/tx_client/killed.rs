@@ -158,9 +158,11 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
             let client = world.client("shop");
             let (one, other, ends) = (one.clone(), other.clone(), ends.clone());
             tokio::spawn(async move {
-                let mut told = Vec::new();
+                let mut told: Vec<(String, i64, Result<(), Problem>)> = Vec::new();
                 for number in 0.. {
-                    if ends.load(SeqCst) {
+                    // A slow host needs longer to complete enough transfers for the checks below.
+                    let done = told.iter().filter(|(.., result)| result.is_ok());
+                    if ends.load(SeqCst) && (done.count() >= 15 || number >= 5_000) {
                         break;
                     }
                     let key = format!("{caller}-{number}");
