@@ -136,6 +136,8 @@ fn many_jobs_are_corrected_in_batches_with_the_same_result() {
         }
         // This job is in the last batch.
         world.put(Misfire::FireAll, 10_000);
+        let chunks = (0..).map_while(|chunk| world.state.outstanding(2, chunk));
+        assert_eq!(chunks.count(), other_jobs / 10_000 + 1);
         world.tell_wall(BEGINNING_MS + 60_000);
         world.set_wall(BEGINNING_MS);
         world.apply(Command::Tick).unwrap();

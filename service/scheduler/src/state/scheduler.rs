@@ -501,13 +501,20 @@ impl Service for Scheduler {
     }
 
     fn outstanding(&self, epoch: u64, piece: usize) -> Option<Vec<Effect>> {
-        if piece > 0 {
-            return None;
-        }
+        // The state is locked for one chunk of job IDs at a time.
+        const CHUNK: usize = 10_000;
+        let start = i32::try_from(piece * CHUNK)
+            .ok()
+            .filter(|id| *id <= self.head.last_job)?;
         let is_earlier = |planning: Option<u64>| planning.is_some_and(|it| it < epoch);
-        let jobs = self.jobs.pages().iter();
+        let jobs = (start..=self.head.last_job)
+            .take(CHUNK)
+            .filter_map(|id| self.jobs.get(id));
         let plans = jobs.filter(|job| is_earlier(job.rare().planning));
         let plans = plans.map(|job| Effect::Plan(request(job, self.head.now_ms)));
+        if piece > 0 {
+            return Some(plans.collect());
+        }
         let runs = self.runs.values();
         let runs = runs.filter(|run| run.state.is_open() && run.epoch < epoch);
         let alarms = self.head.alarms.values();
