@@ -105,8 +105,8 @@ fn path(name: &str) -> EntryPath<'_> {
     }
 }
 
-/// Writes a zip file. Entries are deflated, because Java's `ZipInputStream` rejects a stored entry
-/// whose size follows its data.
+/// Writes a zip file. Each entry's size is written after its data. Java's `ZipInputStream` accepts
+/// that only for compressed entries, so all entries are deflated.
 pub(crate) fn write(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> {
     let mut archive = ZipArchiveWriter::new(Vec::new());
     for (name, content) in files {
