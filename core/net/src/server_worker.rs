@@ -110,6 +110,12 @@ impl ServerWorker {
                 return;
             }
             let now = Instant::now();
+            // A client that is asked to reconnect must reach the new process, so nothing is
+            // released until every acceptor of this server has stopped.
+            if !ended && now < deadline {
+                sleep(Duration::from_millis(1)).await;
+                continue;
+            }
             for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
                 connection.release();
                 let quiet = now >= connection.last_read() + QUIET && connection.in_flight() == 0;

@@ -152,7 +152,7 @@ async fn http_connections_move_between_two_requests() {
         let stop = stop.clone();
         callers.push(tokio::spawn(async move {
             let mut count = 0;
-            while !stop.load(Relaxed) {
+            while !stop.load(Relaxed) || count <= 10 {
                 let body = format!("{caller}-{count}").repeat(count % 500);
                 let request = format!(
                     "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{body}",
@@ -234,7 +234,7 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
         // It sends all the time, more than the kernel keeps, and reads what comes.
         let writing = tokio::spawn(async move {
             let mut sent = 0u64;
-            while !stop.load(Relaxed) {
+            while !stop.load(Relaxed) || sent <= 100_000 {
                 let piece: Vec<u8> = (0..50_000).map(|n| (sent + n) as u8 ^ caller).collect();
                 writer.write_all(&piece).await.unwrap();
                 sent += piece.len() as u64;
@@ -402,7 +402,7 @@ async fn http_two_hears_that_it_has_to_connect_again_and_loses_nothing() {
         let stop = stop.clone();
         callers.push(tokio::spawn(async move {
             let (mut sender, mut count, mut connections) = (connect_two(addr).await, 0, 1);
-            while !stop.load(Relaxed) {
+            while !stop.load(Relaxed) || count <= 10 {
                 if sender.ready().await.is_err() {
                     (sender, connections) = (connect_two(addr).await, connections + 1);
                 }
