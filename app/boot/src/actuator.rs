@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use diwan_auth::BrowserPolicy;
-use diwan_meter::Format;
+use diwan_metrics::Format;
 use diwan_rpc::{Consumer, Server};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

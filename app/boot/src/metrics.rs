@@ -3,7 +3,7 @@
 use std::sync::Weak;
 use std::time::Instant;
 
-use diwan_meter::{Format, Meter};
+use diwan_metrics::{Format, Meter};
 use diwan_rpc::Server;
 
 /// A value with its name in Spring's metrics, whether it only grows, and what it is.

@@ -47,7 +47,7 @@ pub use diwan_hessian_derive::FacadeHessian as Hessian;
 #[cfg(feature = "boot")]
 pub use diwan_macros::main;
 pub use diwan_macros::{guarded, service, traced, transactional};
-pub use diwan_meter as meter;
+pub use diwan_metrics as meter;
 pub use diwan_mq_client as mq;
 pub use diwan_net as net;
 pub use diwan_rpc as rpc;

@@ -16,7 +16,7 @@ use diwan::rpc::registry::{
 use diwan::rpc::server::{HealthCheck, Published};
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient};
 use diwan_bolt::{FrameWriter, Head, Status};
-use diwan_registry::edge::{self, Handle};
+use diwan_registry::api::{self, Handle};
 use diwan_registry::settings::Settings;
 use diwan_registry::state::Config;
 use tokio::sync::{mpsc, watch};
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A registry at an address, port 0 for any.
 fn registry(listen: SocketAddr) -> Handle {
-    let options = edge::Options {
+    let options = api::Options {
         listen,
         advertise: listen.to_string(),
         config: Config::default(),
@@ -39,7 +39,7 @@ fn registry(listen: SocketAddr) -> Handle {
         directory: None,
         access_keys: None,
     };
-    edge::start(options).unwrap()
+    api::start(options).unwrap()
 }
 
 fn any_port() -> SocketAddr {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use diwan_call::{Outcome, Record, now_ns};
 use diwan_guard::{Call, Decision, Entry, Guard, Refused, Resource, Running, Value};
 use diwan_hessian::{Decoder, Kind, ValueRef};
-use diwan_meter::{CallMeter, Meter, Side};
+use diwan_metrics::{CallMeter, Meter, Side};
 use diwan_trace::Operation;
 use tower::{Layer, Service};
 

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use diwan_call::{Outcome, now_ns};
-use diwan_meter::{CallMeter, Counter, Named, Side};
+use diwan_metrics::{CallMeter, Counter, Named, Side};
 use diwan_otlp::to_hex;
 use percent_encoding::percent_decode_str;
 use prost::Message as _;

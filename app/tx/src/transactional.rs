@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use diwan_call::{Record, now_ns};
-use diwan_meter::{CallMeter, Side};
+use diwan_metrics::{CallMeter, Side};
 use diwan_seata::{BranchType, GlobalStatus};
 use diwan_trace::traced_recorded;
 

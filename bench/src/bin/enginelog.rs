@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser;
-use diwan_engine::{Reply, Request};
-use diwan_external::{Address, Client, Host, LogOptions, Options};
+use diwan_external_protocol::{Reply, Request};
+use diwan_external_runtime::{Address, Client, Host, LogOptions, Options};
 use diwan_log::provider::{Guest, Kind};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 use tokio::sync::Notify;

@@ -9,7 +9,7 @@ mod cluster;
 mod config;
 mod demo;
 #[allow(dead_code, reason = "other tests use more of it")]
-#[path = "../../../core/external/tests/support/mod.rs"]
+#[path = "../../../storage/external-runtime/tests/support/mod.rs"]
 mod engines;
 mod full_disk;
 mod guard;

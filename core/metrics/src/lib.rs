@@ -2,7 +2,7 @@
 //! calls by the record that limits and spans have of them, too.
 //!
 //! ```
-//! use diwan_meter::{Counter, Named, Timer};
+//! use diwan_metrics::{Counter, Named, Timer};
 //!
 //! static ORDERS: Named<Counter> = Named::labelled("shop.orders", "Orders taken", &[("region", "north")]);
 //! static PAYMENT: Named<Timer> = Named::new("shop.pay", "Time of a payment");

@@ -30,7 +30,7 @@ pub use config::{
     User, load,
 };
 /// What whoever keeps shared logs is asked, and answers.
-pub use diwan_engine::{Reply as LogReply, Request as LogRequest};
+pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
 pub use node::{NODE_CLASS, NodeLogStatus, NodeLogs, read_reply, write_request};
 pub use serve::{Proxy, Totals};
 pub use status::{DatabaseStatus, OpenTransaction, ResolveError, TransactionTotals};

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use diwan_call::{Outcome, Record, at_ns};
-use diwan_meter::{CallMeter, Side};
+use diwan_metrics::{CallMeter, Side};
 use tokio::time::Instant;
 
 use crate::failure::{Cause, Failure};

@@ -1,7 +1,7 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
+use crate::api::properties;
 use crate::check;
-use crate::edge::properties;
 
 /// A value of any form: what is read of a properties file is written as such.
 pub fn fuzz_values(data: &[u8]) {

@@ -1,4 +1,4 @@
-//! Configuration push. [`state`] decides, in the log, which release of a configuration is whose; [`edge`] brings it to the clients of
+//! Configuration push. [`state`] decides, in the log, which release of a configuration is whose; [`api`] brings it to the clients of
 //! Nacos and Apollo, and tells them when it changes.
 //!
 //! # Why it is so
@@ -6,7 +6,7 @@
 //!   namespace. Nacos' beta and tag, Apollo's gray rules and `diwan config rollout` are one thing: a release for some clients.
 //! - What is acknowledged can be read: the node that answers waits until its own copy of the log has the change. No clock is compared.
 
-pub mod edge;
+pub mod api;
 mod form;
 pub mod fuzz;
 pub mod state;

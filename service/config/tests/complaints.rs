@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_config::edge::{ClientValue, Watcher};
+use diwan_config::api::{ClientValue, Watcher};
 use diwan_config::state::{Audience, Client, Command, md5_of};
 use tokio::time::{Instant, sleep, timeout};
 

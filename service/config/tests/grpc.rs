@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_config::edge::{self, CONTENT_BYTES_MAX, Configuration};
+use diwan_config::api::{self, CONTENT_BYTES_MAX, Configuration};
 use diwan_config::state::md5_of;
 use diwan_nacos::Payload;
 use hyper_util::rt::TokioIo;
@@ -35,7 +35,7 @@ impl Server {
         let (accept, accepted) = mpsc::unbounded_channel();
         let configuration = cluster.nodes[0].configuration.clone();
         let accepted = UnboundedReceiverStream::new(accepted);
-        tokio::spawn(edge::serve_streams(accepted, configuration, None));
+        tokio::spawn(api::serve_streams(accepted, configuration, None));
         Self { cluster, accept }
     }
 

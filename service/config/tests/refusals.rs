@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use diwan_auth::UserChange;
-use diwan_config::edge::CONTENT_BYTES_MAX;
+use diwan_config::api::CONTENT_BYTES_MAX;
 use diwan_config::state::Command;
 
 use crate::cluster::Cluster;

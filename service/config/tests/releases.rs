@@ -3,8 +3,8 @@
 use diwan_config::state::{
     About, Answer, Audience, Client, Command, Configs, Key, Publish, Refusal, Release, md5_of,
 };
-use diwan_host::{Service, State};
 use diwan_log::{Command as Entry, LogTime, StateMachine};
+use diwan_service_host::{Service, State};
 
 struct Log {
     state: State<Configs>,

@@ -1,7 +1,7 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
 use bytes::Bytes;
-use diwan_host::Service as _;
+use diwan_service_host::Service as _;
 
 use crate::state::{Broker, Command, StoredMessage};
 
@@ -22,7 +22,7 @@ pub fn fuzz_log(data: &[u8]) {
         answers
     );
     let _ = crate::state::read_snapshot(&mut &data[..]);
-    crate::edge::fuzz_handles(&String::from_utf8_lossy(data));
+    crate::api::fuzz_handles(&String::from_utf8_lossy(data));
 }
 
 /// What is in logs.

@@ -1,5 +1,5 @@
 //! The message queue. [`state`] has topics, queues and groups, and goes through a log that keeps its entries: a message's bytes are there and
-//! nowhere else. [`edge`] speaks to RocketMQ's clients of both generations.
+//! nowhere else. [`api`] speaks to RocketMQ's clients of both generations.
 //!
 //! # Why it is so
 //! - A queue is an index into the log: 20 bytes per message. Consumers read from the entries that the log has written anyway.
@@ -8,6 +8,6 @@
 //!   `Place` is its permanent identity, and a separate map holds the location of its newest copy.
 //! - Every node serves everything. Reading needs what is committed, which each has; what changes something goes to the leader by itself.
 
-pub mod edge;
+pub mod api;
 pub mod fuzz;
 pub mod state;

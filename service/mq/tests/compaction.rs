@@ -1,9 +1,9 @@
 //! Copy-forward, bounded expiry and the restore marker. The test log deletes released entries.
 
-use diwan_host::Service as _;
 use diwan_mq::state::{
     Answer, Back, Broker, Command, DeliveryTime, Move, Place, Put, Refusal, Retention, TopicConfig,
 };
+use diwan_service_host::Service as _;
 
 use crate::log::{Log, message};
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_host::{Service as _, Signal, Signals, State};
 use diwan_log::{Command as Entry, LogTime, StateMachine, WallTime};
 use diwan_mq::state::{
     Answer, Broker, Command, Content, Delivery, DeliveryTime, Event, Name, NewMessage, Place, Put,
     Receipt, Stored, StoredMessage, Topic, TopicConfig, VERSION, checksum, retry_topic,
 };
+use diwan_service_host::{Service as _, Signal, Signals, State};
 
 pub struct Log {
     pub state: State<Broker>,

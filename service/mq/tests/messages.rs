@@ -55,7 +55,7 @@ fn a_queue_is_an_index_into_the_log() {
     assert!(log.bodies("t", 1).is_empty());
     // The first entry made the topic.
     assert_eq!(
-        diwan_host::Service::oldest_needed(&*log.state.lock()),
+        diwan_service_host::Service::oldest_needed(&*log.state.lock()),
         Some(2)
     );
 }
@@ -239,7 +239,10 @@ fn a_deleted_topic_leaves_nothing() {
     };
     log.apply(Command::Topic(config));
     assert!(log.bodies("t", 0).is_empty());
-    assert_eq!(diwan_host::Service::oldest_needed(&*log.state.lock()), None);
+    assert_eq!(
+        diwan_service_host::Service::oldest_needed(&*log.state.lock()),
+        None
+    );
 }
 
 #[test]

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_host::Service as _;
 use diwan_log::LogTime;
 use diwan_mq::state::{
     Answer, Broker, Command, DeliveryTime, GroupConfig, Move, Place, Pop, Put, Receipt,
     TopicConfig, Unique, VERSION,
 };
+use diwan_service_host::Service as _;
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use diwan_call::{Times, now_ns};
-use diwan_meter::{Counter, Meter, Timer};
+use diwan_metrics::{Counter, Meter, Timer};
 use diwan_otlp::{Resource, Value, kind, to_hex};
 use serde::{Deserialize, Serialize};
 

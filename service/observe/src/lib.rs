@@ -1,4 +1,4 @@
-//! Traces of services in any language. [`edge`] takes spans from OpenTelemetry's and Zipkin's libraries and shows them to Jaeger's clients;
+//! Traces of services in any language. [`api`] takes spans from OpenTelemetry's and Zipkin's libraries and shows them to Jaeger's clients;
 //! [`store`] keeps them on this node's disk; [`trace`] makes one picture of what several programs said of a call.
 //!
 //! # Why it is so
@@ -7,7 +7,7 @@
 //! - An id that a client's and a server's span share is split when a trace is read: only then both are there.
 
 pub mod activity;
-pub mod edge;
+pub mod api;
 mod oddities;
 pub mod store;
 pub mod trace;

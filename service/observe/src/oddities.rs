@@ -1,6 +1,6 @@
 //! Spans that are kept although something is wrong with them. Times are looked at when spans come, the rest each time that their trace is read.
 
-use diwan_meter::{Counter, Labels, Named};
+use diwan_metrics::{Counter, Labels, Named};
 
 /// Clocks of machines differ by less.
 pub(crate) const CLOCKS_DIFFER_NS: u64 = 60_000_000_000;

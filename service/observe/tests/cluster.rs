@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use diwan_call::{Outcome, Record};
-use diwan_observe::edge::{Nodes, Observe, STALE};
+use diwan_observe::api::{Nodes, Observe, STALE};
 use diwan_observe::store::{Retention, Store};
 use diwan_otlp::ResourceSpans;
 use diwan_trace::{Ended, Keeper, Kind, ResultCode, SpanContext};
@@ -17,7 +17,7 @@ use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::edge::{ask, send};
+use crate::api::{ask, send};
 use crate::store::{of, span};
 
 const SECOND: u64 = 1_000_000_000;
@@ -43,7 +43,7 @@ fn start(directory: &Path, number: usize, living: &Living) -> Observe {
             let answer = to.received_from_node(&content).await;
             answer.ok_or_else(|| "no answer".to_owned())
         };
-        Box::pin(called) as diwan_observe::edge::Called
+        Box::pin(called) as diwan_observe::api::Called
     };
     let node = Observe::new(store).among(Nodes {
         others: watch::channel(others).1,
@@ -151,7 +151,7 @@ async fn a_node_that_hangs_is_waited_for_once() {
         Box::pin(async {
             tokio::time::sleep(Duration::from_secs(3)).await;
             Err("1: no answer".to_owned())
-        }) as diwan_observe::edge::Called
+        }) as diwan_observe::api::Called
     };
     let node = start(directory.path(), 0, &Living::default()).among(Nodes {
         others: watch::channel(vec!["1".to_owned()]).1,

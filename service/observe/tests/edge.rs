@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
-use diwan_observe::edge::Observe;
+use diwan_observe::api::Observe;
 use diwan_observe::store::{Retention, Store};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
@@ -285,7 +285,7 @@ async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hide
             count
         );
     }
-    let metrics = diwan_meter::Meter::global().text(diwan_meter::Format::Text, &[]);
+    let metrics = diwan_metrics::Meter::global().text(diwan_metrics::Format::Text, &[]);
     assert!(
         metrics.contains("diwan_observe_odd_spans_total{why=\"future\"} "),
         "{metrics}"

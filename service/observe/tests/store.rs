@@ -316,16 +316,16 @@ async fn while_the_disk_refuses_questions_go_on() {
     let path = directory.path().join("spans");
     let store = Store::open(path.clone(), retention).unwrap();
     store.add(of("shop", vec![span(1, 1, 0)])).await.unwrap();
-    let observe = diwan_observe::edge::Observe::new(store.clone());
+    let observe = diwan_observe::api::Observe::new(store.clone());
     fs::rename(&path, directory.path().join("elsewhere")).unwrap();
     let body = serde_json::json!({ "resourceSpans": of("shop", vec![span(2, 1, 0)]) }).to_string();
-    let answer = crate::edge::send(&observe.otlp(), "POST", "/v1/traces", body).await;
+    let answer = crate::api::send(&observe.otlp(), "POST", "/v1/traces", body).await;
     assert_eq!(
         (answer.status().as_u16(), &answer.headers()["retry-after"]),
         (503, &"2".parse().unwrap())
     );
     assert_eq!(store.counters().disk.load(Relaxed), 1);
-    let (_, found) = crate::edge::ask(&observe.operator(), "GET", "/observe/v1/traces", "").await;
+    let (_, found) = crate::api::ask(&observe.operator(), "GET", "/observe/v1/traces", "").await;
     assert_eq!(found[0]["service"], "shop");
 }
 
@@ -353,8 +353,8 @@ async fn odd_times_are_shown_as_they_came() {
         ..Query::default()
     };
     assert_eq!(store.find(&slow), [([1; 16], 5)]);
-    let observe = diwan_observe::edge::Observe::new(store);
-    let (_, shown) = crate::edge::ask(
+    let observe = diwan_observe::api::Observe::new(store);
+    let (_, shown) = crate::api::ask(
         &observe.operator(),
         "GET",
         "/observe/v1/traces/01010101010101010101010101010101",

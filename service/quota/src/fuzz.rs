@@ -1,6 +1,6 @@
 //! What the fuzz targets run.
 
-use diwan_host::{Service as _, json};
+use diwan_service_host::{Service as _, json};
 
 use crate::share::{Ask, Ledger, Moment};
 use crate::state::{Command, FlowConfig, Kind, Quotas, Rule, RuleText, Ruleset};
@@ -11,7 +11,7 @@ const RULES: &str = r#"[{"resource": "r", "count": 20, "clusterMode": true, "clu
 /// Takes bytes for all that a node reads: commands, what programs and other nodes say, entries and snapshots of its log. Rules that it finds there
 /// are asked for tokens, and questions that it finds are decided.
 pub fn fuzz_all(data: &[u8]) {
-    crate::edge::fuzz(data);
+    crate::api::fuzz(data);
     let _ = Quotas::decode(data).len();
     if let Ok(quotas) = serde_json::from_slice::<Quotas>(data) {
         let _ = Ruleset::new(&quotas);

@@ -1,4 +1,4 @@
-//! Limits that a whole cluster shares. [`state`] keeps the rules, in the log; [`share`] decides who may grant tokens and how many; [`edge`]
+//! Limits that a whole cluster shares. [`state`] keeps the rules, in the log; [`share`] decides who may grant tokens and how many; [`api`]
 //! speaks to Sentinel's clients, to its dashboard and to the other nodes.
 //!
 //! # Why it is so
@@ -9,7 +9,7 @@
 //! - Other nodes ask the leader for their clients. Where a limit is high they get some more than was asked for, to be given out
 //!   within the next moments without asking; what is left of it then is lost until the window has passed.
 
-pub mod edge;
+pub mod api;
 pub mod fuzz;
 pub mod share;
 pub mod state;

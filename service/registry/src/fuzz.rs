@@ -6,7 +6,7 @@ use diwan_registry_wire::nodes::{NodesAnswer, NodesMessage};
 use diwan_registry_wire::{DataBox, Version};
 use prost::Message as _;
 
-use crate::edge::journal;
+use crate::api::journal;
 use crate::state::{
     Config, ConnectionId, Now, Publication, RegistId, Registry, ServiceName, Start,
 };

@@ -1,4 +1,4 @@
-//! The service registry. [`state`] decides who is told what and when, without a clock or a socket; [`edge`] brings it to clients;
+//! The service registry. [`state`] decides who is told what and when, without a clock or a socket; [`api`] brings it to clients;
 //! [`settings`] is what all nodes must agree on, and goes through the log.
 //!
 //! # Why it is so
@@ -7,7 +7,7 @@
 //! - The end of a grace waits for all nodes: each tells how long ago it knew all that the living ones knew. A client that left one
 //!   node and came to another just before a partition is not lost from the first one's lists.
 
-pub mod edge;
+pub mod api;
 pub mod fuzz;
 pub mod settings;
 pub mod state;

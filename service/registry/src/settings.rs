@@ -5,9 +5,11 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use diwan_host::{Barrier, Context, Host, Options, Output, Proposer, Service, Signals, State};
 use diwan_log::{LogTime, SnapshotWriter, StateMachine};
 use diwan_registry_wire::Version;
+use diwan_service_host::{
+    Barrier, Context, Host, Options, Output, Proposer, Service, Signals, State,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ServiceName, Setting};
@@ -207,7 +209,7 @@ impl Settings {
         };
         let settings = self.clone();
         let changed = move |(name, setting)| settings.changed(&name, &setting);
-        diwan_host::start(options, |_, ()| {}, changed)
+        diwan_service_host::start(options, |_, ()| {}, changed)
     }
 
     fn watcher(&self) -> MutexGuard<'_, Option<Watcher>> {

@@ -7,12 +7,12 @@ use axum::body::Body;
 use axum::http::Request as HttpRequest;
 use bytes::Bytes;
 use diwan_auth::Principal;
-use diwan_host::{Barrier, Proposer};
 use diwan_log::{Command, LogTime};
 use diwan_nacos::Request;
-use diwan_registry::edge::{self, Http, Options};
+use diwan_registry::api::{self, Http, Options};
 use diwan_registry::settings::Settings;
 use diwan_registry::state::Config;
+use diwan_service_host::{Barrier, Proposer};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tower::ServiceExt as _;
@@ -37,7 +37,7 @@ fn start(settings: Option<Settings>) -> (Http, Settings) {
     let barrier: Barrier = Arc::new(|| Box::pin(async { true }));
     let host = new.start(signals, propose, barrier);
     let settings = settings.unwrap_or(new);
-    let registry = edge::start(Options {
+    let registry = api::start(Options {
         listen: "127.0.0.1:0".parse().unwrap(),
         advertise: "127.0.0.1:9600".to_owned(),
         config: Config {

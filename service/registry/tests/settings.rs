@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use diwan_host::{Barrier, Proposer, Service as _};
 use diwan_log::{Command, LogTime, StateMachine};
 use diwan_registry::settings::{CHANGED, Change, Settings, Table, VALUE_BYTES_MAX};
 use diwan_registry::state::ServiceName;
 use diwan_registry_wire::Version;
+use diwan_service_host::{Barrier, Proposer, Service as _};
 
 fn apply(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     machine.apply(Command {

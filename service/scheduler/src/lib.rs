@@ -1,4 +1,4 @@
-//! Scheduled jobs. [`state`] decides, in the log, that a job runs for a due time; [`edge`] brings that to the executors of XXL-JOB and takes
+//! Scheduled jobs. [`state`] decides, in the log, that a job runs for a due time; [`api`] brings that to the executors of XXL-JOB and takes
 //! their results.
 //!
 //! # Why it is so
@@ -8,8 +8,8 @@
 //!   and the log holds them.
 //! - A run is decided 200 ms before it is due, so that nobody waits for the disk when it is.
 
+pub mod api;
 mod cron;
-pub mod edge;
 mod schedule;
 pub mod sim;
 pub mod state;

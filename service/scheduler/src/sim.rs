@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_host::Service as _;
+use diwan_service_host::Service as _;
 use diwan_sim::service::{Script, live};
 use diwan_sim::{Random, Report};
 

@@ -1,9 +1,9 @@
 //! The log's time stands still while nobody leads; wall clocks go on, and jump.
 
-use diwan_host::Service as _;
 use diwan_log::LogTime;
 use diwan_scheduler::state::{Command, Misfire, Reason, Spec, Why};
 use diwan_scheduler::{PlanRequest, Schedule};
+use diwan_service_host::Service as _;
 
 use crate::world::{BEGINNING_MS, World};
 

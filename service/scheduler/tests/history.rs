@@ -1,7 +1,7 @@
 //! Child jobs and request IDs do not depend on the history of runs that all jobs share.
 
-use diwan_host::{Service as _, State};
 use diwan_scheduler::state::{Command, ENDED_KEPT, Misfire, REQUESTS_KEPT, Route, Scheduler, Spec};
+use diwan_service_host::{Service as _, State};
 
 use crate::world::World;
 

@@ -1,8 +1,8 @@
 //! Snapshots, as this release writes them and as earlier ones did.
 
-use diwan_host::{Service as _, State};
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Job, Misfire, Route, Scheduler, Script, Spec};
+use diwan_service_host::{Service as _, State};
 
 use crate::world::{BEGINNING_MS, World};
 

@@ -1,11 +1,11 @@
 //! A scheduler without a log.
 
-use diwan_host::{Context, Output, Service as _};
 use diwan_log::{LogTime, WallTime};
 use diwan_scheduler::state::{
     Answer, Command, Effect, Job, Misfire, Outcome, Run, Scheduler, Spec,
 };
 use diwan_scheduler::{PlanRequest, Schedule};
+use diwan_service_host::{Context, Output, Service as _};
 
 pub const BEGINNING_MS: u64 = 1_800_000_000_000;
 

@@ -1,5 +1,5 @@
 //! The coordinator of distributed transactions, to which Seata's clients speak unchanged. [`state`] decides, and goes through the log;
-//! [`edge`] brings it to clients.
+//! [`api`] brings it to clients.
 //!
 //! # Why it is so
 //! - Requests of one turn of the coordinator's thread are one entry of the log: decided, written and synced together, so that a
@@ -8,5 +8,5 @@
 //!   that has the connection, and what can be repeated without harm is repeated until somebody leads.
 //! - There is one log: transactions share row locks. Sagas do not, and may have many.
 
-pub mod edge;
+pub mod api;
 pub mod state;

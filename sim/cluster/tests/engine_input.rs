@@ -9,7 +9,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_engine::{Block, Config, Leadership, Log, Refusal, Step, contract};
+use diwan_external_protocol::{Block, Config, Leadership, Log, Refusal, Step, contract};
 use diwan_sim::engine::Model;
 
 /// Lets a log do what it wants with an engine that answers at once. Returns what it wanted done.
@@ -200,5 +200,8 @@ fn a_command_that_fits_into_no_block_is_refused() {
     let bytes = limit + 1;
     assert_eq!(refused, Err(Refusal::TooLarge { bytes, limit }));
     pump(&mut log, &mut model, &mut now);
-    assert_eq!(model.block(0).unwrap().len(), diwan_engine::VALUE_BYTES_MAX);
+    assert_eq!(
+        model.block(0).unwrap().len(),
+        diwan_external_protocol::VALUE_BYTES_MAX
+    );
 }

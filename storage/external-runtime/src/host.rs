@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use diwan_engine::{
+use diwan_external_protocol::{
     Config, Failure, Leadership, Log, Outcome, Position, Refusal, Reply, Request, Snapshot, Status,
     Step, VALUE_BYTES_MAX,
 };

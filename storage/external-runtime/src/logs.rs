@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_engine::Failure;
+use diwan_external_protocol::Failure;
 use diwan_runtime::{GroupOptions, NodeHandle};
 use tokio::sync::{mpsc, oneshot};
 

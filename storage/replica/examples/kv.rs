@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
-use diwan_external::{Address, Logs};
+use diwan_external_runtime::{Address, Logs};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{GroupOptions, NodeOptions};
 
@@ -118,7 +118,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Some(address) => {
             let seed = options.seed;
             let node = diwan_runtime::start(options, Vec::new())?;
-            let options = diwan_external::Options {
+            let options = diwan_external_runtime::Options {
                 node: arguments.id.to_string(),
                 members: members.peers.iter().map(PeerId::to_string).collect(),
                 lease: Duration::from_millis(arguments.lease_ms),

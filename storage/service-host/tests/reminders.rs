@@ -9,10 +9,10 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::{Context, Host, Output, Service, State, SubmitError, json};
 use diwan_log::{LogTime, SnapshotWriter};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
+use diwan_service_host::{Context, Host, Output, Service, State, SubmitError, json};
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 use serde::{Deserialize, Serialize};
@@ -156,10 +156,10 @@ fn every_reminder_is_heard_whatever_happens() {
 /// Nobody waits before it reads.
 fn options(
     state: State<Reminders>,
-    signals: diwan_host::Signals<Reminders>,
-    propose: diwan_host::Proposer,
-) -> diwan_host::Options<Reminders> {
-    diwan_host::Options {
+    signals: diwan_service_host::Signals<Reminders>,
+    propose: diwan_service_host::Proposer,
+) -> diwan_service_host::Options<Reminders> {
+    diwan_service_host::Options {
         state,
         signals,
         propose,
@@ -170,18 +170,20 @@ fn options(
 fn host(
     node: &NodeHandle,
     state: State<Reminders>,
-    signals: diwan_host::Signals<Reminders>,
+    signals: diwan_service_host::Signals<Reminders>,
     rings: mpsc::Sender<String>,
 ) -> Host<Reminders> {
     let node = node.clone();
-    let propose = Arc::new(move |entry: Bytes, _: Option<diwan_host::OnTaken>| {
-        let node = node.clone();
-        Box::pin(async move {
-            let committed = node.propose("reminders", entry).await;
-            let committed = committed.map_err(|error| SubmitError::Unknown(error.to_string()));
-            Ok(committed?.answer)
-        }) as diwan_host::Proposal
-    });
+    let propose = Arc::new(
+        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
+            let node = node.clone();
+            Box::pin(async move {
+                let committed = node.propose("reminders", entry).await;
+                let committed = committed.map_err(|error| SubmitError::Unknown(error.to_string()));
+                Ok(committed?.answer)
+            }) as diwan_service_host::Proposal
+        },
+    );
     let options = options(state, signals, propose);
     let ring = move |host: &Host<Reminders>, name: String| {
         rings.send(name.clone()).unwrap();
@@ -191,7 +193,7 @@ fn host(
             host.submit_repeatedly(heard, Duration::from_secs(10)).await
         });
     };
-    diwan_host::start(options, ring, |()| {})
+    diwan_service_host::start(options, ring, |()| {})
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,19 +255,21 @@ async fn what_a_snapshot_holds_rings_though_nobody_asks() {
         .unwrap();
     machine.event(&diwan_log::Event::StartLeading { epoch: 2 });
     let machine = Arc::new(std::sync::Mutex::new(machine));
-    let propose = Arc::new(move |entry: Bytes, _: Option<diwan_host::OnTaken>| {
-        let answer = machine.lock().unwrap().apply(diwan_log::Command {
-            index: 9,
-            epoch: 2,
-            time: LogTime(1_800_000_000_000_001),
-            version: 1,
-            data: &entry,
-        });
-        Box::pin(async move { Ok(answer) }) as diwan_host::Proposal
-    });
+    let propose = Arc::new(
+        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
+            let answer = machine.lock().unwrap().apply(diwan_log::Command {
+                index: 9,
+                epoch: 2,
+                time: LogTime(1_800_000_000_000_001),
+                version: 1,
+                data: &entry,
+            });
+            Box::pin(async move { Ok(answer) }) as diwan_service_host::Proposal
+        },
+    );
     let options = options(state, signals, propose);
     let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
-    diwan_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
+    diwan_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
     let heard = tokio::time::timeout(Duration::from_secs(10), rings.recv()).await;
     assert_eq!(heard.unwrap().unwrap(), "tea");
 }
@@ -274,14 +278,16 @@ async fn what_a_snapshot_holds_rings_though_nobody_asks() {
 async fn what_comes_together_makes_no_entry_too_large_for_others() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    let propose = Arc::new(move |entry: Bytes, _: Option<diwan_host::OnTaken>| {
-        let count = Reminders::decode(&entry).len();
-        tell.send(count).unwrap();
-        let answers = Reminders::encode_answers(&vec![true; count]);
-        Box::pin(async { Ok(answers) }) as diwan_host::Proposal
-    });
+    let propose = Arc::new(
+        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
+            let count = Reminders::decode(&entry).len();
+            tell.send(count).unwrap();
+            let answers = Reminders::encode_answers(&vec![true; count]);
+            Box::pin(async { Ok(answers) }) as diwan_service_host::Proposal
+        },
+    );
     let options = options(state, signals, propose);
-    let host = diwan_host::start(options, |_, _| {}, |()| {});
+    let host = diwan_service_host::start(options, |_, _| {}, |()| {});
     let heard = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
     let answers = tokio::join!(heard(600), heard(400), heard(1_001), heard(1));
     let answers = [answers.0, answers.1, answers.2, answers.3];
@@ -297,20 +303,22 @@ async fn a_command_that_may_be_lost_waits_for_no_disk() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
     // A leader whose disk is slow: it says what has become of an entry when it is asked to.
-    let propose = Arc::new(move |_: Bytes, taken: Option<diwan_host::OnTaken>| {
-        let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
-        tell.send(durable).unwrap();
-        taken.unwrap()();
-        Box::pin(async {
-            answer
-                .await
-                .map_err(|_| SubmitError::Unknown("died".into()))
-        }) as diwan_host::Proposal
-    });
+    let propose = Arc::new(
+        move |_: Bytes, taken: Option<diwan_service_host::OnTaken>| {
+            let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
+            tell.send(durable).unwrap();
+            taken.unwrap()();
+            Box::pin(async {
+                answer
+                    .await
+                    .map_err(|_| SubmitError::Unknown("died".into()))
+            }) as diwan_service_host::Proposal
+        },
+    );
     let options = options(state, signals, propose);
-    let host = diwan_host::start(options, |_, _| {}, |()| {});
+    let host = diwan_service_host::start(options, |_, _| {}, |()| {});
     let heard = || Command::Heard("tea".to_owned());
-    let Ok(diwan_host::Early::Taken(rest)) = host.submit_early(vec![heard()]).await else {
+    let Ok(diwan_service_host::Early::Taken(rest)) = host.submit_early(vec![heard()]).await else {
         panic!("it waited");
     };
     drop(told.recv().await);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use diwan_bolt::{Head, Kind};
 use diwan_call::Record;
 use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Throwable, Value};
-use diwan_meter::Side;
+use diwan_metrics::Side;
 use diwan_net::bolt::{CallError, OwnedFrame, Peer, PeerState};
 use diwan_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
 use diwan_sofarpc::{RequestHead, write_request};

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use diwan_meter::{Gauge, Named};
+use diwan_metrics::{Gauge, Named};
 use tokio::sync::Semaphore;
 
 /// Threads at work, and those that are free, under SOFALookout's names (`sofastack/sofa-rpc:metrics/metrics-lookout/.../RpcLookoutId.java`).

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_hessian::Limits;
-use diwan_meter::Side;
+use diwan_metrics::Side;
 use diwan_net::bolt::{Bolt, Handler, SessionOptions};
 use diwan_net::{Protocol, Server as NetServer, ServerOptions, ServerTls, Stats};
 use diwan_sofarpc::unique_name;

@@ -54,7 +54,7 @@ impl Callers {
 
 #[cfg(test)]
 mod tests {
-    use diwan_meter::Side;
+    use diwan_metrics::Side;
 
     use super::*;
 

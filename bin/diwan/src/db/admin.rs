@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use diwan_db::{Proxy, ResolveError};
-use diwan_meter::{Format, Meter, Readings};
+use diwan_metrics::{Format, Meter, Readings};
 use serde_json::json;
 
 pub(super) fn router(proxy: Proxy) -> Router {

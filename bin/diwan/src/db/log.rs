@@ -7,7 +7,7 @@ use std::time::Duration;
 use diwan_db::{
     LogFuture, LogReply, LogRequest, LogStore, NODE_CLASS, SharedLogs, read_reply, write_request,
 };
-use diwan_external::{Address, Client, Failure};
+use diwan_external_runtime::{Address, Client, Failure};
 use diwan_raft::PeerId;
 use diwan_runtime::{CliClient, ServiceError};
 use tokio::sync::Mutex;

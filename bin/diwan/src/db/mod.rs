@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan_db::{Problem, Proxy, Settings, StartOptions};
-use diwan_external::Address;
+use diwan_external_runtime::Address;
 use diwan_net::ServerTls;
 use diwan_raft::PeerId;
 use tokio::net::TcpListener;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use diwan::rpc::client::Discovery as _;
 use diwan::rpc::registry::{Announcement, Publication, RegistryClient};
 use diwan_mesh::Applications;
-use diwan_registry::edge::{Answered, LocalProvider, LocalServices, local_api};
+use diwan_registry::api::{Answered, LocalProvider, LocalServices, local_api};
 use tokio::time::timeout;
 
 /// How long an application waits for the first list of a service.

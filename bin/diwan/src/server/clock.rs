@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
 use diwan_log::provider::{ClockLimits, ClockState};
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_raft::PeerId;
 use diwan_runtime::{Node, NodeClock, NodeHandle, ServiceReply};
 use serde::{Deserialize, Serialize};

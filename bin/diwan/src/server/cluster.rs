@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_external::LogStatus;
+use diwan_external_runtime::LogStatus;
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
 use diwan_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};

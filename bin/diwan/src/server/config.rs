@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use diwan_external::{Address, AddressError};
+use diwan_external_runtime::{Address, AddressError};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::JraftAddress;
 use serde::Deserialize;

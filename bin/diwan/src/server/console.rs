@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use diwan_auth::Principal;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use hyper::body::{Bytes, Frame};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};

@@ -8,8 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_host::Barrier;
 use diwan_runtime::NodeHandle;
+use diwan_service_host::Barrier;
 
 use super::group::barrier;
 
@@ -36,7 +36,7 @@ pub(super) async fn current(
     next: Next,
 ) -> Response {
     let asks = request.method() == Method::GET;
-    let is_stale = asks && !diwan_host::read(&groups.0, PATIENCE).await;
+    let is_stale = asks && !diwan_service_host::read(&groups.0, PATIENCE).await;
     let mut response = next.run(request).await;
     if is_stale {
         let why =

@@ -6,7 +6,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use diwan_db::{NODE_CLASS, NodeLogs};
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_runtime::{GroupOptions, NodeHandle};
 use serde::Deserialize;
 use serde_json::{Value, json};

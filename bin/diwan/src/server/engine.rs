@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_external::{Address, Logs, Options};
+use diwan_external_runtime::{Address, Logs, Options};
 use diwan_raft::PeerId;
 use diwan_runtime::{GroupOptions, NodeHandle};
 

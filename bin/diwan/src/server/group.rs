@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_archive::Archive;
-use diwan_host::{Barrier, Proposer, SubmitError};
 use diwan_raft::PeerId;
 use diwan_runtime::{NodeHandle, ProposeError};
+use diwan_service_host::{Barrier, Proposer, SubmitError};
 use tokio::sync::{oneshot, watch};
 
 use super::{ServeError, io};
@@ -84,7 +84,7 @@ pub(super) fn caller(
     node: NodeHandle,
     class: &'static str,
     timeout: Duration,
-) -> diwan_registry::edge::Caller {
+) -> diwan_registry::api::Caller {
     Arc::new(move |to: &str, content: Bytes| {
         let (node, to) = (node.clone(), to.parse::<PeerId>());
         Box::pin(async move {

@@ -1,7 +1,7 @@
 //! The node's limits on connections and requests: their sizes, and their metrics.
 
 use axum::http::request::Parts;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_nacos::Parameters;
 use diwan_net::admission::{
     CLIENT_CONNECTIONS, CLIENT_MEMORY, ConnectionPool, PEER_CONNECTIONS, PEER_MEMORY,
@@ -62,7 +62,7 @@ pub(super) fn apply(limits: &Limits) {
 /// Returns the body limit of a request to the admin API or the console.
 pub(super) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
     if head.uri.path().starts_with("/config/v1/") {
-        (diwan_config::edge::ADMIN_BODY_BYTES_MAX, Syntax::Json)
+        (diwan_config::api::ADMIN_BODY_BYTES_MAX, Syntax::Json)
     } else {
         (meta::VALUE_BYTES_MAX, Syntax::Detect)
     }
@@ -76,19 +76,19 @@ pub(super) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
         || matches!(path, "/setRules" | "/setParamFlowRules");
     match path {
         "/v1/traces" | "/api/v2/spans" | "/datas" => (
-            diwan_observe::edge::REQUEST_BYTES_MAX,
+            diwan_observe::api::REQUEST_BYTES_MAX,
             Syntax::CheckedByRoute,
         ),
-        "/diwan/v1/kept" => (diwan_observe::edge::REQUEST_BYTES_MAX, Syntax::Json),
+        "/diwan/v1/kept" => (diwan_observe::api::REQUEST_BYTES_MAX, Syntax::Json),
         "/xxl-job-admin/api/callback" => (
-            diwan_scheduler::edge::CALLBACK_BYTES_MAX,
+            diwan_scheduler::api::CALLBACK_BYTES_MAX,
             Syntax::CheckedByRoute,
         ),
-        "/guard/report" => (diwan_quota::edge::COMMAND_BYTES_MAX, Syntax::Json),
-        _ if is_sentinel_command => (diwan_quota::edge::COMMAND_BYTES_MAX, Syntax::Form),
+        "/guard/report" => (diwan_quota::api::COMMAND_BYTES_MAX, Syntax::Json),
+        _ if is_sentinel_command => (diwan_quota::api::COMMAND_BYTES_MAX, Syntax::Form),
         "/nacos/v1/cs/configs" if is_import() => (configuration::IMPORT_BYTES_MAX, Syntax::Form),
         "/nacos/v1/cs/configs" | "/nacos/v2/cs/config" | "/nacos/v3/admin/cs/config" => {
-            (diwan_config::edge::NACOS_BODY_BYTES_MAX, Syntax::Form)
+            (diwan_config::api::NACOS_BODY_BYTES_MAX, Syntax::Form)
         }
         "/nacos/v1/cs/configs/listener" => (NACOS_LISTENER_BYTES_MAX, Syntax::Form),
         _ if path.starts_with("/nacos/") => (DEFAULT_BYTES_MAX, Syntax::Form),

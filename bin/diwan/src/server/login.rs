@@ -1,6 +1,6 @@
 //! Decides from the settings whether a node has logins, and reports their metrics.
 
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use toml::Value;
 
 use super::config::Settings;

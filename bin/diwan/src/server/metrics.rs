@@ -3,7 +3,7 @@
 pub(super) mod archive;
 pub(super) mod engine;
 
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_raft::Role;
 use diwan_runtime::{DiskMetrics, GroupMetrics, NodeMetrics};
 

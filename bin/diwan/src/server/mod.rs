@@ -51,9 +51,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_archive::Retention;
-use diwan_host::Service as _;
 use diwan_raft::PeerId;
 use diwan_runtime::{DirectoryError, GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError};
+use diwan_service_host::Service as _;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -167,7 +167,7 @@ enum ServeError {
     #[error("this node has failed: {0}")]
     Failed(String),
     #[error("{0}: {1}")]
-    Engine(String, diwan_external::Failure),
+    Engine(String, diwan_external_runtime::Failure),
 }
 
 impl ServeError {

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
-use diwan_meter::{Counter, Gauge, Named};
+use diwan_metrics::{Counter, Gauge, Named};
 use diwan_net::admission::AdmittedStream;
 use diwan_net::{ServerTls, TlsStream};
 use serde_json::json;

@@ -11,10 +11,10 @@ use axum::Router;
 use clap::{Arg, ArgAction, ArgMatches};
 use diwan_archive::{Archive, Retention, Status};
 use diwan_auth::Authenticator;
-use diwan_host::{Options, Service, Signals, State};
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{GroupOptions, NodeHandle};
+use diwan_service_host::{Options, Service, Signals, State};
 
 use super::backup::Archives;
 use super::command::Operator;
@@ -101,7 +101,7 @@ impl Node {
         Ok(archive)
     }
 
-    /// Prepares a role whose state is a service of `core/host`, in a log of its own. It is started once this node is a member of that.
+    /// Prepares a role whose state is a service of `storage/service-host`, in a log of its own. It is started once this node is a member of that.
     pub(super) fn host<S: Service, R: Running + 'static, F>(
         &self,
         group: &'static str,
@@ -139,7 +139,7 @@ impl Node {
         })
     }
 
-    /// A log with a service of `core/host` as its state.
+    /// A log with a service of `storage/service-host` as its state.
     pub(super) fn log<S: Service>(
         &self,
         group: &'static str,

@@ -138,12 +138,12 @@ fn every_dispatched_request_in_the_source_is_in_the_table() {
         requests_of("config.nacos + 1000")
     );
 
-    let mut methods = match_arms("service/mq/src/edge/grpc/mod.rs", 8);
+    let mut methods = match_arms("service/mq/src/api/grpc/mod.rs", 8);
     methods.insert("Telemetry".to_owned());
     assert_eq!(methods, requests_of("mq.grpc"));
 
-    let mut commands = match_arms("service/quota/src/edge/commands.rs", 12);
-    commands.extend(match_arms("service/quota/src/edge/general.rs", 12));
+    let mut commands = match_arms("service/quota/src/api/commands.rs", 12);
+    commands.extend(match_arms("service/quota/src/api/general.rs", 12));
     commands.insert("guard/report".to_owned());
     let commands = commands.iter().map(|command| format!("ANY /{command}"));
     assert_eq!(

@@ -103,7 +103,7 @@ const TARGETS: [Target; 32] = [
     },
     Target {
         name: "traces",
-        run: diwan_observe::edge::fuzz_edge,
+        run: diwan_observe::api::fuzz_edge,
         feed: Feed::Traces,
     },
     Target {
@@ -223,7 +223,7 @@ const TARGETS: [Target; 32] = [
     },
     Target {
         name: "blocks",
-        run: diwan_engine::fuzz::fuzz_blocks,
+        run: diwan_external_protocol::fuzz::fuzz_blocks,
         feed: Feed::Blocks,
     },
     Target {
@@ -426,13 +426,13 @@ fn corpus(feed: Feed, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         Feed::Mesh => return diwan_mesh::fuzz::seeds(),
         Feed::Seata => return seata_frames(),
         Feed::Machines => return diwan_saga::fuzz::seeds(),
-        Feed::Blocks => return diwan_engine::fuzz::seeds(),
+        Feed::Blocks => return diwan_external_protocol::fuzz::seeds(),
         Feed::Tokens => return diwan_sentinel::fuzz::seeds(),
         Feed::Quota => return diwan_quota::fuzz::seeds(),
         Feed::Guard => return diwan_guard::fuzz::seeds(),
         Feed::Spans => return diwan_otlp::fuzz::seeds(),
         Feed::Columns => return diwan_observe::store::block_seeds(),
-        Feed::Traces => return diwan_observe::edge::edge_seeds(),
+        Feed::Traces => return diwan_observe::api::edge_seeds(),
         Feed::Digests => return diwan::trace::fuzz::seeds(),
         Feed::Backups => return diwan_backup::fuzz::seeds(),
         Feed::Raft => return raft_messages(),

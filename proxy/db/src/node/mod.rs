@@ -1,4 +1,4 @@
-//! Logs of proxies that the nodes of a cluster keep: an engine as `diwan-engine` wants it, whose state is replicated.
+//! Logs of proxies that the nodes of a cluster keep: an engine as `diwan-external-protocol` wants it, whose state is replicated.
 
 /// The class of the frames that proxies send nodes.
 pub const NODE_CLASS: &str = "diwan.db";

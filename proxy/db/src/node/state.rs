@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_engine::{Failure, Head, Reply, Request, Seen};
+use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 
 use super::wire::{OtherVersion, is_change, read_request, write_reply};
@@ -359,7 +359,7 @@ mod tests {
             let reply = ask(&logs, &log, &request);
             async { reply }
         };
-        diwan_engine::contract::check("db", engine).await;
+        diwan_external_protocol::contract::check("db", engine).await;
 
         let mut snapshot = Vec::new();
         logs.machine().snapshot()(&mut snapshot).unwrap();

@@ -2,7 +2,7 @@
 //! them.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_engine::{Failure, Head, Reply, Request, Seen};
+use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 
 /// Bytes are no request, or no reply, of this version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

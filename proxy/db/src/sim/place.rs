@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_engine::{Failure, Reply, Request};
+use diwan_external_protocol::{Failure, Reply, Request};
 use diwan_sim::engine::Model;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_meter::{Format, Meter};
+use diwan_metrics::{Format, Meter};
 use diwan_net::Stats;
 use serde_json::{Map, Value as Json};
 

@@ -1,5 +1,6 @@
 //! Configurations for their clients.
 
+mod admin;
 mod apollo;
 mod console;
 mod encoded;
@@ -9,7 +10,6 @@ mod login;
 mod nacos;
 mod nodes;
 mod operations;
-mod operator;
 mod pace;
 mod payloads;
 pub(crate) mod properties;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use diwan_auth::{Authenticator, Denied};
-use diwan_host::{OnChange, Options, SubmitError};
+use diwan_service_host::{OnChange, Options, SubmitError};
 use encoded::Encoded;
 use pace::Pace;
 use store::Store;
@@ -106,7 +106,7 @@ impl Configuration {
     ) -> Self {
         let watchers = Watchers::default();
         let changed = watchers.clone();
-        let host = diwan_host::start(options, |_, ()| {}, move |key| changed.changed(&key));
+        let host = diwan_service_host::start(options, |_, ()| {}, move |key| changed.changed(&key));
         Self {
             store: Store::new(host),
             watchers,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, UserStore, Users};
-use diwan_host::Host;
+use diwan_service_host::Host;
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};

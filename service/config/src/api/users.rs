@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Configuration;
-use super::operator::{Problem, read_json};
+use super::admin::{Problem, read_json};
 use crate::state::{Command, Key};
 
 const NAME_BYTES_MAX: usize = 64;

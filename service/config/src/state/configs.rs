@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_auth::{UnknownUser, Users};
-use diwan_host::{Context, Ended, Output, Service, State, json};
 use diwan_log::{LogTime, SnapshotWriter};
+use diwan_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
 use super::{

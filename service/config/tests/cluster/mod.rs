@@ -9,10 +9,10 @@ use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::http::Request;
 use diwan_auth::Principal;
-use diwan_config::edge::{self, Configuration};
+use diwan_config::api::{self, Configuration};
 use diwan_config::state::{About, Audience, Command, Configs, Key, Publish};
-use diwan_host::{Options, State};
 use diwan_log::{Command as Entry, LogTime, StateMachine};
+use diwan_service_host::{Options, State};
 use tower::ServiceExt as _;
 
 /// A node's copy of the log.
@@ -91,9 +91,9 @@ impl Cluster {
             true,
             None,
         );
-        let nacos = edge::nacos(configuration.clone());
-        let routes = edge::guarded(configuration.clone(), nacos)
-            .merge(edge::apollo(configuration.clone()))
+        let nacos = api::nacos(configuration.clone());
+        let routes = api::guarded(configuration.clone(), nacos)
+            .merge(api::apollo(configuration.clone()))
             .merge(
                 configuration
                     .clone()
@@ -120,7 +120,7 @@ impl Cluster {
 
     /// Another one in the place of a node, which has nothing but a snapshot of its state.
     pub fn restart(&mut self, node: usize) {
-        use diwan_host::Service as _;
+        use diwan_service_host::Service as _;
         let mut snapshot = Vec::new();
         let old = &self.nodes[node].state;
         Configs::snapshot(old)(&mut snapshot).unwrap();

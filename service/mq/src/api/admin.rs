@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
-use diwan_host::Service as _;
 use diwan_rocketmq::{OffsetId, Properties, check_topic, key};
+use diwan_service_host::Service as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use diwan_host::{SubmitError, entry_takes};
+use diwan_service_host::{SubmitError, entry_takes};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 

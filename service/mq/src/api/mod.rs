@@ -2,6 +2,7 @@
 //! long.
 
 mod access;
+mod admin;
 mod check;
 mod clients;
 mod compactor;
@@ -15,7 +16,6 @@ mod leader;
 mod logs;
 mod message;
 mod offsets;
-mod operator;
 mod peers;
 mod produce;
 mod remoting;
@@ -36,10 +36,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::{Host, OnChange, Options, SubmitError};
 use diwan_log::ProposalError;
 use diwan_net::admission::Admission;
 use diwan_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
+use diwan_service_host::{Host, OnChange, Options, SubmitError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
@@ -220,7 +220,7 @@ impl Messages {
         let options = leader::watch(options, settings.node.clone(), leader.clone());
         let (checks, to_check) = tokio::sync::mpsc::unbounded_channel();
         let woken = waiters.clone();
-        let host = diwan_host::start(
+        let host = diwan_service_host::start(
             options,
             |_, never| match never {},
             move |event| match event {
@@ -357,7 +357,7 @@ impl Messages {
     }
 
     /// The state on this node.
-    pub fn state(&self) -> &diwan_host::State<Broker> {
+    pub fn state(&self) -> &diwan_service_host::State<Broker> {
         self.0.host.state()
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_host::{Early, Service as _, SubmitError};
 use diwan_rocketmq::{Properties, key};
+use diwan_service_host::{Early, Service as _, SubmitError};
 use tokio::sync::oneshot;
 
 use super::message::Outgoing;

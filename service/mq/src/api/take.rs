@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_host::SubmitError;
+use diwan_service_host::SubmitError;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::deliver::Delivered;

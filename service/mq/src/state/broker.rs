@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::{Context, Output, Service, State};
 use diwan_log::{LogTime, SnapshotWriter};
+use diwan_service_host::{Context, Output, Service, State};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::LateArrivals;

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use diwan_host::Output;
+use diwan_service_host::Output;
 
 use super::broker::Broker;
 use super::command::{Answer, Back, Event, Pop, Receipt, Refusal};

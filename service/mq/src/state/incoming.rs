@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_host::Output;
+use diwan_service_host::Output;
 
 use super::broker::{Broker, Copied, Half, WAITING_MAX, Waiter};
 use super::command::{Answer, Back, Content, DeliveryTime, Event, Put, Refusal, Stored};

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use diwan_host::{Context, WallOffset};
+use diwan_service_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
 
 use super::command::is_default;

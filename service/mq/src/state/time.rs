@@ -1,6 +1,6 @@
 //! What passes with time: messages become due, and producers are asked.
 
-use diwan_host::Output;
+use diwan_service_host::Output;
 
 use super::broker::{Broker, Waiter};
 use super::clock::Moment;

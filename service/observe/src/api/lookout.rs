@@ -13,7 +13,7 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use diwan_meter::{Format, Text};
+use diwan_metrics::{Format, Text};
 use serde_json::{Map, Value};
 
 use super::body::{BYTES_MAX, plain};

@@ -1,5 +1,6 @@
 //! What others see: spans come in by OTLP and Zipkin, and are shown as Jaeger does.
 
+mod admin;
 mod body;
 mod fuzz;
 mod grpc;
@@ -10,7 +11,6 @@ mod jaeger_v3;
 mod kept;
 mod lookout;
 mod nodes;
-mod operator;
 mod snappy;
 mod times;
 

@@ -1,12 +1,12 @@
 //! Tokens for Sentinel's clients, commands for its dashboard, and what nodes tell each other.
 
+mod admin;
 mod applications;
 mod commands;
 mod general;
 mod java;
 mod leadership;
 mod nodes;
-mod operator;
 mod programs;
 mod recordings;
 mod tokens;
@@ -22,8 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use diwan_host::{Host, Signal, SubmitError};
 use diwan_sentinel::Status;
+use diwan_service_host::{Host, Signal, SubmitError};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
@@ -50,7 +50,7 @@ pub type Caller = Arc<
 /// What the service needs.
 pub struct Options {
     /// Its log.
-    pub host: diwan_host::Options<Quotas>,
+    pub host: diwan_service_host::Options<Quotas>,
     /// This node's name in the log.
     pub node: String,
     /// The nodes that have the log.
@@ -171,7 +171,7 @@ pub enum ChangeError {
 impl Quota {
     /// Starts the service on this thread's runtime.
     pub fn start(options: Options) -> Self {
-        let diwan_host::Options {
+        let diwan_service_host::Options {
             state,
             mut signals,
             propose,
@@ -196,14 +196,14 @@ impl Quota {
                 }
             }
         });
-        let host = diwan_host::Options {
+        let host = diwan_service_host::Options {
             state: state.clone(),
             signals: forwarded,
             propose,
             barrier,
         };
         let known = rules.clone();
-        let host = diwan_host::start(
+        let host = diwan_service_host::start(
             host,
             |_, ()| {},
             move |()| {

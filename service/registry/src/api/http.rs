@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use diwan_auth::{BrowserPolicy, Login, Role};
-use diwan_host::Host;
+use diwan_service_host::Host;
 use serde::Deserialize;
 use serde_json::json;
 

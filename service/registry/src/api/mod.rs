@@ -2,7 +2,7 @@
 //! 9615). All connections live on one thread, beside the state.
 
 mod access;
-mod api;
+mod admin;
 mod bolt;
 mod compress;
 mod http;

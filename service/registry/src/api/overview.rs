@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::api::by_node;
+use super::admin::by_node;
 use super::http::Http;
 use super::operate::Ask;
 use super::session::Named;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_archive::Archive;
-use diwan_host::{Context, Output, Service, State, json};
 use diwan_log::{LogTime, SnapshotWriter, StateMachine};
+use diwan_service_host::{Context, Output, Service, State, json};
 use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::mpsc;
@@ -32,18 +32,18 @@ pub enum Signal {
     Stopped(Vec<Arc<str>>),
 }
 
-impl From<diwan_host::Signal<Sagas>> for Signal {
-    fn from(signal: diwan_host::Signal<Sagas>) -> Self {
+impl From<diwan_service_host::Signal<Sagas>> for Signal {
+    fn from(signal: diwan_service_host::Signal<Sagas>) -> Self {
         match signal {
-            diwan_host::Signal::Leads { epoch } => Self::Leads { epoch },
-            diwan_host::Signal::Follows(_) => Self::Follows,
-            diwan_host::Signal::Effects(calls) => Self::Calls(calls),
-            diwan_host::Signal::Events(stopped) => Self::Stopped(stopped),
+            diwan_service_host::Signal::Leads { epoch } => Self::Leads { epoch },
+            diwan_service_host::Signal::Follows(_) => Self::Follows,
+            diwan_service_host::Signal::Effects(calls) => Self::Calls(calls),
+            diwan_service_host::Signal::Events(stopped) => Self::Stopped(stopped),
         }
     }
 }
 
-impl From<Signal> for diwan_host::Signal<Sagas> {
+impl From<Signal> for diwan_service_host::Signal<Sagas> {
     fn from(signal: Signal) -> Self {
         match signal {
             Signal::Leads { epoch } => Self::Leads { epoch },
@@ -222,7 +222,7 @@ impl Service for Sagas {
                 }
                 Effect::Ended(ended) => {
                     output.event(Arc::clone(&ended.saga.id));
-                    output.ended(diwan_host::Ended {
+                    output.ended(diwan_service_host::Ended {
                         id: ended.saga.id.to_string(),
                         // Values and texts, and nothing else: it always has a form.
                         value: Box::new(move || serde_json::to_vec(&ended).unwrap_or_default()),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_archive::{Archive, ArchiveError};
-use diwan_host::SubmitError;
+use diwan_service_host::SubmitError;
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -80,7 +80,7 @@ type Waiting = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
 #[derive(Clone)]
 pub struct Host {
     shared: Shared,
-    host: diwan_host::Host<Sagas>,
+    host: diwan_service_host::Host<Sagas>,
     waiting: Arc<Mutex<Waiting>>,
 }
 
@@ -108,7 +108,7 @@ pub fn start(options: Options) -> Host {
         invoker,
     } = options;
     let waiting: Arc<Mutex<Waiting>> = Arc::default();
-    let options = diwan_host::Options {
+    let options = diwan_service_host::Options {
         state: shared.state.clone(),
         signals,
         propose: Arc::new(move |entry, _| {
@@ -118,7 +118,7 @@ pub fn start(options: Options) -> Host {
         // Whoever reads waits before he asks, see the node's routes.
         barrier: Arc::new(|| Box::pin(async { false })),
     };
-    let call = move |host: &diwan_host::Host<Sagas>, call: Call| {
+    let call = move |host: &diwan_service_host::Host<Sagas>, call: Call| {
         let (host, id) = (host.clone(), call.id);
         let outcome = invoker.invoke(call);
         tokio::spawn(async move {
@@ -138,7 +138,7 @@ pub fn start(options: Options) -> Host {
     };
     Host {
         shared,
-        host: diwan_host::start(options, call, stopped),
+        host: diwan_service_host::start(options, call, stopped),
         waiting,
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer as _};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::admin::{shortened, text};
+use super::xxl_admin::{shortened, text};
 use crate::state::Outcome;
 
 /// The ID of a run and its outcome.

@@ -8,8 +8,8 @@ use hyper::Request;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::admin::TOKEN;
 use super::http::{CallError, Client, Place};
+use super::xxl_admin::TOKEN;
 use crate::state::{Block, Trigger};
 
 /// A page of a log, which is longer than any other answer.
@@ -232,7 +232,7 @@ fn reply(answer: &Value) -> Option<Reply> {
     };
     Some(Reply {
         code: either(["code", "handleCode"])?.as_i64()?,
-        message: either(["msg", "handleMsg"]).map_or_else(String::new, super::admin::text),
+        message: either(["msg", "handleMsg"]).map_or_else(String::new, super::xxl_admin::text),
         content: either(["data", "content"]).cloned().unwrap_or_default(),
     })
 }

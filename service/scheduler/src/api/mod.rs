@@ -6,19 +6,19 @@ mod callback;
 mod executor;
 mod http;
 mod line;
-mod operator;
 mod send;
 mod shares;
 mod watch;
 mod why;
+mod xxl_admin;
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_host::{Host, Options, SubmitError};
 use diwan_net::{ClientTls, Workers};
+use diwan_service_host::{Host, Options, SubmitError};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -28,8 +28,8 @@ use executor::Caller;
 use http::Client;
 use line::Lines;
 
-pub use admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 pub use executor::traceparent;
+pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 
 /// How long an operator's change waits for a leader.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -105,7 +105,7 @@ impl Jobs {
                 tokio::spawn(async move { alarm::tell(host, calls, *alarm).await });
             }
         };
-        let host = diwan_host::start(options, effects, |()| {});
+        let host = diwan_service_host::start(options, effects, |()| {});
         let (watched, calls) = (host.clone(), caller.clone());
         watcher.spawn(0, move || watch::watch(watched, calls, sent_runs));
         Ok(Self {

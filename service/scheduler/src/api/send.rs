@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_host::Host;
+use diwan_service_host::Host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -180,7 +180,7 @@ async fn bring(
                             Some(on) => format!("run {on} was on: {}", reply.message),
                             None => reply.message,
                         };
-                        let message = super::admin::shortened(message);
+                        let message = super::xxl_admin::shortened(message);
                         return Some(Command::Skipped {
                             run,
                             executor: address,
@@ -212,7 +212,7 @@ async fn bring(
 }
 
 fn refused(run: u64, executor: Option<String>, code: i32, message: String) -> Command {
-    let message = super::admin::shortened(message);
+    let message = super::xxl_admin::shortened(message);
     Command::Refused {
         run,
         executor,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_host::Host;
+use diwan_service_host::Host;
 use diwan_timer::Wheel;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::operator::shown;
+use super::admin::shown;
 use super::{ChangeError, Jobs};
 use crate::schedule::Timing;
 use crate::state::{Job, Reason, Refusal, Run, RunState, Why};

@@ -1,6 +1,6 @@
 //! Who is to be told that something went wrong.
 
-use diwan_host::Output;
+use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
 use super::{Effect, Scheduler};

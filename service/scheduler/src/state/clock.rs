@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use diwan_host::{Context, Output};
+use diwan_service_host::{Context, Output};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Job, LATE_MS, Misfire, Reason, RunState, Scheduler};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_host::Output;
 use diwan_log::LogTime;
+use diwan_service_host::Output;
 
 use super::requests::Request;
 use super::scheduler::{CLOCK_SINCE, Head, VERSION_3, send};

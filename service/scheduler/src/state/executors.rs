@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_host::Output;
+use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
 use super::{AHEAD_MS, Block, Job, Outcome, Route, Run, RunState, Scheduler};

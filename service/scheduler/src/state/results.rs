@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use diwan_host::{Ended, Output};
+use diwan_service_host::{Ended, Output};
 
 use super::decide::NewRun;
 use super::{

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_host::{Context, Output, Service, State, WallOffset, json};
 use diwan_log::{LogTime, SnapshotWriter};
+use diwan_service_host::{Context, Output, Service, State, WallOffset, json};
 use serde::{Deserialize, Serialize};
 
 use super::clock::Correction;

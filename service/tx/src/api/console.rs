@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Handle;
-use super::api::number;
+use super::admin::number;
 use super::peers::Ports;
 use crate::state::{Branch, Decision, Global, Operate, has_failed, is_stopped};
 

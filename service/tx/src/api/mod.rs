@@ -1,7 +1,7 @@
 //! The coordinator on its port: Seata's clients, and the other nodes of the cluster. All connections live on one thread, beside what
 //! is proposed to the log and what comes out of it.
 
-mod api;
+mod admin;
 mod call;
 mod console;
 mod peers;
@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::SubmitError;
 use diwan_net::admission::Admission;
 use diwan_net::{
     Connection, Protocol, ProtocolWorker, Recognition, Server, ServerOptions, Session,
 };
 use diwan_seata::GlobalStatus;
 use diwan_seata::frame::MAGIC;
+use diwan_service_host::SubmitError;
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
@@ -172,7 +172,7 @@ impl Handle {
         drop(state);
         for global in frozen.globals() {
             *status.open.entry(global.status).or_default() += 1;
-            status.stuck += u64::from(api::is_stuck(global));
+            status.stuck += u64::from(admin::is_stuck(global));
         }
         status
     }

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_host::{Leader, Service as _, SubmitError};
 use diwan_seata::{BranchEnd, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
+use diwan_service_host::{Leader, Service as _, SubmitError};
 use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;

@@ -3,9 +3,9 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use diwan_host::{Context, Ended, Output, Service, State};
 use diwan_log::{LogTime, SnapshotWriter};
 use diwan_seata::GlobalStatus;
+use diwan_service_host::{Context, Ended, Output, Service, State};
 use prost::Message;
 
 use super::command::{Answer, Answers, Batch, Kind, Operation};
@@ -15,7 +15,7 @@ use super::global::Global;
 /// The state, between the log that changes it and the edge that reads it.
 pub type Shared = State<Coordinator>;
 /// What the edge is told, on the log's thread.
-pub type Signal = diwan_host::Signal<Coordinator>;
+pub type Signal = diwan_service_host::Signal<Coordinator>;
 
 /// Encodes messages as those of the one field that a [`Batch`] and [`Answers`] have: they would have to own them.
 fn encode_field(messages: &[impl Message]) -> Bytes {

@@ -7,8 +7,8 @@ mod refusals;
 mod schedules;
 mod world;
 
-use diwan_host::Service as _;
 use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
+use diwan_service_host::Service as _;
 use diwan_tx::state::{
     Batch, Begin, Config, Coordinator, Ended, GlobalReport, Kind, Operation, Register, Report, SAGA,
 };

@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use diwan_host::SubmitError;
 use diwan_log::{Command, Event, LogTime, StateMachine};
 use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind as FrameKind, decode, write};
 use diwan_seata::{
     BranchRegister, BranchType, GlobalStatus, Identify, Message as Spoken, Xid, binary,
 };
-use diwan_tx::edge::{self, Handle, Options, Proposer};
+use diwan_service_host::SubmitError;
+use diwan_tx::api::{self, Handle, Options, Proposer};
 use diwan_tx::state::{Config, Coordinator, Shared};
 
 struct Client(TcpStream);
@@ -155,9 +155,9 @@ fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Proposer) -> Handle {
     let (shared, signals) = Shared::new(Coordinator::new(Config::default(), 1), None);
     let mut machine = shared.machine();
     machine.event(&Event::StartLeading { epoch: 1 });
-    let mut server = edge::server_options();
+    let mut server = api::server_options();
     server.limits.idle_timeout = Duration::from_millis(500);
-    edge::start(Options {
+    api::start(Options {
         listen: "127.0.0.1:0".parse().unwrap(),
         advertise: "127.0.0.1:8091".into(),
         control: "127.0.0.1:7091".into(),

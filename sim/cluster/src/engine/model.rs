@@ -1,9 +1,9 @@
-//! An engine in memory, which keeps `diwan_engine::Request`'s contract and has the faults that it is told to have.
+//! An engine in memory, which keeps `diwan_external_protocol::Request`'s contract and has the faults that it is told to have.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_engine::{Failure, Head, Reply, Request, Seen};
+use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 
 use super::Flaw;
 

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use diwan_engine::{Config, Failure, Leadership, Log, Outcome, Position, Reply, Request, Step};
+use diwan_external_protocol::{
+    Config, Failure, Leadership, Log, Outcome, Position, Reply, Request, Step,
+};
 
 use super::{Flaw, Model, Options};
 use crate::client::{Ask, History};

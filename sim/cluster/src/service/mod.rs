@@ -7,8 +7,8 @@ mod group;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_host::{Service, Signal, Signals, State};
 use diwan_log::{LogTime, StateMachine};
+use diwan_service_host::{Service, Signal, Signals, State};
 
 pub use group::{Fate, Group, NODES, Replicated};
 

@@ -6,7 +6,9 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_engine::{Block, Failure, Head, Owner, Position, RecordError, Reply, Request, Snapshot};
+use diwan_external_protocol::{
+    Block, Failure, Head, Owner, Position, RecordError, Reply, Request, Snapshot,
+};
 use diwan_runtime::StartError;
 
 use crate::client::{Client, Origin};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_engine::{
+use diwan_external_protocol::{
     BLOCK_BYTES, Block, COMMAND_BYTES, Head, Owner, Position, Request, Snapshot, VALUE_BYTES_MAX,
 };
 use diwan_log::provider::Envelope;

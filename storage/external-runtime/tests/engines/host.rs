@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external::{Host, LogOptions, LogStatus, Options};
+use diwan_external_runtime::{Host, LogOptions, LogStatus, Options};
 use diwan_log::Event;
 use diwan_log::provider::{Guest, Kind};
 use tokio::sync::oneshot;

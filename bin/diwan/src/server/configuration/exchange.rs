@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use diwan_auth::{Principal, Scope};
-use diwan_config::edge::{ChangeError, Configuration, forbidden, import_namespace};
+use diwan_config::api::{ChangeError, Configuration, forbidden, import_namespace};
 use diwan_config::state::{About, Command, Key, Publish, Refusal};
 use diwan_nacos::{Code, Failure, Parameters, uploaded_file};
 use diwan_net::admission::CLIENT_MEMORY;

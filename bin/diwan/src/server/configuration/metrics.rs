@@ -1,8 +1,8 @@
 //! The metrics of configurations.
 
 use diwan_auth::Principal;
-use diwan_config::edge::Configuration;
-use diwan_meter::Readings;
+use diwan_config::api::Configuration;
+use diwan_metrics::Readings;
 
 pub(super) fn read(configuration: &Configuration, readings: &Readings) {
     let caller = Principal::unrestricted();

@@ -13,11 +13,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use diwan_archive::Status;
-use diwan_config::edge::{self, Configuration, Nodes, WATCHERS_CLASS};
+use diwan_config::api::{self, Configuration, Nodes, WATCHERS_CLASS};
 use diwan_config::state::Configs;
-use diwan_host::Options;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_runtime::NodeHandle;
+use diwan_service_host::Options;
 use serde::Deserialize;
 use tokio::sync::watch;
 
@@ -135,7 +135,7 @@ impl Config {
         );
         users::load(&own, &configuration).await;
         let nacos = self.serve_nacos(&own, &configuration).await;
-        let apollo = edge::apollo(configuration.clone());
+        let apollo = api::apollo(configuration.clone());
         let apollo = own
             .http
             .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
@@ -156,18 +156,18 @@ impl Config {
     async fn serve_nacos(&self, own: &Node, configuration: &Configuration) -> std::io::Result<()> {
         let listener = own.transport.listen("config.nacos", grpc(self.nacos))?;
         let files = from_fn_with_state(configuration.clone(), exchange::exchange);
-        let http = edge::nacos(configuration.clone()).layer(files);
-        let http = edge::guarded(configuration.clone(), http);
+        let http = api::nacos(configuration.clone()).layer(files);
+        let http = api::guarded(configuration.clone(), http);
         own.http
             .serve_under("config.nacos", self.nacos, &["/nacos/"], http)
             .await?;
         let services = naming::routes(own.registry.clone());
-        let services = edge::guarded(configuration.clone(), services);
+        let services = api::guarded(configuration.clone(), services);
         own.http
             .serve_under("config.nacos", self.nacos, &NAMING_PATHS, services)
             .await?;
         let naming = Arc::new(naming::Registry(own.registry.clone()));
-        tokio::spawn(edge::serve(listener, configuration.clone(), Some(naming)));
+        tokio::spawn(api::serve(listener, configuration.clone(), Some(naming)));
         Ok(())
     }
 }

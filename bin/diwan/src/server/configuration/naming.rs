@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use diwan_auth::Principal;
-use diwan_config::edge::{Connection, Naming};
+use diwan_config::api::{Connection, Naming};
 use diwan_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use axum::Router;
-use diwan_config::edge::Configuration;
+use diwan_config::api::Configuration;
 use diwan_config::state::Configs;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 
 use super::GROUP;
 use crate::server::ServeError;

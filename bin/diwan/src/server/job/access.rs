@@ -10,7 +10,7 @@ use axum::response::Response;
 use diwan_auth::{
     AuthError, Authenticator, Login, Role, bearer_token, constant_time_eq, json_rejection,
 };
-use diwan_scheduler::edge::TOKEN;
+use diwan_scheduler::api::TOKEN;
 
 use super::Config;
 use crate::server::access::{LOCAL_ONLY, reject_foreign_pages};

@@ -1,7 +1,7 @@
 //! The metrics of scheduled jobs.
 
-use diwan_meter::Readings;
-use diwan_scheduler::edge::Jobs;
+use diwan_metrics::Readings;
+use diwan_scheduler::api::Jobs;
 
 pub(super) fn read(jobs: &Jobs, readings: &Readings) {
     let (counts, executors, totals) =

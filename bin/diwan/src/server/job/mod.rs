@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 use axum::Router;
 use diwan_archive::Status;
-use diwan_host::Options;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_net::ClientTls;
-use diwan_scheduler::edge::{self, Jobs};
+use diwan_scheduler::api::{self, Jobs};
 use diwan_scheduler::state::Scheduler;
+use diwan_service_host::Options;
 use serde::Deserialize;
 
 use super::command::Operator;
@@ -96,7 +96,7 @@ impl Config {
         let jobs = Jobs::start(spans::traced(options), &self.access_token, trust);
         let jobs = jobs.map_err(io("the scheduler's thread"))?;
         let api = access::guard(jobs.clone().operator(), &self, &own.users);
-        let router = edge::admin(jobs.clone()).merge(api);
+        let router = api::admin(jobs.clone()).merge(api);
         let listens = own
             .http
             .serve_under("job.listen", addr, &PATHS, router)

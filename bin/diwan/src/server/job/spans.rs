@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use diwan::trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
 use diwan_call::{Outcome, Record};
-use diwan_host::{Options, Signal};
-use diwan_scheduler::edge::traceparent;
+use diwan_scheduler::api::traceparent;
 use diwan_scheduler::state::{Effect, Run, RunState, Scheduler};
+use diwan_service_host::{Options, Signal};
 use tokio::sync::mpsc;
 
 /// How often it is looked which runs have ended.

@@ -1,7 +1,7 @@
 //! The archives' metrics.
 
 use diwan_archive::Status;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 
 /// Each archive with its log's name.
 pub(crate) fn read(archives: &[(&'static str, Status)], readings: &Readings) {

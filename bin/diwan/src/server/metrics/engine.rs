@@ -1,7 +1,7 @@
 //! Metrics of logs that an engine keeps.
 
-use diwan_external::LogStatus;
-use diwan_meter::Readings;
+use diwan_external_runtime::LogStatus;
+use diwan_metrics::Readings;
 
 /// A family with one sample for each log: name, help, value.
 type PerLog = (&'static str, &'static str, fn(&LogStatus) -> u64);

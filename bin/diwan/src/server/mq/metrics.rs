@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_meter::Readings;
-use diwan_mq::edge::{Lag, Messages};
+use diwan_metrics::Readings;
+use diwan_mq::api::{Lag, Messages};
 use diwan_mq::state::{Name, Totals};
 
 /// What a gauge shows of a group.

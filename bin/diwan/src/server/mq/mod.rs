@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use axum::Router;
 use diwan_auth::Authenticator;
-use diwan_host::Options;
-use diwan_meter::Readings;
-use diwan_mq::edge::{EntryLog, Messages, PortPolicies, Settings, Users};
+use diwan_metrics::Readings;
+use diwan_mq::api::{EntryLog, Messages, PortPolicies, Settings, Users};
 use diwan_mq::state::{Addresses, Broker, Checks};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 use diwan_runtime::NodeHandle;
+use diwan_service_host::Options;
 use serde::Deserialize;
 use tokio::sync::watch;
 

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_meter::Readings;
-use diwan_observe::edge::{Observe, Protocol};
+use diwan_metrics::Readings;
+use diwan_observe::api::{Observe, Protocol};
 
 pub(super) fn read(observe: &Observe, readings: &Readings) {
     let (counters, size) = (observe.store().counters(), observe.store().size());

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use axum::Router;
 use diwan::trace::{Options, Tracer};
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_observe::edge::{NODES_CLASS, Nodes, Observe};
+use diwan_observe::api::{NODES_CLASS, Nodes, Observe};
 use diwan_observe::store::{Retention, Store};
 use diwan_runtime::NodeHandle;
 use serde::Deserialize;

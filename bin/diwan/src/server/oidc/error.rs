@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use axum::http::StatusCode;
 use diwan_auth::StoreError;
-use diwan_meter::{Counter, Named};
+use diwan_metrics::{Counter, Named};
 
 /// A login through the provider failed.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use axum::extract::Query;
 use axum::http::{Uri, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use diwan_auth::Authenticator;
-use diwan_meter::{Counter, Named};
+use diwan_metrics::{Counter, Named};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 

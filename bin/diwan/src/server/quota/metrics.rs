@@ -1,7 +1,7 @@
 //! The metrics of shared limits.
 
-use diwan_meter::Readings;
-use diwan_quota::edge::Quota;
+use diwan_metrics::Readings;
+use diwan_quota::api::Quota;
 
 pub(super) fn read(quota: &Quota, readings: &Readings) {
     let totals = quota.totals();

@@ -13,11 +13,11 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use diwan_archive::Status;
 use diwan_auth::BrowserPolicy;
-use diwan_host::Options;
-use diwan_meter::Readings;
-use diwan_quota::edge::{self, Quota};
+use diwan_metrics::Readings;
+use diwan_quota::api::{self, Quota};
 use diwan_quota::state::Quotas;
 use diwan_runtime::NodeHandle;
+use diwan_service_host::Options;
 use serde::Deserialize;
 use tokio::sync::watch;
 
@@ -95,7 +95,7 @@ impl Config {
     ) -> Result<Quota, ServeError> {
         let (tell, all) = watch::channel(members(&node, GROUP).await);
         tokio::spawn(watch_members(node.clone(), GROUP, tell));
-        let quota = Quota::start(edge::Options {
+        let quota = Quota::start(api::Options {
             host: options,
             node: own.name.to_string(),
             all,

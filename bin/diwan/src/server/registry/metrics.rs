@@ -1,7 +1,7 @@
 //! The registry's metrics.
 
-use diwan_meter::Readings;
-use diwan_registry::edge::Status;
+use diwan_metrics::Readings;
+use diwan_registry::api::Status;
 
 pub(super) fn read(status: &Status, readings: &Readings) {
     let counts = &status.counts;

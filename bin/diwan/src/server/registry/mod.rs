@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use axum::Router;
 use diwan_auth::{Login, RegistryKeys};
-use diwan_host::Signals;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_net::ServerOptions;
-use diwan_registry::edge::{self, Http, Nodes, OPERATE_CLASS, Operators};
+use diwan_registry::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
 use diwan_registry::settings::{Settings, Table};
 use diwan_registry::state;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
 use diwan_runtime::{GroupOptions, NodeHandle};
+use diwan_service_host::Signals;
 use serde::Deserialize;
 use tokio::sync::watch;
 
@@ -151,7 +151,7 @@ impl Config {
                 "the registry begins without its settings: nobody leads the group `{GROUP}`"
             );
         }
-        let registry = edge::start(edge::Options {
+        let registry = api::start(api::Options {
             listen,
             advertise: advertise.clone(),
             config: state::Config {
@@ -223,7 +223,7 @@ impl Config {
             ports.push((
                 "registry.mosn",
                 addr,
-                edge::mosn(registry.clone(), ip, &own.name.to_string()),
+                api::mosn(registry.clone(), ip, &own.name.to_string()),
             ));
         }
         for (key, addr, router) in ports {

@@ -1,6 +1,6 @@
 //! The sagas' metrics.
 
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_saga::host::Counts;
 
 /// A participant: its service, how many calls it is given at once, and for how many it had no room.

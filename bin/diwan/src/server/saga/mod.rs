@@ -17,7 +17,7 @@ use axum::{Router, middleware};
 use diwan::trace::SpanContext;
 use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_runtime::{GroupOptions, NodeHandle};
 use diwan_saga::engine;
 use diwan_saga::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
@@ -224,7 +224,7 @@ impl Running for RunningSagas {
 }
 
 /// Why a command has no answer, as the sagas' host is told it.
-fn in_words(propose: diwan_host::Proposer) -> host::Proposer {
+fn in_words(propose: diwan_service_host::Proposer) -> host::Proposer {
     Arc::new(move |entry| {
         let proposal = propose(entry, None);
         Box::pin(async { proposal.await.map_err(|why| why.to_string()) })

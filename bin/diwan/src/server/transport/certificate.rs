@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use diwan_meter::{Gauge, Named};
+use diwan_metrics::{Gauge, Named};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 
 use crate::server::certificate::{end_of, renew};

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use axum::Json;
 use axum::extract::State;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_net::{Listener, PortPolicy};
 use diwan_raft::PeerId;
 use toml::{Table, Value};

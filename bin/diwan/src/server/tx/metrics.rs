@@ -1,8 +1,8 @@
 //! The coordinator's metrics.
 
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_seata::GlobalStatus;
-use diwan_tx::edge::Status;
+use diwan_tx::api::Status;
 
 pub(super) fn read(status: &Status, readings: &Readings) {
     let figures = [

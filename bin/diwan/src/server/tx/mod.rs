@@ -14,12 +14,12 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
-use diwan_host::SubmitError;
 use diwan_log::ProposalError;
-use diwan_meter::Readings;
+use diwan_metrics::Readings;
 use diwan_net::ServerOptions;
 use diwan_runtime::{GroupOptions, NodeHandle};
-use diwan_tx::edge::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
+use diwan_service_host::SubmitError;
+use diwan_tx::api::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
 use diwan_tx::state::{self, Coordinator, Shared, Signal};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
@@ -121,13 +121,13 @@ impl Config {
         opened(shared.archive())?;
         let (tell, all) = watch::channel(members(node, GROUP).await);
         tokio::spawn(watch_members(node.clone(), GROUP, tell));
-        let coordinator = edge::start(edge::Options {
+        let coordinator = api::start(api::Options {
             listen,
             control: control(&advertise, http),
             advertise,
             server: ServerOptions {
                 policy: own.transport.policy("tx.listen"),
-                ..edge::server_options()
+                ..api::server_options()
             },
             shared,
             signals,
@@ -138,7 +138,7 @@ impl Config {
                 all,
                 call: caller(node.clone(), TX_CLASS, CALL_TIMEOUT),
             }),
-            decision_patience: edge::DECISION_PATIENCE,
+            decision_patience: api::DECISION_PATIENCE,
         })
         .map_err(io(format!(
             "coordinator at {listen} (tx.listen; --no-tx if this node is not to be one)"

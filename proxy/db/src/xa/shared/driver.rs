@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_engine::{Config, Failure, Leadership, Log, Outcome, Refusal, Reply, Step};
+use diwan_external_protocol::{Config, Failure, Leadership, Log, Outcome, Refusal, Reply, Step};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -347,7 +347,7 @@ mod tests {
         fn call<'a>(
             &'a self,
             log: &'a str,
-            request: diwan_engine::Request,
+            request: diwan_external_protocol::Request,
         ) -> LogFuture<'a, Reply> {
             let data = write_request(log, &request);
             let reply = match NodeLogs::is_change(&data) {
@@ -361,7 +361,12 @@ mod tests {
     /// The log as a proxy has it that comes after one that was killed.
     async fn taken(logs: &NodeLogs) -> std::sync::Arc<Decisions> {
         let former = logs.status().pop().and_then(|log| log.owner);
-        let former = former.map(|owner| owner.parse::<diwan_engine::Owner>().unwrap().name);
+        let former = former.map(|owner| {
+            owner
+                .parse::<diwan_external_protocol::Owner>()
+                .unwrap()
+                .name
+        });
         let opened = open(&SharedLogs::new(Node(logs.clone())), 0, former).await;
         Decisions::new(opened.unwrap()).into()
     }

@@ -4,12 +4,12 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use diwan_engine::{Failure, Reply, Request};
+use diwan_external_protocol::{Failure, Reply, Request};
 
 /// What comes of a request.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
-/// Keeps logs by name, as `diwan_engine::Request` wants it.
+/// Keeps logs by name, as `diwan_external_protocol::Request` wants it.
 pub trait LogStore: Send + Sync + 'static {
     /// Makes sure that there is such a log.
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()>;

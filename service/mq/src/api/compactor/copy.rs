@@ -1,10 +1,10 @@
 //! The leader's part of compaction: it copies retained messages to the end of the log.
 
-use diwan_host::Service as _;
+use diwan_service_host::Service as _;
 use tokio::time::sleep;
 
 use super::{POLL_INTERVAL, RETRY_INTERVAL};
-use crate::edge::{ChangeError, Messages};
+use crate::api::{ChangeError, Messages};
 use crate::state::{Broker, Command, Move, Refusal, Retained};
 
 /// The maximum number of messages that are copied after one scan of the index.
@@ -24,7 +24,7 @@ enum CopyError {
 
 impl Messages {
     /// Executes requested compactions while this node is the leader.
-    pub(in crate::edge) async fn copy_forward(self) {
+    pub(in crate::api) async fn copy_forward(self) {
         loop {
             sleep(POLL_INTERVAL).await;
             let compaction = self.state().lock().compaction();

@@ -15,8 +15,8 @@ use jiff::Timestamp;
 
 use super::body::Answer;
 use super::{name_of, status};
-use crate::edge::Messages;
-use crate::edge::access::AccessError;
+use crate::api::Messages;
+use crate::api::access::AccessError;
 
 /// What was given out over one connection, and stays hidden while its client is heard there.
 ///
@@ -99,7 +99,7 @@ pub(super) struct Session {
 
 /// Clients by their ids.
 #[derive(Default)]
-pub(in crate::edge) struct Clients(Mutex<HashMap<String, Session>>);
+pub(in crate::api) struct Clients(Mutex<HashMap<String, Session>>);
 
 impl Clients {
     pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, Session>> {
@@ -120,7 +120,7 @@ impl Clients {
     }
 
     /// Whether one of them belongs to a group of consumers.
-    pub(in crate::edge) fn has_group(&self, name: &str) -> bool {
+    pub(in crate::api) fn has_group(&self, name: &str) -> bool {
         let all = self.lock();
         all.values().any(|session| match &session.settings.pub_sub {
             Some(PubSub::Subscription(one)) => *name_of(one.group.as_ref()) == *name,
@@ -129,7 +129,7 @@ impl Clients {
     }
 
     /// How many there are.
-    pub(in crate::edge) fn count(&self) -> usize {
+    pub(in crate::api) fn count(&self) -> usize {
         self.lock().len()
     }
 }

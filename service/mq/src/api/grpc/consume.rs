@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::body::{Answer, INVALID_ARGUMENT};
 use super::clients::Client;
 use super::{RENEWED_MS, convert, name_of, ok, receipt, settings, status};
-use crate::edge::filter::Filter;
-use crate::edge::{Messages, take};
+use crate::api::filter::Filter;
+use crate::api::{Messages, take};
 use crate::state::{self, Command, Name, Pop, Receipt};
 
 /// More messages are not given at once.
@@ -191,7 +191,7 @@ pub(super) async fn ack(
         let done = match receipt {
             Ok(_) => match outcomes.next() {
                 Some(Ok(())) => ok(),
-                Some(Err(refusal)) => crate::edge::ChangeError::from(refusal).into(),
+                Some(Err(refusal)) => crate::api::ChangeError::from(refusal).into(),
                 None => status(Code::InternalServerError, "no answer"),
             },
             Err(refused) => refused,

@@ -8,8 +8,8 @@ use diwan_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_fl
 
 use super::clients::Client;
 use super::{name_of, resource, status};
-use crate::edge::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
-use crate::edge::{Delivered, Messages};
+use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
+use crate::api::{Delivered, Messages};
 use crate::state::{DeliveryTime, checksum};
 
 /// Where a producer was, as it says itself.

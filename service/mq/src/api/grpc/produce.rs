@@ -10,8 +10,8 @@ use diwan_rocketmq::proto::{
 
 use super::clients::Client;
 use super::{convert, name_of, ok, status};
-use crate::edge::message::Outgoing;
-use crate::edge::{ChangeError, Messages, delay, route};
+use crate::api::message::Outgoing;
+use crate::api::{ChangeError, Messages, delay, route};
 use crate::state::{Command, DeliveryTime, Place, Refusal};
 
 pub(super) async fn send(

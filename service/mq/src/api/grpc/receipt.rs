@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::state::Receipt;
 
-pub(in crate::edge) fn write(receipt: &Receipt) -> String {
+pub(in crate::api) fn write(receipt: &Receipt) -> String {
     let Receipt {
         group,
         topic,
@@ -18,7 +18,7 @@ pub(in crate::edge) fn write(receipt: &Receipt) -> String {
 }
 
 /// None for one that nobody wrote here. What it is worth the state knows.
-pub(in crate::edge) fn read(handle: &str) -> Option<Receipt> {
+pub(in crate::api) fn read(handle: &str) -> Option<Receipt> {
     let text = String::from_utf8(URL_SAFE_NO_PAD.decode(handle).ok()?).ok()?;
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["1", group, topic, queue, offset, number] => Some(Receipt {

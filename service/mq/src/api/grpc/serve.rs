@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::body::{Answer, Answers, Requests, UNIMPLEMENTED, answers};
 use super::clients::{Client, Lease};
 use super::{call, telemetry};
-use crate::edge::Messages;
+use crate::api::Messages;
 
 /// What a connection has begun may end within this when the node stops.
 const FINISH: Duration = Duration::from_secs(1);

@@ -9,9 +9,9 @@ use diwan_rocketmq::proto::{
 };
 
 use super::{name_of, ok, status};
-use crate::edge::Messages;
-use crate::edge::delay::LEVELS_MS;
-use crate::edge::message::BODY_BYTES_MAX;
+use crate::api::Messages;
+use crate::api::delay::LEVELS_MS;
+use crate::api::message::BODY_BYTES_MAX;
 use crate::state::{GroupConfig, Name, READABLE, TopicConfig, WRITABLE};
 
 /// Messages that a push consumer asks for at once.

@@ -13,7 +13,7 @@ use prost::Message as _;
 use super::body::{Answer, INVALID_ARGUMENT, Requests};
 use super::clients::{Client, Session};
 use super::{consume, convert, name_of, ok, settings, status};
-use crate::edge::{Delivered, Messages};
+use crate::api::{Delivered, Messages};
 use crate::state::Command;
 
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
@@ -103,7 +103,7 @@ async fn settle(
 }
 
 /// The node stops: its clients are to connect anew.
-pub(in crate::edge) fn send_elsewhere(messages: &Messages) {
+pub(in crate::api) fn send_elsewhere(messages: &Messages) {
     for session in messages.grpc_clients().lock().values() {
         let nonce = session.stream.to_string();
         session.telemetry.send(&TelemetryCommand {
@@ -116,7 +116,7 @@ pub(in crate::edge) fn send_elsewhere(messages: &Messages) {
 }
 
 /// Asks a producer of a topic what became of a transaction. Whether there is one.
-pub(in crate::edge) fn recover(messages: &Messages, half: &Delivered, checks: u32) -> bool {
+pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32) -> bool {
     let clients = messages.grpc_clients().lock();
     let publishes = |session: &&Session| match &session.settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => {

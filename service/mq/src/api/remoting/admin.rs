@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::offsets::queue_table;
 use super::request::{Outcome, Reply, Request, invalid, text_of};
-use crate::edge::Messages;
+use crate::api::Messages;
 use crate::state::{Attributes, Command, GroupConfig, Name, TopicConfig};
 
 /// Clients from this version on read real JSON only.
@@ -109,7 +109,7 @@ pub(super) async fn delete_topic(messages: &Messages, request: &Request) -> Outc
     // Admins ask the broker and the name server; the second one finds nothing.
     let gone = messages.change(Command::DeleteTopic(name)).await;
     match gone {
-        Ok(_) | Err(crate::edge::ChangeError::Refused(_)) => Ok(Reply::ok()),
+        Ok(_) | Err(crate::api::ChangeError::Refused(_)) => Ok(Reply::ok()),
         Err(error) => Err(error.into()),
     }
 }

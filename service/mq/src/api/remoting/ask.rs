@@ -9,8 +9,8 @@ use diwan_rocketmq::{Command as Frame, OffsetId, json};
 use serde_json::{Value, json};
 
 use super::request::{Outcome, Reply, Request, invalid};
-use crate::edge::Messages;
-use crate::edge::clients::Member;
+use crate::api::Messages;
+use crate::api::clients::Member;
 use crate::state::{Name, Place};
 
 /// A client that is asked something answers within this.

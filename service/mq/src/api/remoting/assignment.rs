@@ -7,7 +7,7 @@ use diwan_rocketmq::{check_group, share};
 use serde_json::{Value, json};
 
 use super::request::{Outcome, Reply, Request, invalid, text_of};
-use crate::edge::Messages;
+use crate::api::Messages;
 use crate::state::{Command, GroupConfig, Name};
 
 /// An attribute of a group: how it consumes a topic.

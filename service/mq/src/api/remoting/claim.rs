@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::session::Peer;
-use crate::edge::{ChangeError, Messages};
+use crate::api::{ChangeError, Messages};
 use crate::state::{Answer, Command, Name, Progress, Refusal};
 
 /// How long a queue is a member's own after it has asked for its messages. It asks again within half a minute.

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::claim;
 use super::request::{Outcome, Reply, Request, invalid, text_of};
 use super::session::Peer;
-use crate::edge::Messages;
-use crate::edge::clients::{Consumer, Member, Subscription};
-use crate::edge::filter::Filter;
+use crate::api::Messages;
+use crate::api::clients::{Consumer, Member, Subscription};
+use crate::api::filter::Filter;
 use crate::state::{Answer, Command, Name};
 
 /// Clients say every 20 s that they want to keep their queues.

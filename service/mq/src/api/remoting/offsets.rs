@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::ask;
 use super::request::{Outcome, Reply, Request, invalid};
-use crate::edge::{Messages, offsets as by_time};
+use crate::api::{Messages, offsets as by_time};
 use crate::state::{Command, Name, Queue, first_offset};
 
 pub(super) fn query(messages: &Messages, request: &Request) -> Outcome {

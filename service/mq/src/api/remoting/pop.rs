@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
-use crate::edge::filter::Filter;
-use crate::edge::{Messages, take};
+use crate::api::filter::Filter;
+use crate::api::{Messages, take};
 use crate::state::{Answer, Command, Pop, Receipt, checksum, retry_topic};
 
 /// As the original's.

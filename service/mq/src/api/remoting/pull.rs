@@ -8,8 +8,8 @@ use tokio::time::{Instant, timeout_at};
 use super::claim;
 use super::request::{Outcome, Reply, Request};
 use super::session::Peer;
-use crate::edge::filter::Filter;
-use crate::edge::{ChangeError, Messages};
+use crate::api::filter::Filter;
+use crate::api::{ChangeError, Messages};
 use crate::state::{Command, Name, Place, READABLE};
 
 /// Bits of the field `sysFlag`.

@@ -6,8 +6,8 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::key;
 
 use super::request::{Outcome, Reply, Request, invalid};
-use crate::edge::produce::keys;
-use crate::edge::{Delivered, Messages};
+use crate::api::produce::keys;
+use crate::api::{Delivered, Messages};
 use crate::state::{Broker, Place, checksum};
 
 /// More messages are not answered at once.

@@ -8,8 +8,8 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::{Command, Fields, check_group, json};
 use serde_json::Value;
 
-use crate::edge::ChangeError;
-use crate::edge::filter::UnsupportedFilter;
+use crate::api::ChangeError;
+use crate::api::filter::UnsupportedFilter;
 use crate::state::{Name, Refusal};
 
 /// An answer, or why there is none: both are said in the same way.

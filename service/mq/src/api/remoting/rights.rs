@@ -6,8 +6,8 @@ use diwan_auth::Right;
 use diwan_rocketmq::codes::{request as code, response};
 
 use super::request::{Reply, Request, text_of};
-use crate::edge::Messages;
-use crate::edge::access::AccessError;
+use crate::api::Messages;
+use crate::api::access::AccessError;
 
 /// A right with the name of its topic or group.
 type Need<'a> = (Right, Cow<'a, str>);

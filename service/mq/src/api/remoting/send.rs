@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
-use crate::edge::delay;
-use crate::edge::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
-use crate::edge::produce::SendResult;
+use crate::api::delay;
+use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
+use crate::api::produce::SendResult;
 use crate::state::{DeliveryTime, Name, checksum, dead_topic};
 
 /// A header says the same in two ways: with names, and with letters.

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use super::request::{Reply, Request};
 use super::sends::Sends;
 use super::{answer, members};
-use crate::edge::Messages;
-use crate::edge::clients::{Link, Push};
-use crate::edge::gather::Gatherer;
+use crate::api::Messages;
+use crate::api::clients::{Link, Push};
+use crate::api::gather::Gatherer;
 
 /// What clients are told at most while they read nothing.
 const PUSHES_MAX: usize = 1_024;

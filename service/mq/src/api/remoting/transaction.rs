@@ -6,7 +6,7 @@ use diwan_rocketmq::{key, sys_flag};
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
-use crate::edge::{ChangeError, Messages, delay};
+use crate::api::{ChangeError, Messages, delay};
 use crate::state::{Back, Command, Place, Refusal, checksum};
 
 fn place(request: &Request, name: &str) -> Result<Place, Reply> {

@@ -56,12 +56,12 @@ impl Http {
 
 impl Edge {
     /// Whether a setting is an instance, or a service that was made by hand.
-    pub(in crate::edge) fn is_kept_instance(&self, name: &ServiceName) -> bool {
+    pub(in crate::api) fn is_kept_instance(&self, name: &ServiceName) -> bool {
         name.group == GROUP || name.group == services::GROUP
     }
 
     /// It is kept from now on, or no more.
-    pub(in crate::edge) fn kept(&self, name: &ServiceName, setting: &Setting) {
+    pub(in crate::api) fn kept(&self, name: &ServiceName, setting: &Setting) {
         if name.group == services::GROUP {
             return self.described(name, setting);
         }
