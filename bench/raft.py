@@ -2,7 +2,7 @@
 """Raft beside JRaft: three nodes of each in turn, the same disk, the same clients, interleaved rounds.
 
 raft.py DIR [ROUNDS [SECONDS]]   DIR lies on the disk to be measured; results are appended to DIR/raft.jsonl.
-Needs `cargo build --profile dist -p diwan-replica --example kv`, `-p diwan-bench --bin raftload`, and interop/jraft built.
+Needs `cargo build --profile dist -p diwan-kv`, `-p diwan-bench --bin raftload`, and interop/jraft built.
 """
 import json
 import os
@@ -21,7 +21,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(HERE)
 TARGET = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "dist")
 HARNESS = os.environ.get("JRAFT_HARNESS", os.path.join(ROOT, "interop", "jraft"))
-KV, LOAD = os.path.join(TARGET, "examples", "kv"), os.path.join(TARGET, "raftload")
+KV, LOAD = os.path.join(TARGET, "kv"), os.path.join(TARGET, "raftload")
 # Bolt's client drops answers beyond 600 that wait for its executor: more room for both systems.
 JAVA = "-Xms1g -Xmx1g -Dbolt.tp.queue=100000"
 

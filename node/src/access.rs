@@ -8,7 +8,7 @@ use axum::response::Response;
 use diwan_auth::{BrowserPolicy, Denied, Principal, Role, json_rejection};
 
 /// The policy of a port that only loopback protects and whose GET requests change nothing.
-pub(super) const LOCAL_ONLY: BrowserPolicy = BrowserPolicy {
+pub(crate) const LOCAL_ONLY: BrowserPolicy = BrowserPolicy {
     serves_pages: true,
     loopback_only: true,
 };
@@ -48,7 +48,7 @@ const NAMESPACED: [&str; 11] = [
 ];
 
 /// Rejects requests that a foreign web page makes through a browser.
-pub(super) async fn reject_foreign_pages(
+pub(crate) async fn reject_foreign_pages(
     State(policy): State<BrowserPolicy>,
     request: Request,
     next: Next,
@@ -60,7 +60,7 @@ pub(super) async fn reject_foreign_pages(
 }
 
 /// Rejects a request to the admin API that its caller's role does not allow.
-pub(super) async fn authorize(
+pub(crate) async fn authorize(
     Extension(caller): Extension<Principal>,
     request: Request,
     next: Next,

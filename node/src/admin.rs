@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
 use diwan_auth::{Authenticator, Principal};
-use diwan_external_runtime::{LogStatus, Logs};
+use diwan_external::{LogStatus, Logs};
 use diwan_jraft::Message;
 use diwan_log::{ProposalError, ReadError};
 use diwan_metrics::{Format, Meter};
@@ -27,15 +27,15 @@ use super::access::{LOCAL_ONLY, authorize, reject_foreign_pages};
 use super::audit::{Audit, NotDone, audited};
 use super::backup::Backups;
 use super::console::{self, Console, PageCounts};
-use super::current::{Groups, current};
 use super::limits;
 use super::meta::{self, Registers};
 use super::metrics::{self, role_name};
+use super::read_barrier::{Groups, current};
 use super::role::{self, Running};
 use super::transport::{self, Transport};
 use super::{certificate, clock, cluster, conflict};
-use crate::listener::{serve_in, with_body_rules};
-use crate::raft::operation::{Answer, Operation};
+use crate::raft_operation::{MemberResponse, Operation};
+use diwan_http::server::{serve_in, with_body_rules};
 
 /// What the handlers work with.
 #[derive(Clone)]
@@ -62,11 +62,11 @@ pub(crate) struct Role {
     /// The groups of which its answers tell; none if it is off.
     reads: Option<Vec<&'static str>>,
     /// Once it has begun.
-    pub(super) running: OnceLock<Box<dyn Running>>,
+    pub(crate) running: OnceLock<Box<dyn Running>>,
 }
 
 impl Role {
-    pub(super) fn new(role: &'static role::Role, reads: Option<Vec<&'static str>>) -> Self {
+    pub(crate) fn new(role: &'static role::Role, reads: Option<Vec<&'static str>>) -> Self {
         Self {
             role,
             reads,
@@ -117,7 +117,7 @@ pub(crate) async fn serve(listener: TcpListener, admin: Admin) {
 }
 
 /// Returns the admin API and the console. Each request needs its caller's [`Principal`].
-pub(super) fn router(admin: Admin) -> Router {
+pub(crate) fn router(admin: Admin) -> Router {
     let roles = admin.roles.iter().map(|role| role.role.routes);
     let routes: String = std::iter::once(ROUTES).chain(roles).collect();
     let mut router = Router::new()
@@ -163,7 +163,7 @@ pub(super) fn router(admin: Admin) -> Router {
         .layer(audit)
 }
 
-pub(super) fn error(code: StatusCode, why: impl ToString, more: Value) -> Response {
+pub(crate) fn error(code: StatusCode, why: impl ToString, more: Value) -> Response {
     let mut body = json!({ "error": why.to_string() });
     if let (Value::Object(body), Value::Object(more)) = (&mut body, more) {
         body.extend(more);
@@ -171,7 +171,7 @@ pub(super) fn error(code: StatusCode, why: impl ToString, more: Value) -> Respon
     (code, Json(body)).into_response()
 }
 
-pub(super) fn gone() -> Response {
+pub(crate) fn gone() -> Response {
     error(
         StatusCode::SERVICE_UNAVAILABLE,
         "the node has stopped",
@@ -179,14 +179,14 @@ pub(super) fn gone() -> Response {
     )
 }
 
-pub(super) async fn live(State(admin): State<Admin>) -> Response {
+pub(crate) async fn live(State(admin): State<Admin>) -> Response {
     match admin.node.failure() {
         None => "live\n".into_response(),
         Some(why) => error(StatusCode::SERVICE_UNAVAILABLE, why, json!({})),
     }
 }
 
-pub(super) async fn ready(State(admin): State<Admin>) -> Response {
+pub(crate) async fn ready(State(admin): State<Admin>) -> Response {
     if admin.stopping.load(Relaxed) {
         return error(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -378,7 +378,7 @@ async fn ask_role(role: &Role, request: Request) -> Response {
     }
 }
 
-pub(super) async fn prometheus(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+pub(crate) async fn prometheus(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let Some(metrics) = metrics_of(&admin).await else {
         return gone();
     };
@@ -445,7 +445,7 @@ fn no_group(name: &str) -> Response {
     )
 }
 
-pub(super) fn describe(node: &PeerId, group: &GroupMetrics) -> Value {
+pub(crate) fn describe(node: &PeerId, group: &GroupMetrics) -> Value {
     let status = &group.status;
     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect::<Vec<_>>();
     let followers: Vec<Value> = status
@@ -572,7 +572,7 @@ async fn carry_out(admin: &Admin, group: &str, operation: Operation) -> Response
             let more = json!({ "code": refused.error_code, "leader": leader });
             error(code, refused.error_message.unwrap_or_default(), more)
         }
-        other => match Answer::of(other) {
+        other => match MemberResponse::of(other) {
             Some(answer) => Json(answer.json()).into_response(),
             None => error(
                 StatusCode::INTERNAL_SERVER_ERROR,

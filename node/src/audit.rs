@@ -76,7 +76,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Audit {
     /// For the administration, which listens at `listener`.
-    pub(super) fn new(data: &std::path::Path, listener: SocketAddr, clock: NodeClock) -> Self {
+    pub(crate) fn new(data: &std::path::Path, listener: SocketAddr, clock: NodeClock) -> Self {
         Self {
             listener,
             clock,
@@ -87,7 +87,7 @@ impl Audit {
     }
 
     /// The same log, for who listens elsewhere.
-    pub(super) fn at(&self, listener: SocketAddr) -> Self {
+    pub(crate) fn at(&self, listener: SocketAddr) -> Self {
         Self {
             listener,
             ..self.clone()
@@ -139,7 +139,7 @@ impl Audit {
     }
 
     /// The last changes whose line contains a text, the newest at last.
-    pub(super) fn last(&self, limit: usize, contains: &str) -> Vec<Value> {
+    pub(crate) fn last(&self, limit: usize, contains: &str) -> Vec<Value> {
         let mut found = std::collections::VecDeque::new();
         for name in ["changes.old.jsonl", "changes.jsonl"] {
             let Ok(file) = File::open(self.directory.join(name)) else {
@@ -160,7 +160,7 @@ impl Audit {
 
 /// Marks an answer that says 200, and in its body that the change is not done.
 #[derive(Clone)]
-pub(super) struct NotDone;
+pub(crate) struct NotDone;
 
 /// A change that is under way. If its client leaves it is dropped, and may be carried out all the same.
 struct Unanswered(Option<(Audit, Value)>);
@@ -175,7 +175,7 @@ impl Drop for Unanswered {
 }
 
 /// Writes down each request that changes something, and what came of it.
-pub(super) async fn audited(
+pub(crate) async fn audited(
     State(audit): State<Audit>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     request: Request,
@@ -188,7 +188,7 @@ pub(super) async fn audited(
 
 impl Audit {
     /// Writes down a request to the administration if it changes something, or takes all secrets away.
-    pub(super) async fn of_operator<F: Future<Output = Response>>(
+    pub(crate) async fn of_operator<F: Future<Output = Response>>(
         &self,
         from: SocketAddr,
         request: Request,
@@ -204,7 +204,7 @@ impl Audit {
     }
 
     /// The same for what clients ask for at a role's own port.
-    pub(super) async fn of_client<F: Future<Output = Response>>(
+    pub(crate) async fn of_client<F: Future<Output = Response>>(
         &self,
         request: Request,
         answer: impl FnOnce(Request) -> F,
@@ -228,7 +228,7 @@ impl Audit {
     }
 
     /// Writes down what a client has changed over a protocol that is not HTTP, whose outcome is said in HTTP's words all the same.
-    pub(super) fn changed(
+    pub(crate) fn changed(
         &self,
         protocol: &'static str,
     ) -> impl Fn(SocketAddr, Option<&str>, &str, bool) + Send + Sync + use<> {

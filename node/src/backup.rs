@@ -29,22 +29,23 @@ const BUSY_ENTRIES: u64 = 10;
 const BUSY_BYTES_PER_S: f64 = 32e6;
 
 /// The archives of a node's roles, by log.
-pub(super) type Archives = Arc<Mutex<Vec<(String, Archive)>>>;
+pub(crate) type Archives = Arc<Mutex<Vec<(String, Archive)>>>;
 
 /// What a backup of this node is made of.
 #[derive(Clone)]
 pub(crate) struct Backups {
-    pub(super) node: NodeHandle,
-    pub(super) name: String,
-    pub(super) data: PathBuf,
-    pub(super) archives: Archives,
+    pub(crate) node: NodeHandle,
+    pub(crate) name: String,
+    pub(crate) data: PathBuf,
+    pub(crate) archives: Archives,
     /// The engine that has the logs, if it is not this node.
-    pub(super) engine: Option<String>,
-    pub(super) is_running: Arc<AtomicBool>,
+    pub(crate) engine: Option<String>,
+    pub(crate) version: &'static str,
+    pub(crate) is_running: Arc<AtomicBool>,
 }
 
 impl Backups {
-    pub(super) async fn stream(self, with_traces: bool) -> Response {
+    pub(crate) async fn stream(self, with_traces: bool) -> Response {
         if let Some(engine) = &self.engine {
             let why = format!(
                 "the logs are in {engine}: back that up, as of one moment (docs/log.md names the commands)"
@@ -76,7 +77,7 @@ impl Backups {
                 let source = Source {
                     head: Head {
                         node: self.name,
-                        program: crate::LONG_VERSION.to_owned(),
+                        program: self.version.to_owned(),
                         began_ms: u64::try_from(began).unwrap_or(u64::MAX),
                     },
                     node: self.node,

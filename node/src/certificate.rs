@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use diwan_runtime::NodeTls;
 
-use super::config::{ConfigError, Tls};
 use super::security::node_tls;
+use super::settings::{ConfigError, Tls};
 
 /// So often files are looked at.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -25,14 +25,14 @@ impl End {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = end_of(path);
     }
 
-    pub(super) fn days_left(&self) -> Option<f64> {
+    pub(crate) fn days_left(&self) -> Option<f64> {
         let end = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         end.map(days_until)
     }
 }
 
 /// Renews the certificate of a node.
-pub(super) async fn keep(tls: Tls, used: NodeTls, end: End) {
+pub(crate) async fn keep(tls: Tls, used: NodeTls, end: End) {
     let (Some(chain), Some(key), Some(ca)) = (&tls.certificate, &tls.key, &tls.ca) else {
         return;
     };
@@ -50,7 +50,7 @@ pub(super) async fn keep(tls: Tls, used: NodeTls, end: End) {
 }
 
 /// Loads certificates again as soon as their files have changed and fit together; until then the old ones count. Says which end soon.
-pub(super) async fn renew(files: Vec<PathBuf>, load: impl Fn() -> Result<(), ConfigError>) {
+pub(crate) async fn renew(files: Vec<PathBuf>, load: impl Fn() -> Result<(), ConfigError>) {
     let mut seen = changed(&files);
     warn_of_ends(&files);
     let mut warned = Instant::now();
@@ -107,7 +107,7 @@ fn days_until(end: i64) -> f64 {
 }
 
 /// When the first certificate in a PEM file ends, in seconds since 1970. None if there is none.
-pub(super) fn end_of(path: &Path) -> Option<i64> {
+pub(crate) fn end_of(path: &Path) -> Option<i64> {
     let blocks = pem::parse_many(std::fs::read(path).ok()?).ok()?;
     let certificate = blocks.iter().find(|block| block.tag() == "CERTIFICATE")?;
     not_after(certificate.contents())

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::admin::{Admin, gone};
 use super::audit::NotDone;
-use super::config::Clock;
+use super::settings::Clock;
 
 /// The class of a request to repair the log that the content names. The response is a JSON
 /// `Result<(), String>`.
@@ -25,47 +25,47 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The response to `GET /clock`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Status {
+pub struct Status {
     /// `trusted`, `outvoted`, `held` or `unchecked`.
-    pub(crate) state: String,
+    pub state: String,
     /// The time that the node uses, in milliseconds since 1970.
-    pub(crate) now_ms: u64,
+    pub now_ms: u64,
     /// How far the node's own clock is ahead of `now_ms`.
-    pub(crate) ahead_ms: i64,
-    pub(crate) peers: Vec<PeerClock>,
+    pub ahead_ms: i64,
+    pub peers: Vec<PeerClock>,
     /// The logs that need `diwan clock repair`.
-    pub(crate) future_logs: Vec<String>,
+    pub future_logs: Vec<String>,
     /// Descriptions of the problems and their remedies, in complete sentences.
-    pub(crate) problems: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct PeerClock {
-    pub(crate) node: String,
-    pub(crate) ahead_ms: Option<i64>,
+pub struct PeerClock {
+    pub node: String,
+    pub ahead_ms: Option<i64>,
 }
 
 /// The response to `POST /clock/confirm`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Confirmed {
+pub struct Confirmed {
     /// Whether a jump was being held back.
-    pub(crate) was_held: bool,
+    pub was_held: bool,
 }
 
 /// The response to `POST /clock/repair`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Repaired {
-    pub(crate) done: bool,
-    pub(crate) logs: Vec<RepairedLog>,
+pub struct Repaired {
+    pub done: bool,
+    pub logs: Vec<RepairedLog>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct RepairedLog {
-    pub(crate) log: String,
-    pub(crate) error: Option<String>,
+pub struct RepairedLog {
+    pub log: String,
+    pub error: Option<String>,
 }
 
-pub(super) fn new(settings: &Clock) -> NodeClock {
+pub(crate) fn new(settings: &Clock) -> NodeClock {
     NodeClock::guarded(ClockLimits {
         skew_max: Duration::from_millis(settings.skew_ms_max),
         jump_max: Duration::from_secs(60 * settings.jump_minutes_max),
@@ -74,7 +74,7 @@ pub(super) fn new(settings: &Clock) -> NodeClock {
 }
 
 impl Status {
-    pub(super) fn of(node: &Node) -> Self {
+    pub fn of(node: &Node) -> Self {
         let (name, reading) = (node.id(), node.clock().read());
         let seconds = reading.error_us.unsigned_abs() / 1_000_000;
         let direction = if reading.error_us > 0 {
@@ -127,7 +127,7 @@ impl Status {
         }
     }
 
-    pub(super) fn read_metrics(&self, readings: &Readings) {
+    pub fn read_metrics(&self, readings: &Readings) {
         for (name, help, value) in [
             (
                 "diwan_clock_outvoted",
@@ -156,7 +156,7 @@ impl Status {
 }
 
 /// Lets other nodes repair the logs that this node leads.
-pub(super) fn serve(node: &NodeHandle) {
+pub(crate) fn serve(node: &NodeHandle) {
     let own = node.clone();
     let handler = move |log: Bytes, reply: ServiceReply| {
         let log = String::from_utf8_lossy(&log).into_owned();
@@ -195,19 +195,19 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
     result
 }
 
-pub(super) async fn status(State(admin): State<Admin>) -> Response {
+pub(crate) async fn status(State(admin): State<Admin>) -> Response {
     let status = admin.node.ask(|node| Status::of(node)).await;
     status.map_or_else(gone, |status| Json(status).into_response())
 }
 
-pub(super) async fn confirm(State(admin): State<Admin>) -> Response {
+pub(crate) async fn confirm(State(admin): State<Admin>) -> Response {
     let was_held = admin.node.ask(|node| node.clock().confirm()).await;
     was_held.map_or_else(gone, |was_held| {
         Json(Confirmed { was_held }).into_response()
     })
 }
 
-pub(super) async fn repair(State(admin): State<Admin>) -> Response {
+pub(crate) async fn repair(State(admin): State<Admin>) -> Response {
     let known = admin
         .node
         .ask(|node| (node.log_clocks(), node.clock().peer_errors_us()));

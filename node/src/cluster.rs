@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_external_runtime::LogStatus;
+use diwan_external::LogStatus;
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
 use diwan_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
@@ -17,17 +17,17 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::admin::describe;
-use super::config::Settings;
+use super::settings::Settings;
 use super::{clock, conflict};
-use crate::raft::operation::{Answer, Operation};
+use crate::raft_operation::{MemberResponse, Operation};
 
 /// What nodes ask the leader of a group.
 const CLASS: &str = "diwan.Cluster";
 /// A new member has to catch up within it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
-pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// So long a group may be without a leader, or busy with another change.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A status does not wait longer for a node's word on itself.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -37,14 +37,14 @@ const NO_MEMBER: &str = "this node is in no cluster that works: it has not been 
 
 /// What an operator changes in all groups.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Add(PeerId),
     Remove(PeerId),
     Replace(PeerId, PeerId),
 }
 
 impl Change {
-    pub(super) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
         let peer = |key: &str| {
             let text = parameters.get(key);
             let text = text.ok_or_else(|| format!("{name} needs ?{key}=IP:PORT"))?;
@@ -90,14 +90,14 @@ impl Change {
 
 /// What a leader is asked.
 #[derive(Default, Serialize, Deserialize)]
-struct Question {
+struct LeaderRequest {
     /// Empty for how the node itself does.
     group: String,
     /// One of [`Operation`]'s names with its parameters; the group's status if there is none.
     operation: Option<(String, BTreeMap<String, String>)>,
 }
 
-impl Question {
+impl LeaderRequest {
     fn status(group: &str) -> Self {
         Self {
             group: group.to_owned(),
@@ -116,13 +116,13 @@ impl Question {
 
 /// A leader's answer.
 #[derive(Serialize, Deserialize)]
-struct Said {
+struct LeaderResponse {
     /// Zero if all is well.
     code: i32,
     answer: Value,
 }
 
-impl Said {
+impl LeaderResponse {
     fn refused(code: ErrorCode, why: impl ToString) -> Self {
         let (code, answer) = (code.number(), why.to_string().into());
         Self { code, answer }
@@ -130,23 +130,23 @@ impl Said {
 }
 
 /// Answers the other nodes of the cluster.
-pub(super) fn serve(node: &NodeHandle) {
+pub(crate) fn serve(node: &NodeHandle) {
     let own = node.clone();
     let handler = move |content: Bytes, reply: ServiceReply| {
         let question = serde_json::from_slice(&content);
-        let say = move |said: Said| {
+        let say = move |said: LeaderResponse| {
             reply.send(serde_json::to_vec(&said).unwrap_or_default().into());
         };
         match question {
             Ok(question) => answer(&own, question, say),
-            Err(error) => say(Said::refused(ErrorCode::Invalid, error)),
+            Err(error) => say(LeaderResponse::refused(ErrorCode::Invalid, error)),
         }
     };
     node.serve(CLASS, Arc::new(handler));
 }
 
 /// Whether this node's name leads to another one that has it. Both would vote as one member, and one term could have two leaders.
-pub(super) async fn has_twin(settings: &Settings) -> bool {
+pub(crate) async fn has_twin(settings: &Settings) -> bool {
     // A node that listens at its name, or finds its port taken, is refused by the system.
     if settings
         .listen
@@ -161,21 +161,25 @@ pub(super) async fn has_twin(settings: &Settings) -> bool {
         TcpStream::connect((host, node.port())).await.ok()?;
         let client = CliClient::new(ASK_TIMEOUT, security.token.clone(), security.tls.as_ref());
         let mut client = client.ok()?;
-        let question = serde_json::to_vec(&Question::default()).ok()?;
+        let question = serde_json::to_vec(&LeaderRequest::default()).ok()?;
         let Ok(said) = client.call(node, CLASS, &question).await.ok()?.await else {
             // A node that serves only its members still reports its name.
             let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
             return std::str::from_utf8(&name).ok()?.parse().ok();
         };
-        let said: Said = serde_json::from_slice(&said).ok()?;
+        let said: LeaderResponse = serde_json::from_slice(&said).ok()?;
         said.answer["name"].as_str()?.parse::<PeerId>().ok()
     };
     matches!(tokio::time::timeout(ASK_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
 }
 
 /// What this node says of a group that it leads.
-fn answer(node: &NodeHandle, question: Question, say: impl FnOnce(Said) + Send + 'static) {
-    let Question { group, operation } = question;
+fn answer(
+    node: &NodeHandle,
+    question: LeaderRequest,
+    say: impl FnOnce(LeaderResponse) + Send + 'static,
+) {
+    let LeaderRequest { group, operation } = question;
     if group.is_empty() {
         return node.run(move |node| {
             let metrics = node.metrics();
@@ -187,14 +191,14 @@ fn answer(node: &NodeHandle, question: Question, say: impl FnOnce(Said) + Send +
                 "clock_problems": clock::Status::of(node).problems,
                 "histories": conflict::History::of_groups(&metrics.groups),
             });
-            say(Said { code: 0, answer });
+            say(LeaderResponse { code: 0, answer });
         });
     }
     let operation = match operation {
         None => Operation::Peers { alive: true },
         Some((name, parameters)) => match Operation::parse(&name, &parameters) {
             Ok(operation) => operation,
-            Err(why) => return say(Said::refused(ErrorCode::Invalid, why)),
+            Err(why) => return say(LeaderResponse::refused(ErrorCode::Invalid, why)),
         },
     };
     node.run(move |node| {
@@ -204,14 +208,14 @@ fn answer(node: &NodeHandle, question: Question, say: impl FnOnce(Said) + Send +
         let status = status.map(|status| describe(&metrics.id, status));
         node.operate(message, move |message| {
             say(match message {
-                Message::ErrorResponse(refused) if refused.error_code != 0 => Said {
+                Message::ErrorResponse(refused) if refused.error_code != 0 => LeaderResponse {
                     code: refused.error_code,
                     answer: refused.error_message.unwrap_or_default().into(),
                 },
                 other => {
-                    let answer = Answer::of(other).map(|answer| answer.json());
+                    let answer = MemberResponse::of(other).map(|answer| answer.json());
                     let answer = json!({ "answer": answer, "status": status });
-                    Said { code: 0, answer }
+                    LeaderResponse { code: 0, answer }
                 }
             });
         });
@@ -221,8 +225,8 @@ fn answer(node: &NodeHandle, question: Question, say: impl FnOnce(Said) + Send +
 /// Asks the leader of a group, whoever that is, until one answers.
 async fn at_leader(
     node: &NodeHandle,
-    question: &Question,
-    patience: Duration,
+    question: &LeaderRequest,
+    wait_max: Duration,
 ) -> Result<Value, String> {
     let timeout = match question.operation {
         Some(_) => CHANGE_TIMEOUT,
@@ -232,8 +236,8 @@ async fn at_leader(
     loop {
         let said = once(node, question, timeout).await;
         let why = match said {
-            Ok(Said { code: 0, answer }) => return Ok(answer),
-            Ok(Said { code, answer }) => {
+            Ok(LeaderResponse { code: 0, answer }) => return Ok(answer),
+            Ok(LeaderResponse { code, answer }) => {
                 let why = answer.as_str().unwrap_or("refused").to_owned();
                 let may_pass = [ErrorCode::NotPermitted, ErrorCode::Busy, ErrorCode::Again];
                 if !may_pass.contains(&ErrorCode::of(code)) {
@@ -243,14 +247,18 @@ async fn at_leader(
             }
             Err(why) => why,
         };
-        if began.elapsed() >= patience {
+        if began.elapsed() >= wait_max {
             return Err(why);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn once(node: &NodeHandle, question: &Question, timeout: Duration) -> Result<Said, String> {
+async fn once(
+    node: &NodeHandle,
+    question: &LeaderRequest,
+    timeout: Duration,
+) -> Result<LeaderResponse, String> {
     let name = question.group.clone();
     let leader = node.ask(move |node| node.status(&name)?.leader).await;
     let leader = leader.flatten().ok_or(NO_LEADER)?;
@@ -259,7 +267,7 @@ async fn once(node: &NodeHandle, question: &Question, timeout: Duration) -> Resu
 }
 
 /// How nodes do, or why they do not answer; all are asked at once.
-pub(super) async fn probe<'n>(
+pub(crate) async fn probe<'n>(
     node: &NodeHandle,
     names: impl IntoIterator<Item = &'n String>,
     timeout: Duration,
@@ -271,7 +279,7 @@ pub(super) async fn probe<'n>(
     {
         let node = node.clone();
         asked.spawn(async move {
-            let said = at(&node, &peer, &Question::default(), timeout).await;
+            let said = at(&node, &peer, &LeaderRequest::default(), timeout).await;
             (peer.to_string(), said.map(|said| said.answer))
         });
     }
@@ -279,13 +287,19 @@ pub(super) async fn probe<'n>(
 }
 
 /// Executes an operation on one member, whether it is the leader or not.
-pub(super) async fn operate_at(
+pub(crate) async fn operate_at(
     node: &NodeHandle,
     member: &PeerId,
     group: &str,
     operation: &Operation,
 ) -> Result<(), String> {
-    let response = at(node, member, &Question::of(group, operation), ASK_TIMEOUT).await?;
+    let response = at(
+        node,
+        member,
+        &LeaderRequest::of(group, operation),
+        ASK_TIMEOUT,
+    )
+    .await?;
     match response.code {
         0 => Ok(()),
         _ => Err(response.answer.as_str().unwrap_or("rejected").to_owned()),
@@ -293,15 +307,15 @@ pub(super) async fn operate_at(
 }
 
 /// Executes an operation on one member, and returns its result or its error code and message.
-pub(super) async fn forward(
+pub(crate) async fn forward(
     node: &NodeHandle,
     member: &PeerId,
     group: &str,
     operation: &Operation,
 ) -> Result<Value, (ErrorCode, String)> {
-    let request = Question::of(group, operation);
+    let request = LeaderRequest::of(group, operation);
     let response = at(node, member, &request, CHANGE_TIMEOUT).await;
-    let Said { code, mut answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
+    let LeaderResponse { code, mut answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
     if code == 0 {
         return Ok(answer["answer"].take());
     }
@@ -313,9 +327,9 @@ pub(super) async fn forward(
 async fn at(
     node: &NodeHandle,
     peer: &PeerId,
-    question: &Question,
+    question: &LeaderRequest,
     timeout: Duration,
-) -> Result<Said, String> {
+) -> Result<LeaderResponse, String> {
     let content = serde_json::to_vec(question).unwrap_or_default();
     if node.ask(|node| node.id().clone()).await.as_ref() != Some(peer) {
         let answer = node
@@ -373,7 +387,7 @@ async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<Value
     for (group, known) in groups(node).await.0 {
         let node = node.clone();
         asked.spawn(async move {
-            let said = at_leader(&node, &Question::status(&group), ASK_TIMEOUT).await;
+            let said = at_leader(&node, &LeaderRequest::status(&group), ASK_TIMEOUT).await;
             (group, known, said)
         });
     }
@@ -430,7 +444,7 @@ fn verdict(least: Option<u64>, all_work: bool, members: &BTreeMap<String, Member
 }
 
 /// All groups at once, and how many nodes may fail.
-pub(super) async fn status(node: &NodeHandle, system_group: &str) -> Value {
+pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> Value {
     let (mut rows, mut troubles) = (Vec::new(), Vec::new());
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
     for (group, known, said) in of_leaders(node).await {
@@ -519,7 +533,7 @@ pub(super) async fn status(node: &NodeHandle, system_group: &str) -> Value {
 }
 
 /// The same where an engine has the logs: nobody votes, and nodes are known by what they own.
-pub(super) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> Value {
+pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> Value {
     let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<&str>>::new(), Vec::new());
     for log in logs {
         match &log.status.owner {
@@ -542,7 +556,7 @@ pub(super) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> Value {
 }
 
 /// Changes the members of all groups, one after the other. What failed can be repeated: what is done is not done again.
-pub(super) async fn carry_out(node: &NodeHandle, change: &Change) -> Result<Value, &'static str> {
+pub(crate) async fn carry_out(node: &NodeHandle, change: &Change) -> Result<Value, &'static str> {
     let (mut rows, mut done) = (Vec::new(), true);
     let (groups, unknown) = groups(node).await;
     if groups.is_empty() {
@@ -593,7 +607,7 @@ async fn change_group(
     change: &Change,
     gone: &[String],
 ) -> Result<(bool, Vec<String>), String> {
-    let said = at_leader(node, &Question::status(group), PATIENCE).await?;
+    let said = at_leader(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
     let voters = strings(&said["status"]["peers"]);
     let Some(operation) = change.operation(&voters) else {
         return Ok((false, voters));
@@ -616,7 +630,7 @@ async fn change_group(
         );
     }
     match (
-        at_leader(node, &Question::of(group, &operation), PATIENCE).await,
+        at_leader(node, &LeaderRequest::of(group, &operation), BUSY_TIMEOUT).await,
         comes,
     ) {
         (Ok(said), _) => Ok((true, strings(&said["answer"]["peers"]))),

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{self, ASK_TIMEOUT};
-use crate::raft::operation::Operation;
+use crate::raft_operation::Operation;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node's report on its copy of a group.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct History {
+pub(crate) struct History {
     cluster_id: Option<String>,
     has_entries: bool,
 }
@@ -32,7 +32,7 @@ impl History {
     }
 
     /// Returns the histories of all groups by name.
-    pub(super) fn of_groups(groups: &[GroupMetrics]) -> BTreeMap<String, Self> {
+    pub(crate) fn of_groups(groups: &[GroupMetrics]) -> BTreeMap<String, Self> {
         let histories = groups
             .iter()
             .map(|it| (it.name.clone(), Self::of(&it.status)));
@@ -42,7 +42,7 @@ impl History {
 
 /// Whether a group cannot work because of another cluster. An older cluster that still has a leader
 /// keeps working.
-pub(super) fn is_stopped(status: &Status) -> bool {
+pub(crate) fn is_stopped(status: &Status) -> bool {
     status.displaced_by.is_some() || !status.foreign_members.is_empty() && status.leader.is_none()
 }
 
@@ -53,7 +53,7 @@ fn describe(id: ClusterId) -> String {
 
 /// Explains a conflict between two clusters and how to resolve it. Empty if there is none.
 /// `system` is the group whose ID is the cluster's.
-pub(super) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> Vec<String> {
+pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> Vec<String> {
     let other_id = |status: &Status| {
         let reported = status.foreign_members.first().map(|(_, id)| *id);
         status.displaced_by.or(reported)
@@ -120,7 +120,7 @@ async fn probe_all(
 }
 
 /// Restarts each group that cannot work, with the voters that respond and share this node's history.
-pub(super) async fn recover(node: &NodeHandle) -> Option<Value> {
+pub(crate) async fn recover(node: &NodeHandle) -> Option<Value> {
     let groups = node.ask(|node| node.metrics()).await?.groups;
     let voters = groups.iter().flat_map(|it| &it.status.configuration.peers);
     let voters: BTreeSet<String> = voters.map(PeerId::to_string).collect();

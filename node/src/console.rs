@@ -37,7 +37,7 @@ const PATHS_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// Scripts and styles come from here only, and nobody shows these pages inside others.
-pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
+pub(crate) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
 
 fn file(kind: &'static str, content: &'static str) -> Response {
@@ -52,20 +52,20 @@ fn file(kind: &'static str, content: &'static str) -> Response {
 }
 
 /// Returns the style sheet, which the login page also uses.
-pub(super) fn style() -> Response {
+pub(crate) fn style() -> Response {
     file(
         "text/css; charset=utf-8",
-        include_str!("../../../../console/build/console.css"),
+        include_str!("../../console/build/console.css"),
     )
 }
 
 /// The page, if a browser asks.
-pub(super) fn page(headers: &HeaderMap) -> Option<Response> {
+pub(crate) fn page(headers: &HeaderMap) -> Option<Response> {
     let accepted = headers.get(header::ACCEPT)?.to_str().ok()?;
     accepted.contains("text/html").then(|| {
         file(
             "text/html; charset=utf-8",
-            include_str!("../../../../console/build/index.html"),
+            include_str!("../../console/build/index.html"),
         )
     })
 }
@@ -78,7 +78,7 @@ pub(crate) struct PageCounts {
 }
 
 impl PageCounts {
-    pub(super) fn read(&self, readings: &Readings) {
+    pub(crate) fn read(&self, readings: &Readings) {
         let (open, refused) = (self.open.load(Relaxed), self.refused.load(Relaxed));
         let figures = [
             ("pages", "Pages of the console that are open", open as u64),
@@ -94,7 +94,7 @@ impl PageCounts {
 
 /// Pages that are open, and what they look at. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Console(Arc<Shared>);
+pub(crate) struct Console(Arc<Shared>);
 
 /// A watched path and its caller. The response depends on the caller's permissions.
 type Watched = (String, Principal);
@@ -107,7 +107,7 @@ struct Shared {
 }
 
 impl Console {
-    pub(super) fn new(administration: Router, pages: Arc<PageCounts>) -> Self {
+    pub(crate) fn new(administration: Router, pages: Arc<PageCounts>) -> Self {
         Self(Arc::new(Shared {
             administration,
             answers: Mutex::default(),
@@ -115,8 +115,8 @@ impl Console {
         }))
     }
 
-    pub(super) fn routes(self) -> Router {
-        let script = include_str!("../../../../console/build/console.js");
+    pub(crate) fn routes(self) -> Router {
+        let script = include_str!("../../console/build/console.js");
         Router::new()
             .route(
                 "/console.js",

@@ -23,11 +23,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::access::reject_foreign_pages;
 use super::admin::{self, Admin, error};
-use super::config::{ConfigError, Console, Tls};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
 use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
+use super::settings::{ConfigError, Console, Tls};
 use super::{ServeError, certificate, console, io as failed};
-use crate::listener::{serve_connection, with_body_rules};
+use diwan_http::server::{serve_connection, with_body_rules};
 
 const COOKIE: &str = "diwan-session";
 /// Who says nothing is not waited for.
@@ -42,8 +42,8 @@ const HANDSHAKES_MAX: usize = 256;
 
 /// Where to listen, and with which certificate.
 #[derive(Debug)]
-pub(super) struct Port {
-    pub(super) at: SocketAddr,
+pub(crate) struct Port {
+    pub(crate) at: SocketAddr,
     files: [PathBuf; 2],
     tls: ServerTls,
     oidc: Option<Oidc>,
@@ -64,7 +64,7 @@ fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
 }
 
 impl Port {
-    pub(super) fn read(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn read(table: &Console, tls: &Tls) -> Result<Option<Self>, ConfigError> {
         let oidc = Oidc::read(&table.oidc)?;
         let Some(at) = table.listen else {
             if oidc.is_some() {
@@ -90,7 +90,7 @@ impl Port {
         }))
     }
 
-    pub(super) async fn bind(self) -> Result<Encrypted, ServeError> {
+    pub(crate) async fn bind(self) -> Result<Encrypted, ServeError> {
         let listener = TcpListener::bind(self.at).await;
         let listener = listener.map_err(failed(format!("console.listen = {}", self.at)))?;
         let local = listener.local_addr().map_err(failed("console.listen"))?;
@@ -145,14 +145,14 @@ async fn encrypt(
 }
 
 /// A listener whose connections are encrypted.
-pub(super) struct Encrypted {
+pub(crate) struct Encrypted {
     local: SocketAddr,
     connections: mpsc::Receiver<(TlsStream<AdmittedStream>, SocketAddr)>,
     oidc: Option<Oidc>,
 }
 
 /// Serves until the process ends.
-pub(super) async fn serve(mut listener: Encrypted, admin: Admin) {
+pub(crate) async fn serve(mut listener: Encrypted, admin: Admin) {
     tracing::info!(listen = %listener.local, "console for other machines");
     let oidc = listener.oidc.take().map(Arc::new);
     if oidc.is_none() {

@@ -13,22 +13,19 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::ServeError;
-use super::command::Operator;
-use super::config::{ConfigError, role_section};
 use super::group::{barrier, until_member};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use crate::db::DbArguments;
+use super::settings::{ConfigError, role_section};
 
-pub(super) const GROUP: &str = "db";
+pub(crate) const GROUP: &str = "db";
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "db",
     title: "a keeper of database proxies' decisions",
     off: ("no-db", "Keep no decisions of database proxies"),
     keys: Config::KEYS,
     logs: &[GROUP],
     came_later: true,
-    operator: Operator::new::<DbArguments>("db"),
     routes: "\
 GET  /db/v1/proxies               database proxies that keep their decisions in this cluster, by their numbers
 ",

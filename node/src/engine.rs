@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use diwan_external_runtime::{Address, Logs, Options};
+use diwan_external::{Address, Logs, Options};
 use diwan_raft::PeerId;
 use diwan_runtime::{GroupOptions, NodeHandle};
 
 use super::ServeError;
-use super::config::Engine;
+use super::settings::Engine;
 
 /// Takes part in the logs of `groups`.
-pub(super) async fn start(
+pub(crate) async fn start(
     node: &NodeHandle,
     name: &PeerId,
     members: Vec<String>,

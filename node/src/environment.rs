@@ -3,12 +3,12 @@
 
 use toml::{Table, Value};
 
-use super::config::{ConfigError, full_name, keys, malformed, tables};
+use super::settings::{ConfigError, full_name, keys, malformed, tables};
 
 const PREFIX: &str = "DIWAN__";
 
 /// The variable that is a key.
-pub(super) fn variable_of(table: &str, key: &str) -> String {
+pub(crate) fn variable_of(table: &str, key: &str) -> String {
     format!("{PREFIX}{}", full_name(table, key).replace('.', "__")).to_uppercase()
 }
 
@@ -34,7 +34,7 @@ fn value(text: &str, default: Option<&Value>) -> Value {
 /// The file's text with what the variables say, which counts more; none if they say nothing.
 /// # Errors
 /// A variable names no key.
-pub(super) fn merge(
+pub(crate) fn merge(
     text: &str,
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Option<String>, ConfigError> {

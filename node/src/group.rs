@@ -15,7 +15,7 @@ use super::{ServeError, io};
 
 /// Where clients are sent to: what the configuration says, or where the port listens; for one that listens on all addresses, as in every
 /// container, the node's own host, by which the other nodes find it.
-pub(super) fn advertised(
+pub(crate) fn advertised(
     role: &str,
     listen: SocketAddr,
     advertise: Option<&str>,
@@ -41,19 +41,19 @@ pub(super) fn advertised(
 }
 
 /// An archive is opened once the node has its directory.
-pub(super) fn opened(archive: Option<&Archive>) -> Result<(), ServeError> {
+pub(crate) fn opened(archive: Option<&Archive>) -> Result<(), ServeError> {
     let opened = archive.map_or(Ok(()), Archive::open);
     opened.map_err(|error| io("an archive")(std::io::Error::other(error)))
 }
 
 /// The members of a group; nobody while this node is none of them.
-pub(super) async fn members(node: &NodeHandle, group: &'static str) -> Vec<String> {
+pub(crate) async fn members(node: &NodeHandle, group: &'static str) -> Vec<String> {
     let members = node.ask(move |node| node.members(group)).await;
     members.unwrap_or_default()
 }
 
 /// Waits until this node is a member of a group.
-pub(super) async fn until_member(node: &NodeHandle, group: &'static str) {
+pub(crate) async fn until_member(node: &NodeHandle, group: &'static str) {
     if members(node, group).await.is_empty() {
         tracing::info!(
             "waiting until this node is a member of the group `{group}`: `diwan raft add-peer --group {group}`"
@@ -65,7 +65,7 @@ pub(super) async fn until_member(node: &NodeHandle, group: &'static str) {
 }
 
 /// Tells the members of a group when they change, for as long as somebody listens.
-pub(super) async fn watch_members(
+pub(crate) async fn watch_members(
     node: NodeHandle,
     group: &'static str,
     tell: watch::Sender<Vec<String>>,
@@ -80,7 +80,7 @@ pub(super) async fn watch_members(
 }
 
 /// The way to the other nodes for what is said under a class.
-pub(super) fn caller(
+pub(crate) fn caller(
     node: NodeHandle,
     class: &'static str,
     timeout: Duration,
@@ -96,7 +96,7 @@ pub(super) fn caller(
 }
 
 /// The way into a group's log.
-pub(super) fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
+pub(crate) fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
     Arc::new(move |entry, taken| {
         let node = node.clone();
         Box::pin(async move {
@@ -111,7 +111,7 @@ pub(super) fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
 }
 
 /// What is waited for before a group's state is read.
-pub(super) fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
+pub(crate) fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
     Arc::new(move || {
         let (tell, told) = oneshot::channel();
         node.run(move |node| {

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
-use super::config::tables;
+use super::settings::tables;
 
 /// The port of a node that is not told another one.
-pub(super) const NODE_PORT: u16 = 8701;
+pub(crate) const NODE_PORT: u16 = 8701;
 
 /// Ports where whoever reaches them may do too much to be open by default: they leave loopback only if one of these keys is set.
 const GUARDED: [(&str, &str, &[&str]); 9] = [
@@ -24,7 +24,7 @@ const GUARDED: [(&str, &str, &[&str]); 9] = [
 ];
 
 /// The name of a node at an address.
-pub(super) fn node(host: IpAddr) -> PeerId {
+pub(crate) fn node(host: IpAddr) -> PeerId {
     let host = match host {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
@@ -34,7 +34,7 @@ pub(super) fn node(host: IpAddr) -> PeerId {
 
 /// Adds the addresses that follow from `host` to what a file says, which counts more. Keys of ports that stay on loopback, with what would
 /// let them leave it.
-pub(super) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
+pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
     let mut kept_local = Vec::new();
     for (table, keys) in tables() {
         for (key, default) in (keys.defaults)() {

@@ -16,11 +16,11 @@ use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
 use super::audit::Audit;
-use super::config::Settings;
 use super::limits::client_body_rules;
 use super::ports::of_roles;
+use super::settings::Settings;
 use super::transport::Transport;
-use crate::listener::{serve_in, with_body_rules};
+use diwan_http::server::{serve_in, with_body_rules};
 
 /// What is served at one port, each beginning of a path by one role.
 type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
@@ -34,7 +34,7 @@ struct SharedPort {
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct HttpPorts {
+pub(crate) struct HttpPorts {
     all: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
     transport: Transport,
     audit: Option<Audit>,
@@ -44,7 +44,7 @@ pub(super) struct HttpPorts {
 
 impl HttpPorts {
     /// Those of a node. What clients change there is written down.
-    pub(super) fn new(settings: &Settings, audit: Audit) -> Self {
+    pub(crate) fn new(settings: &Settings, audit: Audit) -> Self {
         let all = of_roles(settings).into_iter();
         let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
@@ -56,12 +56,12 @@ impl HttpPorts {
     }
 
     /// Where it is written down what clients change over other protocols.
-    pub(super) fn audit(&self) -> Option<&Audit> {
+    pub(crate) fn audit(&self) -> Option<&Audit> {
         self.audit.as_ref()
     }
 
     /// Serves everything at an address that no other role serves there.
-    pub(super) async fn serve(
+    pub(crate) async fn serve(
         &self,
         key: &str,
         addr: SocketAddr,
@@ -72,7 +72,7 @@ impl HttpPorts {
 
     /// Serves the requests whose path starts with one of `paths`, and returns the bound address.
     /// The longest matching path wins. `key` is the setting that contains `addr`.
-    pub(super) async fn serve_under(
+    pub(crate) async fn serve_under(
         &self,
         key: &str,
         addr: SocketAddr,
@@ -144,12 +144,21 @@ async fn dispatch(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use axum::routing::get;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::operator::http;
+
+    /// Returns the body of a successful response.
+    async fn fetch(addr: SocketAddr, path: &str) -> Option<String> {
+        let mut stream = tokio::net::TcpStream::connect(addr).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        head.contains(" 200 ").then(|| body.to_owned())
+    }
 
     #[tokio::test]
     async fn roles_share_a_port_by_path() {
@@ -167,19 +176,19 @@ mod tests {
             .serve_under(KEY, addr, &jobs, says("2"))
             .await
             .unwrap();
-        let ask = async |path| http::get(addr, path, Duration::from_secs(10)).await;
-        assert_eq!(ask("/configs/app/default").await.unwrap(), 1);
-        assert_eq!(ask("/configs/jobs/7").await.unwrap(), 2);
-        assert_eq!(ask("/api/registry").await.unwrap(), 2);
-        assert!(ask("/else").await.is_err());
+        let ask = async |path| fetch(addr, path).await;
+        assert_eq!(ask("/configs/app/default").await.unwrap(), "1");
+        assert_eq!(ask("/configs/jobs/7").await.unwrap(), "2");
+        assert_eq!(ask("/api/registry").await.unwrap(), "2");
+        assert!(ask("/else").await.is_none());
         let taken = ports
             .serve_under(KEY, addr, &["/x/", "/api/"], says("3"))
             .await;
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
-        assert!(ask("/x/").await.is_err());
+        assert!(ask("/x/").await.is_none());
         // Whoever wants a whole port shares it with nobody who does, too.
         ports.serve(KEY, addr, says("4")).await.unwrap();
-        assert_eq!(ask("/else").await.unwrap(), 4);
+        assert_eq!(ask("/else").await.unwrap(), "4");
         assert!(ports.serve(KEY, addr, says("5")).await.is_err());
     }
 }

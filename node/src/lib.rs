@@ -1,18 +1,16 @@
-//! `diwan server`: a node.
+//! Assembles and runs a Diwan node.
 
 mod access;
 mod admin;
 mod audit;
 mod backup;
 mod certificate;
-pub(crate) mod clock;
+pub mod clock;
 mod cluster;
-pub(crate) mod command;
-mod config;
 mod configuration;
 mod conflict;
 mod console;
-pub(crate) mod current;
+mod console_port;
 mod db;
 mod engine;
 mod environment;
@@ -22,29 +20,31 @@ mod http;
 mod job;
 mod limits;
 mod local_user;
+pub mod logging;
 mod login;
 mod meta;
 mod metrics;
 mod mq;
 mod observe;
 mod oidc;
-pub(crate) mod ports;
+pub mod ports;
 mod probe;
 mod quota;
-mod reference;
+pub mod raft_operation;
+pub mod read_barrier;
 mod registry;
-mod remote;
 mod role;
 mod saga;
 mod security;
 mod service_manager;
+mod settings;
+pub mod settings_help;
 mod summary;
-pub(crate) mod transport;
+pub mod transport;
 mod tx;
 
 use std::io::{IsTerminal as _, Read as _};
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -59,11 +59,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use command::Operator;
-use config::{ConfigError, Settings};
-pub(crate) use config::{ServerArguments, security};
 use meta::{Meta, Registers};
 use role::Role;
+pub use settings::ConfigError;
+use settings::Settings;
+pub use settings::{Overrides, security};
 
 /// The roles that a node can have.
 static ROLES: [Role; 9] = [
@@ -78,31 +78,31 @@ static ROLES: [Role; 9] = [
     db::ROLE,
 ];
 
-/// The commands of all roles.
-pub(crate) fn operators() -> impl Iterator<Item = &'static Operator> {
-    ROLES.iter().map(|role| &role.operator)
+/// Returns each role's name, the command-line option that turns it off, and the option's help.
+pub fn role_options() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    ROLES.iter().map(|role| (role.name, role.off.0, role.off.1))
 }
 
 /// The logs that the roles of a node may have, but for those that keep their entries and stand nowhere else.
-pub(crate) fn logs() -> impl Iterator<Item = &'static str> {
+pub fn logs() -> impl Iterator<Item = &'static str> {
     let logs = ROLES.iter().flat_map(|role| role.logs).copied();
     logs.filter(|log| !mq::GROUPS.contains(log))
 }
 
 /// The same with those, for who looks after a node's own disk.
-pub(crate) fn all_logs() -> impl Iterator<Item = &'static str> {
+pub fn all_logs() -> impl Iterator<Item = &'static str> {
     logs().chain(mq::GROUPS)
 }
 
 /// The roles that keep a log, and none of whose logs is among these.
-pub(crate) fn roles_without(logs: &[&str]) -> Vec<&'static str> {
+pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
     let lacks = |role: &&Role| role.logs.first().is_some_and(|log| !logs.contains(log));
     ROLES.iter().filter(lacks).map(|role| role.name).collect()
 }
 
 /// Returns the command that marks a log as possibly incomplete, after a restore or `reset-peers`. Only services
 /// that must not repeat or contradict what they did in the lost entries have one.
-pub(crate) fn after_restore(log: &str) -> Option<Bytes> {
+pub fn after_restore(log: &str) -> Option<Bytes> {
     use diwan_config::state::{self, Configs};
     use diwan_scheduler::state::{Command, Scheduler};
     use diwan_tx::state::{Coordinator, Kind};
@@ -119,45 +119,15 @@ pub(crate) fn after_restore(log: &str) -> Option<Bytes> {
     })
 }
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan server            a cluster of one for this machine, with its data in ./diwan-data
-  diwan server --host 10.0.0.1 --data /var/lib/diwan
-                          the same for other machines, too: the node is 10.0.0.1:8701, clients' ports are at that address
-  diwan server --host 127.0.0.2 --data two --join
-                          a second node on this machine; then: diwan cluster add 127.0.0.2:8701
-  diwan server --print-config > diwan.toml
-                          every key with its default and what it means; --check-config says what counts, and why
-  diwan server --data /var/lib/diwan --node 10.0.0.1:8701
-                          a cluster of one; more members can be added later
-  DIWAN__RAFT__BEGIN_WITH_ALL=true diwan server --host 10.0.0.1 --peers 10.0.0.1:8701,10.0.0.2:8701,10.0.0.3:8701
-                          one of three nodes that bootstrap a cluster together; use the same --peers on each
-  diwan server --data /var/lib/diwan --node 10.0.0.4:8701 --join
-                          then, anywhere: diwan raft add-peer 10.0.0.4:8701 --peers 10.0.0.1:8701
-  diwan server --config /etc/diwan.toml
-
-Give all nodes of a cluster the same token: DIWAN__CLUSTER__TOKEN_FILE=/etc/diwan/token (see docs/security.md).
-
-It is a service registry, too, for clients of SOFARegistry on this machine: 127.0.0.1:9600, :9603 and :9615; --no-registry
-if it is not to be one (see docs/registry.md); and a coordinator of distributed transactions for Seata's clients at
-127.0.0.1:8091, unless --no-tx (see docs/tx.md).
-
-SIGTERM or ctrl-c stops it: it hands leadership on, finishes what has begun, and ends. Health, metrics and administration
-are at http://127.0.0.1:8790/ (--admin).
-
-Exit codes: 0 stopped as asked; 1 the node failed, most often its disk; 2 command line or configuration; a data directory
-that 3 another process uses, 4 belongs to another node, 5 is of another version, 6 is none or lacks its log; 7 its data
-are damaged; 8 an address, file, room or thread is not to be had; 9 the engine that keeps its logs is not to be had, or not fit.";
-
 /// A node whose roles wait for longer is said to run, and to wait.
-const START_PATIENCE: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's own last spans are kept within this, or lost.
 const TRACES_WITHIN: Duration = Duration::from_millis(200);
 
 /// Why a node ended.
 #[derive(Debug, thiserror::Error)]
-enum ServeError {
+pub enum ServeError {
     #[error("{0}")]
     Config(ConfigError),
     #[error(transparent)]
@@ -167,11 +137,11 @@ enum ServeError {
     #[error("this node has failed: {0}")]
     Failed(String),
     #[error("{0}: {1}")]
-    Engine(String, diwan_external_runtime::Failure),
+    Engine(String, diwan_external::Failure),
 }
 
 impl ServeError {
-    fn exit_code(&self) -> u8 {
+    pub fn exit_code(&self) -> u8 {
         match self {
             Self::Failed(_) => 1,
             Self::Config(_) | Self::Start(StartError::GroupIds { .. }) => 2,
@@ -197,28 +167,8 @@ impl ServeError {
     }
 }
 
-pub(crate) fn run(arguments: &ServerArguments) -> ExitCode {
-    match start(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::from(error.exit_code())
-        }
-    }
-}
-
-fn start(arguments: &ServerArguments) -> Result<(), ServeError> {
-    if arguments.print_config {
-        print!("{}", reference::print());
-        return Ok(());
-    }
-    if arguments.check_config {
-        print!(
-            "{}",
-            reference::check(arguments).map_err(ServeError::Config)?
-        );
-        return Ok(());
-    }
+/// Runs a node until it is stopped or fails. `version` is recorded in backups.
+pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeError> {
     let settings = Settings::read(arguments).map_err(ServeError::Config)?;
     let has_reader = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
     // The summary says what the lines would.
@@ -226,7 +176,7 @@ fn start(arguments: &ServerArguments) -> Result<(), ServeError> {
         true => "warn",
         false => &settings.log.level,
     };
-    crate::logs::init(level, settings.log.format)
+    crate::logging::init(level, settings.log.format)
         .map_err(|error| ServeError::Config(ConfigError(format!("log.level: {error}"))))?;
     limits::apply(&settings.limits);
     ports::check_own_address(&settings)?;
@@ -241,7 +191,7 @@ fn start(arguments: &ServerArguments) -> Result<(), ServeError> {
         .build()
         .map_err(io("the runtime"))?;
     let summary = summary::Summary::new(&settings, std::io::stdout().is_terminal());
-    runtime.block_on(serve(settings, arguments.lifeline, summary))
+    runtime.block_on(serve(settings, arguments.lifeline, version, summary))
 }
 
 fn io(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
@@ -252,6 +202,7 @@ fn io(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
 async fn serve(
     mut settings: Settings,
     lifeline: bool,
+    version: &'static str,
     mut summary: summary::Summary,
 ) -> Result<(), ServeError> {
     let mut signals = Signals::new(lifeline).map_err(io("signals"))?;
@@ -386,12 +337,13 @@ async fn serve(
             data: own.data.clone(),
             archives: own.archives.clone(),
             engine: engine_name,
+            version,
             is_running: Default::default(),
         },
     };
     tokio::spawn(admin::serve(listener, administration.clone()));
     if let Some(listener) = console {
-        tokio::spawn(remote::serve(listener, administration.clone()));
+        tokio::spawn(console_port::serve(listener, administration.clone()));
     }
     if let Some((listener, access)) = probe {
         tokio::spawn(probe::serve(listener, administration, access));
@@ -417,7 +369,7 @@ async fn serve(
         };
         tokio::pin!(all_started);
         // A node that waits to be added runs, too.
-        match tokio::time::timeout(START_PATIENCE, &mut all_started).await {
+        match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
             Ok(started) => {
                 started?;
                 summary.print(&own.ports.taken(), true);
@@ -549,7 +501,7 @@ impl Signals {
 }
 
 /// A thread of its own: it is still reading when the process ends.
-pub(crate) fn end_of_input() -> oneshot::Receiver<()> {
+pub fn end_of_input() -> oneshot::Receiver<()> {
     let (end, ended) = oneshot::channel();
     std::thread::spawn(move || {
         let mut buffer = [0; 64];

@@ -8,16 +8,16 @@ use diwan_net::admission::{
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use super::config::Limits;
+use super::settings::Limits;
 use super::{configuration, meta};
-use crate::listener::{DEFAULT_BYTES_MAX, Syntax};
+use diwan_http::server::{DEFAULT_BYTES_MAX, Syntax};
 
 /// Connections to the admin API.
-pub(super) static ADMIN_CONNECTIONS: ConnectionPool = ConnectionPool::new("admin");
+pub(crate) static ADMIN_CONNECTIONS: ConnectionPool = ConnectionPool::new("admin");
 /// Connections to `probe.listen`.
-pub(super) static PROBE_CONNECTIONS: ConnectionPool = ConnectionPool::new("probe");
+pub(crate) static PROBE_CONNECTIONS: ConnectionPool = ConnectionPool::new("probe");
 /// Connections to `console.listen`.
-pub(super) static CONSOLE_CONNECTIONS: ConnectionPool = ConnectionPool::new("console");
+pub(crate) static CONSOLE_CONNECTIONS: ConnectionPool = ConnectionPool::new("console");
 
 /// Each pool with its share of the open file limit, in 32nds. The remaining quarter is reserved
 /// for storage, listening sockets and outbound connections.
@@ -34,7 +34,7 @@ const NACOS_LISTENER_BYTES_MAX: usize = 4 << 20;
 
 /// Raises the open file limit as far as permitted, divides it among the pools, and sets the
 /// memory budgets.
-pub(super) fn apply(limits: &Limits) {
+pub(crate) fn apply(limits: &Limits) {
     let mut wanted = getrlimit(Resource::Nofile);
     wanted.current = wanted.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, wanted) {
@@ -60,7 +60,7 @@ pub(super) fn apply(limits: &Limits) {
 }
 
 /// Returns the body limit of a request to the admin API or the console.
-pub(super) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
+pub(crate) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
     if head.uri.path().starts_with("/config/v1/") {
         (diwan_config::api::ADMIN_BODY_BYTES_MAX, Syntax::Json)
     } else {
@@ -69,7 +69,7 @@ pub(super) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
 }
 
 /// Returns the body limit of a request to a role's port. Roles can share a port, so the path decides.
-pub(super) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
+pub(crate) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
     let path = head.uri.path();
     let is_import = || Parameters::new(head.uri.query(), &[]).get("import") == "true";
     let is_sentinel_command = path.starts_with("/cluster/server/modify")
@@ -97,7 +97,7 @@ pub(super) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
 }
 
 /// Adds the metrics of the pools and budgets.
-pub(super) fn read_metrics(readings: &Readings) {
+pub(crate) fn read_metrics(readings: &Readings) {
     for (pool, _) in POOLS {
         let labels = [("pool", pool.name())];
         let add = |name, help, value| readings.add(name, help, &labels, value);

@@ -17,7 +17,7 @@ const TCP: u8 = 6;
 const UID_AT: usize = 16 + 64;
 
 /// The user of this machine who is connected from an address to a listener of this process.
-pub(super) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> {
+pub(crate) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> {
     let uid = owner(from, listener).ok()??.to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let name = users.lines().find_map(|line| {

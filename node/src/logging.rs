@@ -11,7 +11,7 @@ static REPLACE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new()
 /// How a log line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Format {
+pub enum Format {
     /// For people.
     #[default]
     Text,
@@ -22,7 +22,7 @@ pub(crate) enum Format {
 /// Starts logging. `DIWAN_LOG` in the environment counts more than `level`.
 /// # Errors
 /// `level` is not a filter.
-pub(crate) fn init(level: &str, format: Format) -> Result<(), String> {
+pub fn init(level: &str, format: Format) -> Result<(), String> {
     let filter = match EnvFilter::try_from_env("DIWAN_LOG") {
         Ok(filter) => filter,
         Err(_) => EnvFilter::try_new(level).map_err(|error| error.to_string())?,
@@ -47,7 +47,7 @@ pub(crate) fn init(level: &str, format: Format) -> Result<(), String> {
 }
 
 /// Logs text lines of that level from now on, whatever `DIWAN_LOG` said.
-pub(crate) fn change(level: &str) {
+pub fn change(level: &str) {
     if let Some(replace) = REPLACE.get() {
         replace(EnvFilter::new(level));
     }

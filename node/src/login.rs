@@ -3,7 +3,7 @@
 use diwan_metrics::Readings;
 use toml::Value;
 
-use super::config::Settings;
+use super::settings::Settings;
 
 /// Settings with which a port accepts the users of the `config` log.
 const SHARED_USERS: [(&str, &str); 8] = [
@@ -32,17 +32,17 @@ fn is_set(settings: &Settings, (table, key): (&str, &str)) -> bool {
 }
 
 /// Returns true if any port of the node requires a user or an access key.
-pub(super) fn is_configured(settings: &Settings) -> bool {
+pub(crate) fn is_configured(settings: &Settings) -> bool {
     let mut keys = SHARED_USERS.into_iter().chain(OWN_CREDENTIALS);
     keys.any(|key| is_set(settings, key))
 }
 
 /// Returns true if the node needs the `config` log for its users, even with `--no-config`.
-pub(super) fn needs_users(settings: &Settings) -> bool {
+pub(crate) fn needs_users(settings: &Settings) -> bool {
     SHARED_USERS.into_iter().any(|key| is_set(settings, key))
 }
 
-pub(super) fn read_metrics(readings: &Readings) {
+pub(crate) fn read_metrics(readings: &Readings) {
     readings.add(
         "diwan_logins_refused_total",
         "Logins with a wrong name or password, on all ports",

@@ -1,7 +1,7 @@
 //! The metrics of a node's groups, disks and port.
 
-pub(super) mod archive;
-pub(super) mod engine;
+pub(crate) mod archive;
+pub(crate) mod engine;
 
 use diwan_metrics::Readings;
 use diwan_raft::Role;

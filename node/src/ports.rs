@@ -8,19 +8,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use toml::Value;
 
 use super::ServeError;
-use super::config::Settings;
-use super::reference::meaning;
+use super::settings::Settings;
+use super::settings_help::meaning;
 
 /// Where to look for a free port behind the administration's default one.
 const NEXT_PORTS: u16 = 20;
 
 /// Listens for clients, of whom thousands may come back at once.
-pub(crate) fn listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
+pub fn listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
     tokio::net::TcpListener::from_std(diwan_net::listen(addr, false)?)
 }
 
 /// Where the roles that are on want to listen: each port with its key, and who connects there.
-pub(super) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
+pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
     let mut all = Vec::new();
     let on = settings.roles.iter().filter(|(_, config)| config.is_some());
     for (role, _) in on {
@@ -41,7 +41,7 @@ pub(super) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static
 }
 
 /// A slip of the pen in `--host` is found before a new data directory belongs to that name.
-pub(super) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
+pub(crate) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
     let host = settings.node.host().trim_matches(['[', ']']);
     let ip = host.parse::<IpAddr>().ok();
     match ip
@@ -57,7 +57,7 @@ pub(super) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
 }
 
 /// Listens for the administration: if another program has its default port, at the next free one.
-pub(super) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
+pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
     let wanted = settings.admin;
     let more = match settings.given.contains("admin") {
         true => 0,
@@ -88,7 +88,7 @@ pub(super) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
 
 /// Turns a role off whose default port is taken, so that a node starts beside whatever runs already. An address that was set is bound as
 /// it is, and ends the start if it is taken.
-pub(super) fn yield_taken(settings: &mut Settings) {
+pub(crate) fn yield_taken(settings: &mut Settings) {
     let Settings { given, roles, .. } = settings;
     for (role, config) in roles {
         let ports = config.iter().flat_map(|config| config.ports());
@@ -105,14 +105,14 @@ pub(super) fn yield_taken(settings: &mut Settings) {
 
 /// Which ports of a node were set, and which default ones turned out to be taken.
 #[derive(Debug, Default)]
-pub(super) struct Ports {
+pub(crate) struct Ports {
     given: BTreeSet<String>,
     taken: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Ports {
     /// With the keys that were set.
-    pub(super) fn new(given: BTreeSet<String>) -> Self {
+    pub(crate) fn new(given: BTreeSet<String>) -> Self {
         Self {
             given,
             taken: Mutex::default(),
@@ -120,7 +120,7 @@ impl Ports {
     }
 
     /// What came of listening at one of several ports of a role. A default one that is taken turns off its own clients only.
-    pub(super) fn served(
+    pub(crate) fn served(
         &self,
         what: &str,
         (key, addr): (&'static str, SocketAddr),
@@ -138,7 +138,7 @@ impl Ports {
     }
 
     /// The keys of default ports that were taken.
-    pub(super) fn taken(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
+    pub(crate) fn taken(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -14,8 +14,8 @@ use diwan_auth::{AllowList, constant_time_eq};
 use diwan_net::Listener;
 
 use super::admin::{self, Admin};
-use super::config::{ConfigError, Probe};
 use super::security::secret;
+use super::settings::{ConfigError, Probe};
 
 /// No token is longer.
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -24,7 +24,7 @@ const TOKEN_BYTES_MIN: usize = 16;
 
 /// Who may ask.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Access {
+pub(crate) struct Access {
     /// Everybody if there is none.
     networks: AllowList,
     /// Needed for metrics.
@@ -32,7 +32,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn read(table: &Probe) -> Result<Self, ConfigError> {
+    pub(crate) fn read(table: &Probe) -> Result<Self, ConfigError> {
         let networks = AllowList::parse(&table.allow);
         let networks = networks.map_err(|error| ConfigError(format!("probe.allow: {error}")))?;
         let token = table.metrics_token_file.as_deref().map(token);
@@ -67,7 +67,7 @@ fn token(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
 }
 
 /// Serves until the process ends.
-pub(super) async fn serve(listener: Listener, admin: Admin, access: Access) {
+pub(crate) async fn serve(listener: Listener, admin: Admin, access: Access) {
     let guarded = access.clone();
     let router = Router::new()
         .route("/livez", get(admin::live))
@@ -89,7 +89,7 @@ pub(super) async fn serve(listener: Listener, admin: Admin, access: Access) {
         .with_state(admin)
         .layer(middleware::from_fn_with_state(access, admitted));
     // These routes read no body, so they do not depend on the memory budget.
-    crate::listener::serve_in(&super::limits::PROBE_CONNECTIONS, listener, router).await;
+    diwan_http::server::serve_in(&super::limits::PROBE_CONNECTIONS, listener, router).await;
 }
 
 async fn admitted(

@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// What an operator asks of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub enum Operation {
     Peers { alive: bool },
     AddPeer(PeerId),
     RemovePeer(PeerId),
@@ -23,7 +23,7 @@ pub(crate) enum Operation {
 }
 
 /// Operations as HTTP names them; each changes something.
-pub(crate) const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 10] = [
     "add-peer",
     "remove-peer",
     "change-peers",
@@ -38,7 +38,7 @@ pub(crate) const NAMES: [&str; 10] = [
 
 impl Operation {
     /// The operation with this name and these parameters.
-    pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
         let allowed: &[&str] = match name {
             "add-peer" | "remove-peer" | "transfer-leader" | "promote" => &["peer"],
             "reset-peers" => &["peers", "accept_loss"],
@@ -92,7 +92,7 @@ impl Operation {
     }
 
     /// Returns the name and the parameters that [`Operation::parse`] reads, unless this only reads.
-    pub(crate) fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
+    pub fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
         let one = |peer: &PeerId| vec![("peer", peer.to_string())];
         let many = |peers: &[PeerId]| vec![("peers", names(peers).join(","))];
         let (name, parameters) = match self {
@@ -116,7 +116,7 @@ impl Operation {
     }
 
     /// The message that asks for it. `member` is asked: the leader, or for a reset and a snapshot any member.
-    pub(crate) fn message(&self, group: &str, member: &PeerId) -> Message {
+    pub fn message(&self, group: &str, member: &PeerId) -> Message {
         let (group_id, leader_id) = (group.to_owned(), member.to_string());
         match self {
             Self::Peers { alive } => Message::GetPeersRequest(jraft::GetPeersRequest {
@@ -180,11 +180,11 @@ impl Operation {
 }
 
 /// What resetting peers may cost.
-pub(crate) const RESET_WARNING: &str = "Resetting peers is for a group whose majority is lost for good: what only the lost \
+pub const RESET_WARNING: &str = "Resetting peers is for a group whose majority is lost for good: what only the lost \
 members held is lost, and if they come back the group may split.";
 
 /// Names separated by commas.
-pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
+pub fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
     text.split(',')
         .filter(|peer| !peer.is_empty())
         .map(|peer| {
@@ -200,7 +200,7 @@ fn names(peers: &[PeerId]) -> Vec<String> {
 
 /// What a member answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub enum MemberResponse {
     Done,
     Members {
         peers: Vec<String>,
@@ -213,9 +213,9 @@ pub(crate) enum Answer {
     },
 }
 
-impl Answer {
+impl MemberResponse {
     /// None for a message that answers no operation. An error is not seen here.
-    pub(crate) fn of(message: Message) -> Option<Self> {
+    pub fn of(message: Message) -> Option<Self> {
         Some(match message {
             Message::ErrorResponse(_) => Self::Done,
             Message::GetPeersResponse(response) => Self::Members {
@@ -238,8 +238,8 @@ impl Answer {
         })
     }
 
-    /// Reads what [`Answer::json`] wrote for an operation that changes something.
-    pub(crate) fn of_change(json: &serde_json::Value) -> Self {
+    /// Reads what [`MemberResponse::json`] wrote for an operation that changes something.
+    pub fn of_change(json: &serde_json::Value) -> Self {
         let list = |key: &str| serde_json::from_value(json[key].clone()).ok();
         let changed = ["peers", "learners"].into_iter().find_map(|what| {
             Some(Self::Changed {
@@ -251,7 +251,7 @@ impl Answer {
         changed.unwrap_or(Self::Done)
     }
 
-    pub(crate) fn json(&self) -> serde_json::Value {
+    pub fn json(&self) -> serde_json::Value {
         match self {
             Self::Done => json!({ "done": true }),
             Self::Members { peers, learners } => json!({ "peers": peers, "learners": learners }),

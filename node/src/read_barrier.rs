@@ -14,29 +14,29 @@ use diwan_service_host::Barrier;
 use super::group::barrier;
 
 /// Nobody waits longer for word of a leader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// On an answer that may be older than what others know.
-pub(crate) const STALE: &str = "diwan-stale";
+pub const STALE: &str = "diwan-stale";
 
 /// The groups of which an answer tells.
 #[derive(Clone)]
-pub(super) struct Groups(Arc<[Barrier]>);
+pub(crate) struct Groups(Arc<[Barrier]>);
 
 impl Groups {
-    pub(super) fn new(node: &NodeHandle, names: &[&'static str]) -> Self {
+    pub(crate) fn new(node: &NodeHandle, names: &[&'static str]) -> Self {
         let barriers = names.iter().map(|name| barrier(node.clone(), name));
         Self(barriers.collect())
     }
 }
 
 /// Lets questions wait until they can be answered as they should be.
-pub(super) async fn current(
+pub(crate) async fn current(
     State(groups): State<Groups>,
     request: Request,
     next: Next,
 ) -> Response {
     let asks = request.method() == Method::GET;
-    let is_stale = asks && !diwan_service_host::read(&groups.0, PATIENCE).await;
+    let is_stale = asks && !diwan_service_host::read(&groups.0, BARRIER_TIMEOUT).await;
     let mut response = next.run(request).await;
     if is_stale {
         let why =

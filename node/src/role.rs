@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 
 use axum::Router;
-use clap::{Arg, ArgAction, ArgMatches};
 use diwan_archive::{Archive, Retention, Status};
 use diwan_auth::Authenticator;
 use diwan_metrics::Readings;
@@ -17,42 +16,39 @@ use diwan_runtime::{GroupOptions, NodeHandle};
 use diwan_service_host::{Options, Service, Signals, State};
 
 use super::backup::Archives;
-use super::command::Operator;
-use super::config::{ConfigError, Keys};
 use super::group::{barrier, opened, proposer, until_member};
 use super::http::HttpPorts;
 use super::ports::Ports;
 use super::registry::LocalRegistry;
+use super::settings::{ConfigError, Keys};
 use super::transport::Transport;
-use super::{ROLES, ServeError, io};
+use super::{ServeError, io};
 
-pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A role that a node can have.
 #[derive(Debug)]
 pub(crate) struct Role {
     /// Its table in the configuration; its routes are under `/NAME/v1/`.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// What a node is that has it.
-    pub(super) title: &'static str,
+    pub(crate) title: &'static str,
     /// The option that turns it off, with its help.
-    pub(super) off: (&'static str, &'static str),
+    pub(crate) off: (&'static str, &'static str),
     /// The keys of its table.
-    pub(super) keys: Keys,
+    pub(crate) keys: Keys,
     /// The logs that it may have.
-    pub(super) logs: &'static [&'static str],
+    pub(crate) logs: &'static [&'static str],
     /// It came after the first release: clusters from before have no such logs, and their nodes are ready all the same.
-    pub(super) came_later: bool,
-    /// Its commands, `diwan NAME ...`.
-    pub(super) operator: Operator,
+    pub(crate) came_later: bool,
     /// Its routes, for whoever asks the administration what there is.
-    pub(super) routes: &'static str,
+    pub(crate) routes: &'static str,
     /// Reads its table out of the whole file.
-    pub(super) read: fn(&str) -> Result<Box<dyn RoleConfig>, ConfigError>,
+    pub(crate) read: fn(&str) -> Result<Box<dyn RoleConfig>, ConfigError>,
 }
 
 /// The table of a role, checked.
-pub(super) trait RoleConfig: fmt::Debug + Send {
+pub(crate) trait RoleConfig: fmt::Debug + Send {
     fn is_enabled(&self) -> bool;
 
     /// Ports without any of which it stays off if their defaults are taken, with the keys that say so. Others are looked at when they are bound.
@@ -71,29 +67,29 @@ pub(super) trait RoleConfig: fmt::Debug + Send {
 
 /// The node that a role runs on. Cheap enough to clone.
 #[derive(Clone)]
-pub(super) struct Node {
-    pub(super) name: PeerId,
-    pub(super) data: PathBuf,
+pub(crate) struct Node {
+    pub(crate) name: PeerId,
+    pub(crate) data: PathBuf,
     /// The size of a segment of the write-ahead log.
-    pub(super) segment_bytes: u32,
+    pub(crate) segment_bytes: u32,
     /// Those that logs begin with.
-    pub(super) members: Configuration,
-    pub(super) retention: Retention,
-    pub(super) http: HttpPorts,
-    pub(super) registry: Arc<LocalRegistry>,
-    pub(super) ports: Arc<Ports>,
-    pub(super) transport: Transport,
+    pub(crate) members: Configuration,
+    pub(crate) retention: Retention,
+    pub(crate) http: HttpPorts,
+    pub(crate) registry: Arc<LocalRegistry>,
+    pub(crate) ports: Arc<Ports>,
+    pub(crate) transport: Transport,
     /// Those that were made, for backups.
-    pub(super) archives: Archives,
+    pub(crate) archives: Archives,
     /// Authenticates the users of the `config` log.
-    pub(super) users: Authenticator,
+    pub(crate) users: Authenticator,
     /// Whether any port of the node requires a user or an access key.
-    pub(super) has_login: bool,
+    pub(crate) has_login: bool,
 }
 
 impl Node {
     /// Where that is kept which has ended in a log.
-    pub(super) fn archive(&self, log: &str) -> Result<Archive, ServeError> {
+    pub(crate) fn archive(&self, log: &str) -> Result<Archive, ServeError> {
         let path = self.data.join("archive").join(format!("{log}.redb"));
         let archive = Archive::new(path, self.retention).map_err(io("an archive's thread"))?;
         let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
@@ -102,7 +98,7 @@ impl Node {
     }
 
     /// Prepares a role whose state is a service of `storage/service-host`, in a log of its own. It is started once this node is a member of that.
-    pub(super) fn host<S: Service, R: Running + 'static, F>(
+    pub(crate) fn host<S: Service, R: Running + 'static, F>(
         &self,
         group: &'static str,
         service: S,
@@ -115,7 +111,7 @@ impl Node {
     }
 
     /// The same for a role that needs the node itself.
-    pub(super) fn host_with<S: Service, R: Running + 'static, F>(
+    pub(crate) fn host_with<S: Service, R: Running + 'static, F>(
         &self,
         group: &'static str,
         service: S,
@@ -140,7 +136,7 @@ impl Node {
     }
 
     /// A log with a service of `storage/service-host` as its state.
-    pub(super) fn log<S: Service>(
+    pub(crate) fn log<S: Service>(
         &self,
         group: &'static str,
         service: S,
@@ -158,15 +154,15 @@ impl Node {
 }
 
 /// A log whose node has not started yet.
-pub(super) struct ServiceLog<S: Service> {
-    pub(super) group: &'static str,
+pub(crate) struct ServiceLog<S: Service> {
+    pub(crate) group: &'static str,
     state: State<S>,
     signals: Signals<S>,
 }
 
 impl<S: Service> ServiceLog<S> {
     /// What its service runs with, once this node is a member.
-    pub(super) async fn open(self, node: &NodeHandle) -> Result<Options<S>, ServeError> {
+    pub(crate) async fn open(self, node: &NodeHandle) -> Result<Options<S>, ServeError> {
         opened(self.state.archive())?;
         until_member(node, self.group).await;
         Ok(Options {
@@ -179,19 +175,19 @@ impl<S: Service> ServiceLog<S> {
 }
 
 /// A role with its state.
-pub(super) struct Prepared {
-    pub(super) groups: Vec<GroupOptions>,
+pub(crate) struct Prepared {
+    pub(crate) groups: Vec<GroupOptions>,
     /// The groups that have to be up to date before its routes answer.
-    pub(super) reads: Vec<&'static str>,
+    pub(crate) reads: Vec<&'static str>,
     /// Starts it once the node runs.
-    pub(super) start: Start,
+    pub(crate) start: Start,
 }
 
-pub(super) type Start =
+pub(crate) type Start =
     Box<dyn FnOnce(NodeHandle) -> Task<'static, Result<Box<dyn Running>, ServeError>> + Send>;
 
 /// A role that runs.
-pub(super) trait Running: Send + Sync {
+pub(crate) trait Running: Send + Sync {
     /// What the administration serves under `/NAME/v1/`.
     fn routes(&self) -> Router;
 
@@ -205,35 +201,5 @@ pub(super) trait Running: Send + Sync {
 
     fn stop(&self) -> Task<'_, ()> {
         Box::pin(async {})
-    }
-}
-
-/// The roles that the command line turns off, by name.
-#[derive(Debug, Default)]
-pub(crate) struct TurnedOff(pub(super) Vec<&'static str>);
-
-impl clap::FromArgMatches for TurnedOff {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let off = ROLES.iter().filter(|role| matches.get_flag(role.off.0));
-        Ok(Self(off.map(|role| role.name).collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl clap::Args for TurnedOff {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        command.args(ROLES.iter().map(|role| {
-            let (option, help) = role.off;
-            let option = Arg::new(option).long(option);
-            option.help(help).action(ArgAction::SetTrue)
-        }))
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_args(command)
     }
 }

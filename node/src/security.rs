@@ -8,14 +8,14 @@ use std::path::Path;
 use diwan_auth::{PasswordFile, RegistryKeys};
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
 
-use super::config::{Cluster, ConfigError, Settings, Tls};
 use super::login;
+use super::settings::{Cluster, ConfigError, Settings, Tls};
 
 /// What proves that a node belongs to its cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Security {
-    pub(crate) token: Option<ClusterToken>,
-    pub(crate) tls: Option<NodeTls>,
+pub struct Security {
+    pub token: Option<ClusterToken>,
+    pub tls: Option<NodeTls>,
 }
 
 /// No token is longer.
@@ -33,7 +33,7 @@ impl Security {
 
 /// Returns true if the node port would bypass a configured login, because that port authenticates
 /// its peers neither by a token nor by their certificates.
-pub(super) fn bypasses_login(settings: &Settings) -> bool {
+pub(crate) fn bypasses_login(settings: &Settings) -> bool {
     let has_mutual_tls = settings.security.tls.is_some() && settings.tls.require_client_certificate;
     let job_token = settings
         .table
@@ -63,7 +63,7 @@ pub(crate) fn access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
 }
 
 /// Who may ask a port, as the file of a key of the configuration says: lines of a name and a password. Nobody if there is none.
-pub(super) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigError> {
+pub(crate) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigError> {
     let Some(path) = path else {
         return Ok(PasswordFile::default());
     };
@@ -89,7 +89,7 @@ pub(super) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, Con
 }
 
 /// The content of a file that is not everybody's.
-pub(super) fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, ConfigError> {
+pub(crate) fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, ConfigError> {
     let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
     let io = |error: std::io::Error| wrong(error.to_string());
     let file = File::open(path).map_err(io)?;
@@ -108,7 +108,7 @@ pub(super) fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>,
     Ok(secret)
 }
 
-pub(super) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
+pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
     let files = [
         ("certificate", &tls.certificate),
         ("key", &tls.key),

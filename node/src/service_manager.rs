@@ -6,7 +6,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends lines such as `READY=1`. Nobody is told who did not ask, and one who does not listen holds nothing up.
 /// Source: systemd/systemd:man/sd_notify.xml
-pub(super) fn tell(lines: &str) {
+pub(crate) fn tell(lines: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };

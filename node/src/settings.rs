@@ -6,8 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
-use diwan_external_runtime::{Address, AddressError};
+use diwan_external::{Address, AddressError};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::JraftAddress;
 use serde::Deserialize;
@@ -15,59 +14,32 @@ use toml::Table;
 
 use super::host;
 use super::probe::Access;
-use super::role::{Role, RoleConfig, TurnedOff};
+use super::role::{Role, RoleConfig};
 use super::security::Security;
 use super::transport::{self, NodePorts, Transport};
-use super::{ROLES, environment, remote};
-use crate::logs::Format;
+use super::{ROLES, console_port, environment};
+use crate::logging::Format;
 
-/// What the command line says. It counts more than the file.
-#[derive(Args, Debug, Default)]
-pub(crate) struct ServerArguments {
-    /// Directory of this node's log and snapshots; made if it is not there; $STATE_DIRECTORY or diwan-data if left out
-    #[arg(long, value_name = "DIR")]
-    pub(super) data: Option<PathBuf>,
-    /// This node's name, and the address at which others reach it: IP:PORT; if left out, that of the directory
-    #[arg(long, value_name = "IP:PORT")]
-    pub(super) node: Option<PeerId>,
-    /// This machine's address for other nodes and clients: the node is IP:8701, and its clients' ports are there, too, but for those
-    /// that need a login first. 127.0.0.2 makes a second node on this machine
-    #[arg(long, value_name = "IP")]
-    pub(super) host: Option<IpAddr>,
-    /// Give a node that is alone the name of --node or --host, with the data that it has
-    #[arg(long)]
-    pub(super) rename: bool,
-    /// All members of a cluster that begins, this node among them; without it this node is a cluster of one.
-    /// Counts at the first start only: after that the log knows the members
-    #[arg(long, value_name = "PEER,..", value_delimiter = ',')]
-    pub(super) peers: Vec<String>,
-    /// Begin without members and wait until `diwan cluster add` makes this node one
-    #[arg(long, conflicts_with = "peers")]
-    pub(super) join: bool,
-    /// Keep the logs in an engine that runs already, instead of on this node's disk:
-    /// etcd://HOST:PORT,HOST:PORT/PREFIX or postgres://USER@HOST/DATABASE (see docs/log.md)
-    #[arg(long, value_name = "URL", conflicts_with = "join")]
-    pub(super) log: Option<String>,
-    #[command(flatten)]
-    pub(super) off: TurnedOff,
-    /// Administration over HTTP, on loopback only
-    #[arg(long, value_name = "IP:PORT")]
-    pub(super) admin: Option<SocketAddr>,
-    /// Health and metrics for other machines: GET /livez, /readyz, /startupz and /metrics, nothing else; such as 0.0.0.0:8791
-    #[arg(long, value_name = "IP:PORT")]
-    pub(super) probe: Option<SocketAddr>,
-    /// A TOML file with everything else (see docs/server.md)
-    #[arg(long, value_name = "FILE")]
-    pub(super) config: Option<PathBuf>,
-    /// Print a configuration file with every key, its default and what it means, and end
-    #[arg(long)]
-    pub(super) print_config: bool,
-    /// Print what this node would be told, and by what, and end; secrets are not shown
-    #[arg(long, conflicts_with = "print_config")]
-    pub(super) check_config: bool,
-    /// Stop when standard input is closed, as it is when the process that started this one ends
-    #[arg(long, hide = true)]
-    pub(super) lifeline: bool,
+/// Settings from the command line. They take precedence over the file and the environment.
+#[derive(Debug, Default)]
+pub struct Overrides {
+    pub data: Option<PathBuf>,
+    pub node: Option<PeerId>,
+    pub host: Option<IpAddr>,
+    /// Renames a single node to `node` or `host`, and keeps its data.
+    pub rename: bool,
+    pub peers: Vec<String>,
+    pub join: bool,
+    /// URL of an external log store.
+    pub log: Option<String>,
+    /// Names of the roles that are turned off.
+    pub off: Vec<&'static str>,
+    pub admin: Option<SocketAddr>,
+    pub probe: Option<SocketAddr>,
+    /// Path of the settings file.
+    pub config: Option<PathBuf>,
+    /// Stops the node when standard input is closed.
+    pub lifeline: bool,
 }
 
 /// A node's configuration, checked.
@@ -76,11 +48,11 @@ pub(crate) struct Settings {
     /// The keys that stand in the file, as `table.key`.
     pub(crate) given: BTreeSet<String>,
     /// All of them, and the addresses that follow from `--host`.
-    pub(super) table: Table,
+    pub(crate) table: Table,
     /// Keys whose ports stay on loopback because nobody has to log in there, with what would change that.
-    pub(super) kept_local: Vec<(String, String)>,
+    pub(crate) kept_local: Vec<(String, String)>,
     /// Roles that are off because an engine does not keep their logs' entries.
-    pub(super) off_by_engine: Vec<&'static str>,
+    pub(crate) off_by_engine: Vec<&'static str>,
     pub(crate) node: PeerId,
     pub(crate) data: PathBuf,
     pub(crate) initial: Configuration,
@@ -90,29 +62,29 @@ pub(crate) struct Settings {
     pub(crate) raft: Raft,
     pub(crate) jraft: Vec<JraftAddress>,
     pub(crate) security: Security,
-    pub(super) tls: Tls,
+    pub(crate) tls: Tls,
     /// The allow lists and TLS of the client ports.
-    pub(super) transport: Transport,
+    pub(crate) transport: Transport,
     /// Keys whose default was changed by the `[security]` table, as `table.key`.
-    pub(super) implied: BTreeSet<String>,
+    pub(crate) implied: BTreeSet<String>,
     pub(crate) wal: Wal,
     pub(crate) limits: Limits,
     /// All there are, with the tables of those that it is to have.
-    pub(super) roles: Vec<(&'static Role, Option<Box<dyn RoleConfig>>)>,
+    pub(crate) roles: Vec<(&'static Role, Option<Box<dyn RoleConfig>>)>,
     pub(crate) archive: Archive,
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
     /// Where other machines ask for health and metrics, and which.
-    pub(super) probe: Option<(SocketAddr, Access)>,
+    pub(crate) probe: Option<(SocketAddr, Access)>,
     /// Where people of other machines log in at the console.
-    pub(super) console: Option<remote::Port>,
+    pub(crate) console: Option<console_port::Port>,
     /// The engine's address, if the logs are kept in one.
     pub(crate) engine_at: Option<Address>,
 }
 
 /// Why a node's configuration is refused.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ConfigError(pub(crate) String);
+pub struct ConfigError(pub(crate) String);
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -122,10 +94,10 @@ impl fmt::Display for ConfigError {
 
 /// The keys of a table.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Keys {
-    pub(super) names: &'static [&'static str],
+pub(crate) struct Keys {
+    pub(crate) names: &'static [&'static str],
     /// Those that have defaults, with them.
-    pub(super) defaults: fn() -> Table,
+    pub(crate) defaults: fn() -> Table,
 }
 
 /// A table of the file: its keys with their defaults.
@@ -144,7 +116,7 @@ macro_rules! section {
         }
 
         impl $name {
-            pub(super) const KEYS: $crate::server::config::Keys = $crate::server::config::Keys {
+            pub(crate) const KEYS: $crate::settings::Keys = $crate::settings::Keys {
                 names: &[$(stringify!($key)),*],
                 defaults: || toml::Table::try_from(Self::default()).unwrap_or_default(),
             };
@@ -155,7 +127,7 @@ macro_rules! section {
 /// The table of a role, which has the role's name.
 macro_rules! role_section {
     ($role:ident: $name:ident { $($keys:tt)* }) => {
-        $crate::server::config::section! { $name { $($keys)* } }
+        $crate::settings::section! { $name { $($keys)* } }
 
         impl $name {
             /// Reads it out of the whole file.
@@ -165,14 +137,14 @@ macro_rules! role_section {
                 struct File {
                     $role: $name,
                 }
-                let file = toml::from_str(text).map_err($crate::server::config::malformed);
+                let file = toml::from_str(text).map_err($crate::settings::malformed);
                 file.map(|File { $role }| $role)
             }
         }
     };
 }
 
-pub(super) use {role_section, section};
+pub(crate) use {role_section, section};
 
 section! { File {
     data: Option<PathBuf> = None,
@@ -314,19 +286,19 @@ const TABLES: [(&str, Keys); 14] = [
 ];
 
 /// All tables of the file with their keys; the first one is the file itself, which has the others among its keys.
-pub(super) fn tables() -> impl Iterator<Item = (&'static str, Keys)> {
+pub(crate) fn tables() -> impl Iterator<Item = (&'static str, Keys)> {
     let roles = ROLES.iter().map(|role| (role.name, role.keys));
     TABLES.into_iter().chain(roles)
 }
 
 /// Every key there is, with its table; that of a table is a key of the file.
-pub(super) fn keys() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(crate) fn keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     let keys = tables().flat_map(|(table, keys)| keys.names.iter().map(move |key| (table, *key)));
     keys.chain(ROLES.iter().map(|role| ("", role.name)))
 }
 
 /// Refuses a value that is out of bounds.
-pub(super) fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigError> {
+pub(crate) fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigError> {
     if (from..=to).contains(&value) {
         return Ok(());
     }
@@ -335,7 +307,7 @@ pub(super) fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), Co
     )))
 }
 
-pub(super) fn malformed(error: toml::de::Error) -> ConfigError {
+pub(crate) fn malformed(error: toml::de::Error) -> ConfigError {
     // It quotes the line, which may have a secret in it.
     let text = error.to_string();
     let is_secret = |line: &&str| {
@@ -346,7 +318,7 @@ pub(super) fn malformed(error: toml::de::Error) -> ConfigError {
 }
 
 impl Settings {
-    pub(crate) fn read(arguments: &ServerArguments) -> Result<Self, ConfigError> {
+    pub(crate) fn read(arguments: &Overrides) -> Result<Self, ConfigError> {
         let (text, name) = match &arguments.config {
             Some(path) => {
                 let text = std::fs::read_to_string(path)
@@ -376,7 +348,7 @@ impl Settings {
         }
     }
 
-    pub(super) fn from(arguments: &ServerArguments, text: &str) -> Result<Self, ConfigError> {
+    pub(crate) fn from(arguments: &Overrides, text: &str) -> Result<Self, ConfigError> {
         let (mut file, mut given) = parse(text)?;
         let mut table: Table = toml::from_str(text).map_err(malformed)?;
         // Logins decide which ports `host` moves off loopback, so their defaults come first.
@@ -524,7 +496,7 @@ impl Settings {
         let (mut roles, mut off_by_engine) = (Vec::new(), Vec::new());
         for role in &ROLES {
             let config = (role.read)(text)?;
-            let mut is_on = config.is_enabled() && !arguments.off.0.contains(&role.name);
+            let mut is_on = config.is_enabled() && !arguments.off.contains(&role.name);
             if is_on && engine_at.is_some() && config.keeps_entries() {
                 let name = role.name;
                 if given.contains(&format!("{name}.enabled")) {
@@ -541,7 +513,7 @@ impl Settings {
             file.console.certificate = file.security.certificate.clone();
             file.console.key = file.security.key.clone();
         }
-        let console = remote::Port::read(&file.console, &file.tls)?;
+        let console = console_port::Port::read(&file.console, &file.tls)?;
         let access = Access::read(&file.probe)?;
         let probe = arguments.probe.or(file.probe.listen);
         let own_ports = NodePorts {
@@ -584,7 +556,7 @@ impl Settings {
 }
 
 /// The token and TLS that a file names, for one that is no node.
-pub(crate) fn security(path: &Path) -> Result<Security, ConfigError> {
+pub fn security(path: &Path) -> Result<Security, ConfigError> {
     let read = || {
         let text = std::fs::read_to_string(path).map_err(|error| ConfigError(error.to_string()))?;
         let (file, _) = parse(&text)?;
@@ -654,7 +626,7 @@ fn parse(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
 }
 
 /// Returns the dotted name of a key.
-pub(super) fn full_name(table: &str, key: &str) -> String {
+pub(crate) fn full_name(table: &str, key: &str) -> String {
     match table {
         "" => key.to_owned(),
         table => format!("{table}.{key}"),

@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use toml::{Table, Value};
 
 use super::ROLES;
-use super::config::{ConfigError, ServerArguments, Settings, full_name, tables};
 use super::environment::variable_of;
+use super::settings::{ConfigError, Overrides, Settings, full_name, tables};
 
 /// Keys by table. Of a port it says who connects there.
 const MEANINGS: [(&str, &[(&str, &str)]); 23] = [
@@ -510,7 +510,7 @@ const MEANINGS: [(&str, &[(&str, &str)]); 23] = [
 ];
 
 /// What a key is for; of a port, who connects there.
-pub(super) fn meaning(table: &str, key: &str) -> &'static str {
+pub(crate) fn meaning(table: &str, key: &str) -> &'static str {
     let of_table = MEANINGS.iter().find(|(name, _)| *name == table);
     let keys = of_table.map_or(&[][..], |(_, keys)| keys);
     let found = keys.iter().find(|(name, _)| *name == key);
@@ -528,7 +528,7 @@ fn own_keys() -> impl Iterator<Item = (&'static str, Vec<&'static str>, Table)> 
 }
 
 /// `--print-config`.
-pub(super) fn print() -> String {
+pub fn print() -> String {
     let mut text = "\
 # Configuration of `diwan server --config FILE`. A key counts once its # is gone; the command line and the environment
 # (DIWAN__TX__LISTEN is tx.listen) count more.
@@ -556,7 +556,7 @@ pub(super) fn print() -> String {
 /// `--check-config`: what counts for this node, and who says so. Everything is read as at a start, and nothing is touched.
 /// # Errors
 /// The node would not start with it.
-pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> {
+pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
     let settings = Settings::read(arguments)?;
     let file = arguments.config.as_deref();
     let file: Table = match file.map(std::fs::read_to_string) {
@@ -605,7 +605,7 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
                 }
                 _ => match role {
                     Some((role, _)) if key == "enabled" => {
-                        let off = arguments.off.0.contains(&role.name);
+                        let off = arguments.off.contains(&role.name);
                         given(off, &format!("--{}", role.off.0), false)
                     }
                     _ => None,
@@ -651,11 +651,18 @@ pub(super) fn check(arguments: &ServerArguments) -> Result<String, ConfigError> 
             rows.push(vec![full, value, source]);
         }
     }
-    let mut text = crate::table::table(&["KEY", "VALUE", "FROM"], &rows);
-    for (key, guard) in &settings.kept_local {
-        let _ = writeln!(text, "{key} stays on loopback: it needs {guard}");
-    }
-    Ok(text)
+    Ok(Effective {
+        rows,
+        kept_local: settings.kept_local,
+    })
+}
+
+/// The settings that a node would run with. Secrets are left out.
+pub struct Effective {
+    /// Key, value and source of each setting.
+    pub rows: Vec<Vec<String>>,
+    /// Ports that stay on loopback, each with the setting that it lacks.
+    pub kept_local: Vec<(String, String)>,
 }
 
 /// A text without its quotes.
@@ -706,7 +713,7 @@ mod tests {
             .filter(|line| !line.starts_with("# ") && !line.ends_with(" = "))
             .map(|line| format!("{}\n", line.trim_start_matches('#')))
             .collect();
-        let settings = Settings::from(&ServerArguments::default(), &set).unwrap();
+        let settings = Settings::from(&Overrides::default(), &set).unwrap();
         assert_eq!(settings.admin.to_string(), "127.0.0.1:8790");
         assert!(settings.roles.iter().all(|(_, config)| config.is_some()));
     }

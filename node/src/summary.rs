@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use super::config::Settings;
 use super::ports;
+use super::settings::Settings;
 
 /// Where everything is.
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// Somebody reads it.
     is_wanted: bool,
     node: String,
@@ -20,7 +20,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn new(settings: &Settings, is_wanted: bool) -> Self {
+    pub(crate) fn new(settings: &Settings, is_wanted: bool) -> Self {
         Self {
             is_wanted,
             node: settings.node.to_string(),
@@ -35,14 +35,18 @@ impl Summary {
     }
 
     /// The ports of the roles that the node is to have.
-    pub(super) fn add_ports(&mut self, settings: &Settings) {
+    pub(crate) fn add_ports(&mut self, settings: &Settings) {
         self.ports.extend(ports::of_roles(settings));
     }
 
     /// Prints it without the ports that were taken.
-    pub(super) fn print(&self, taken: &BTreeSet<&'static str>, is_ready: bool) {
+    pub(crate) fn print(&self, taken: &BTreeSet<&'static str>, is_ready: bool) {
         if self.is_wanted {
-            print!("{}", self.text(taken, is_ready));
+            // A closed standard output must not stop the node.
+            let _ = std::io::Write::write_all(
+                &mut std::io::stdout(),
+                self.text(taken, is_ready).as_bytes(),
+            );
         }
     }
 

@@ -8,6 +8,8 @@
 //! - Health checks go on after the start: a service whose database goes away leaves the registry, and comes back with it. SOFABoot looks once.
 //! - The last instance stays: a sick one answers better than none.
 
+#![warn(missing_docs)]
+
 pub mod actuator;
 mod app;
 mod checks;

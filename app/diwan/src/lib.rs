@@ -27,6 +27,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#![warn(missing_docs)]
+
 /// The documents' examples.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/tx.md")]
@@ -38,6 +40,24 @@ pub mod guard {
     pub use diwan_rpc::guard::{
         GuardLayer, GuardedService, run, run_blocking, run_traced, run_traced_blocking,
     };
+}
+
+/// Embedded Raft, compatible with SOFAJRaft. Requires the feature `raft`.
+///
+/// Implement [`log::StateMachine`](raft::log::StateMachine), describe its group with
+/// [`GroupOptions`](raft::GroupOptions) and call [`start`](raft::start). `examples/kv` is a
+/// complete program.
+#[cfg(feature = "raft")]
+pub mod raft {
+    /// Bolt frames, for serving an application's own requests on the node's port.
+    pub use diwan_bolt as bolt;
+    /// Logs in etcd or PostgreSQL instead of a Raft group.
+    pub use diwan_external as external;
+    /// The state machine interface.
+    pub use diwan_log as log;
+    /// Peers, configurations and the pure Raft state machine.
+    pub use diwan_raft as protocol;
+    pub use diwan_runtime::*;
 }
 
 #[cfg(feature = "boot")]

@@ -1,10 +1,10 @@
 //! Requests that are well-formed Bolt and nothing else: each gets a typed answer, and its connection goes on.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan::hessian::{Decode, Decoder, Dialect, Encoder, Throwable};
 use diwan_bolt::{FrameWriter, Head, HeaderMap, Kind, Status, write_entry};
 use diwan_sofarpc::names::{REQUEST_CLASS, RESPONSE_CLASS, SERVER_EXCEPTION_CLASS};
-use diwan_sofarpc::{Answer, RequestHead, read_response, write_request};
+use diwan_sofarpc::{CallResult, RequestHead, read_response, write_request};
 
 use crate::support::*;
 
@@ -68,16 +68,16 @@ fn says(frame: &diwan::net::bolt::OwnedFrame) -> String {
             |content| Ok(String::from_utf8_lossy(content).into_owned()),
         );
         return match answer.unwrap() {
-            Answer::Value(value) => format!("value {value}"),
-            Answer::Exception(thrown) => format!("exception {thrown}"),
-            Answer::Error(message) => {
+            CallResult::Value(value) => format!("value {value}"),
+            CallResult::Exception(thrown) => format!("exception {thrown}"),
+            CallResult::Error(message) => {
                 assert_eq!(
                     HeaderMap::new(frame.header).get("sofa_head_response_error"),
                     Some("true")
                 );
                 format!("error {message}")
             }
-            Answer::Failure { .. } => unreachable!(),
+            CallResult::Failure { .. } => unreachable!(),
         };
     }
     assert_eq!(frame.class, SERVER_EXCEPTION_CLASS.as_bytes());

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::support::{HelloClient, service};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 struct Settings {
@@ -180,7 +180,7 @@ impl Shop {
             match answer {
                 Some((code, body)) if code == wanted => return body,
                 other => assert!(
-                    began.elapsed() < PATIENCE,
+                    began.elapsed() < WAIT_TIMEOUT,
                     "{path}: {other:?}\n{}",
                     self.logged()
                 ),
@@ -198,7 +198,7 @@ impl Shop {
             if error.as_str().is_some_and(|error| error.contains(says)) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{name}: {health}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{name}: {health}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -209,7 +209,7 @@ impl Shop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status.success();
             }
-            assert!(began.elapsed() < PATIENCE, "{}", self.logged());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{}", self.logged());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -353,7 +353,7 @@ fn what_blocks_its_thread_holds_up_no_stop() {
             },
         );
         while !shop.logged().contains(sign) {
-            assert!(began.elapsed() < PATIENCE, "{}", shop.logged());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{}", shop.logged());
             std::thread::sleep(Duration::from_millis(10));
         }
         shop.terminate();

@@ -1,5 +1,5 @@
 //! Which server a call goes to, and what happens when one fails.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

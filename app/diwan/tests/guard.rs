@@ -1,5 +1,5 @@
 //! Limits and circuit breakers of services, consumers and functions. Rules are the program's: each test has resources of its own.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -142,7 +142,7 @@ async fn a_function_may_be_guarded_and_traced() {
     assert_eq!((figures.ended, figures.errors), (3, 1));
 }
 
-const REFUSAL: diwan::guard::Refusal = diwan::guard::Refusal {
+const REFUSAL: diwan::guard::Rejection = diwan::guard::Rejection {
     kind: diwan::guard::Kind::Flow,
     rule: 0,
     retry_after: Duration::ZERO,

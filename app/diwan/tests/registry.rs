@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use crate::support::{HelloClient, builder, service};
 
 const SERVICE: &str = "com.x.Hello:1.0";
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A registry at an address, port 0 for any.
 fn registry(listen: SocketAddr) -> Handle {
@@ -76,7 +76,7 @@ async fn until(
             }
         }
     };
-    timeout(PATIENCE, find).await.unwrap()
+    timeout(WAIT_TIMEOUT, find).await.unwrap()
 }
 
 type List = watch::Receiver<Arc<[Provider]>>;
@@ -84,7 +84,7 @@ type List = watch::Receiver<Arc<[Provider]>>;
 /// Waits until so many providers are listed.
 async fn listed(list: &mut List, count: usize) -> Arc<[Provider]> {
     let wait = list.wait_for(|providers| providers.len() == count);
-    timeout(PATIENCE, wait).await.unwrap().unwrap().clone()
+    timeout(WAIT_TIMEOUT, wait).await.unwrap().unwrap().clone()
 }
 
 fn publish(registry: &RegistryClient, name: &str) -> Server {
@@ -195,7 +195,10 @@ async fn a_service_is_listed_once_it_is_ready() {
     assert!(matches!(event, RegistryEvent::Registered { service, .. } if service == SERVICE));
     let here = RegistryClient::start(at(registry.addr())).unwrap();
     let mut list = here.subscribe("com.x.Hello:1.0:gated");
-    timeout(PATIENCE, list.changed()).await.unwrap().unwrap();
+    timeout(WAIT_TIMEOUT, list.changed())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(list.borrow_and_update().len(), 0);
     flag.store(true, Relaxed);
     listed(&mut list, 1).await;
@@ -316,7 +319,7 @@ async fn lists_outlive_the_registry_on_disk() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, written).await.unwrap();
+    timeout(WAIT_TIMEOUT, written).await.unwrap();
     drop(here);
     registry.stop().await;
 
@@ -380,7 +383,7 @@ impl Handler for Liar {
             (b"", b""),
         ];
         for (class, content) in pushes {
-            let call = peer.call(PATIENCE, |frame, id| {
+            let call = peer.call(WAIT_TIMEOUT, |frame, id| {
                 let head = Head::request(id, 1, 1000);
                 let mut writer = FrameWriter::begin(frame, head, class);
                 writer.content().extend(content);

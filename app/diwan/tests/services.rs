@@ -1,5 +1,5 @@
 //! Typed and generic calls from a client to a server over real sockets.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::future::Future;
 use std::pin::Pin;

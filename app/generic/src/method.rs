@@ -4,12 +4,12 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use diwan::hessian::{Throwable, Value};
-use diwan::rpc::{ErrorKind, RpcError};
+use diwan_hessian::{Throwable, Value};
+use diwan_rpc::{ErrorKind, RpcError};
 use serde_json::Value as Json;
 
-use crate::json::{Guess, guess, to_value};
-use crate::types::Types;
+use diwan_java::Types;
+use diwan_java::{Guess, guess, to_value};
 
 /// Signatures that are asked for before a method counts as not there.
 const ASKED_MAX: usize = 400;
@@ -25,25 +25,25 @@ const FOUND_MAX: usize = 10_000;
 
 /// The signatures of a service's methods that were found, by name and number of arguments.
 #[derive(Default)]
-pub(crate) struct Found(Mutex<HashMap<(String, usize), Vec<Signature>>>);
+pub struct SignatureCache(Mutex<HashMap<(String, usize), Vec<Signature>>>);
 
 /// The types of a method's arguments.
 type Signature = Vec<String>;
 
 /// What is called, with what.
-pub(crate) struct Sought<'a, J> {
-    pub(crate) interface: &'a str,
-    pub(crate) method: &'a str,
-    pub(crate) arguments: &'a [J],
-    pub(crate) declared: Option<&'a [String]>,
-    pub(crate) types: &'a Types,
+pub struct MethodCall<'a, J> {
+    pub interface: &'a str,
+    pub method: &'a str,
+    pub arguments: &'a [J],
+    pub declared: Option<&'a [String]>,
+    pub types: &'a Types,
     /// A method may have more arguments than are given, which are null, or fewer, as of Seata's engine
     /// (`apache/incubator-seata:saga/seata-saga-spring`, `SpringBeanServiceInvoker.java`).
-    pub(crate) fills: bool,
+    pub fills: bool,
 }
 
 /// Why there is no answer.
-pub(crate) enum Failure {
+pub enum CallError {
     /// No value of these types; nothing was sent.
     Argument(String),
     /// The server has no such method: the signature that was sought first, and how many others were.
@@ -51,9 +51,9 @@ pub(crate) enum Failure {
     Call(Box<RpcError<Throwable>>),
 }
 
-impl<J: AsRef<Json>> Sought<'_, J> {
+impl<J: AsRef<Json>> MethodCall<'_, J> {
     /// The types of the arguments, the likeliest first.
-    fn signatures(&self, found: &Found) -> Vec<Vec<String>> {
+    fn signatures(&self, found: &SignatureCache) -> Vec<Vec<String>> {
         let count = self.arguments.len();
         let mut all = Vec::new();
         if self.declared.is_none_or(|declared| declared.len() < count) {
@@ -95,11 +95,11 @@ impl<J: AsRef<Json>> Sought<'_, J> {
     /// Calls, and calls again with other types as long as the server finds no method. `attempt` is given the signature and the values.
     /// # Errors
     /// No value fits, no method is found, or the call failed.
-    pub(crate) async fn call<F>(
+    pub async fn call<F>(
         &self,
-        found: &Found,
+        found: &SignatureCache,
         attempt: impl Fn(Vec<String>, Vec<Value<'static>>) -> F,
-    ) -> Result<Value<'static>, Failure>
+    ) -> Result<Value<'static>, CallError>
     where
         F: Future<Output = Result<Value<'static>, RpcError<Throwable>>>,
     {
@@ -143,7 +143,7 @@ impl<J: AsRef<Json>> Sought<'_, J> {
                     if matches!(error, RpcError::Exception(_) | RpcError::Thrown(_)) {
                         self.remember(found, types);
                     }
-                    return Err(Failure::Call(Box::new(error)));
+                    return Err(CallError::Call(Box::new(error)));
                 }
                 Ok(answer) => {
                     self.remember(found, types);
@@ -152,14 +152,14 @@ impl<J: AsRef<Json>> Sought<'_, J> {
             }
         }
         if !unread.is_empty() {
-            return Err(Failure::Call(Box::new(unread.swap_remove(0))));
+            return Err(CallError::Call(Box::new(unread.swap_remove(0))));
         }
         Err(match (missing, misfit) {
             (Some(error), _) => {
                 let first = format!("{}({})", self.method, asked[0].join(","));
-                Failure::NoMethod(Box::new(error), first, asked.len() - 1)
+                CallError::NoMethod(Box::new(error), first, asked.len() - 1)
             }
-            (None, misfit) => Failure::Argument(misfit.unwrap_or_default()),
+            (None, misfit) => CallError::Argument(misfit.unwrap_or_default()),
         })
     }
 
@@ -181,7 +181,7 @@ impl<J: AsRef<Json>> Sought<'_, J> {
             .is_some_and(|declared| declared.len() >= self.arguments.len())
     }
 
-    fn remember(&self, found: &Found, types: Vec<String>) {
+    fn remember(&self, found: &SignatureCache, types: Vec<String>) {
         if self.is_declared() {
             return;
         }
@@ -344,14 +344,14 @@ mod tests {
     use std::cell::RefCell;
     use std::sync::Arc;
 
-    use diwan::rpc::client::block_on;
+    use diwan_rpc::client::block_on;
     use serde_json::json;
 
     use super::*;
 
     /// A server in Java, which compares the types literally; what it was asked, and how it ended.
     fn ask(
-        found: &Found,
+        found: &SignatureCache,
         types: &Types,
         has: &str,
         arguments: Json,
@@ -366,7 +366,7 @@ mod tests {
             .collect();
         let declared: Option<Vec<String>> =
             declared.map(|of| of.iter().map(ToString::to_string).collect());
-        let sought = Sought {
+        let sought = MethodCall {
             interface: "com.shop.facade.ShopService",
             method: "reserve",
             arguments: &arguments,
@@ -400,17 +400,17 @@ mod tests {
             }
         };
         let said = match block_on(sought.call(found, server)) {
-            Ok(value) => crate::json::from_value(&value).to_string(),
-            Err(Failure::Argument(why)) => why,
-            Err(Failure::NoMethod(_, first, others)) => format!("no {first} and {others}"),
-            Err(Failure::Call(error)) => error.to_string(),
+            Ok(value) => diwan_java::from_value(&value).to_string(),
+            Err(CallError::Argument(why)) => why,
+            Err(CallError::NoMethod(_, first, others)) => format!("no {first} and {others}"),
+            Err(CallError::Call(error)) => error.to_string(),
         };
         (asked.into_inner(), said)
     }
 
     #[test]
     fn a_method_is_found_by_its_name_and_remembered() {
-        let (found, types) = (Found::default(), Types::default());
+        let (found, types) = (SignatureCache::default(), Types::default());
         let has = "java.lang.String,java.lang.Long,java.math.BigDecimal,java.lang.Integer";
         let arguments = json!(["b1", 7, 99.5, 2]);
         let (asked, said) = ask(&found, &types, has, arguments.clone(), None);
@@ -433,14 +433,20 @@ mod tests {
         let types = Types::default();
         let money = json!([{"$decimal": "99.50"}]);
         let asked = ask(
-            &Found::default(),
+            &SignatureCache::default(),
             &types,
             "reads double",
             money.clone(),
             None,
         );
         assert_eq!(asked.1, "[99.5]");
-        let (asked, said) = ask(&Found::default(), &types, "reads nothing", money, None);
+        let (asked, said) = ask(
+            &SignatureCache::default(),
+            &types,
+            "reads nothing",
+            money,
+            None,
+        );
         assert!(
             asked <= UNREAD_MAX + 1 && said.contains("reserve"),
             "{asked} {said}"
@@ -450,7 +456,7 @@ mod tests {
     /// A step without `Input`, as Seata's own first sample has it, calls a method that takes something.
     #[test]
     fn what_is_not_given_is_null() {
-        let (found, types) = (Found::default(), Types::default());
+        let (found, types) = (SignatureCache::default(), Types::default());
         let (asked, said) = ask(&found, &types, "fills java.util.Map", json!([]), None);
         assert!(asked > 1 && said == "[null]", "{asked} {said}");
         assert_eq!(
@@ -458,14 +464,14 @@ mod tests {
             (1, said)
         );
         assert_eq!(
-            ask(&Found::default(), &types, "int", json!([]), None).1,
+            ask(&SignatureCache::default(), &types, "int", json!([]), None).1,
             "no reserve() and 0"
         );
     }
 
     #[test]
     fn what_is_not_there_says_what_was_sought() {
-        let (found, types) = (Found::default(), Types::default());
+        let (found, types) = (SignatureCache::default(), Types::default());
         let (asked, said) = ask(&found, &types, "", json!(["a", 1, 2, 3, 4, 5]), None);
         assert!(
             asked <= ASKED_MAX && said.starts_with("no reserve(java.lang.String,int,"),
@@ -486,10 +492,16 @@ mod tests {
     #[test]
     fn a_known_interface_says_it_at_once() {
         let mut types = Types::default();
-        let jar = include_bytes!("../tests/data/shop.jar");
-        types.add_jar("shop.jar", jar, &[]).unwrap();
+        let jar = include_bytes!("../../../bin/diwan/tests/data/shop.jar");
+        types.add_jar(jar, &[]).unwrap();
         let has = "java.lang.String,java.lang.String,java.lang.Integer";
-        let asked = ask(&Found::default(), &types, has, json!(["b", "A", 2]), None);
+        let asked = ask(
+            &SignatureCache::default(),
+            &types,
+            has,
+            json!(["b", "A", 2]),
+            None,
+        );
         assert_eq!(asked, (1, r#"["b","A",2]"#.into()));
     }
 }

@@ -17,7 +17,7 @@ use crate::rule::Rules;
 use crate::tokens;
 
 const PERIOD: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rules that a node may send.
 const ANSWER_MAX: u64 = 64 << 20;
 /// Resources that are told of in one message: those with the most calls.
@@ -67,7 +67,7 @@ pub struct ResourceFigures {
 
 /// What the node answers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Answer {
+pub struct NodeResponse {
     /// The revision of the program's rules.
     pub revision: u64,
     /// All of them, if they are others than the program has.
@@ -233,13 +233,13 @@ pub(crate) fn again(guard: &Weak<Shared>) -> Option<Guard> {
     guard.upgrade().map(Guard)
 }
 
-fn exchange(node: &str, message: &Message) -> io::Result<Answer> {
+fn exchange(node: &str, message: &Message) -> io::Result<NodeResponse> {
     let body = serde_json::to_string(message)?;
     let addr = node.to_socket_addrs()?.next();
     let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&addr, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
     write!(
         stream,
         "POST /guard/report HTTP/1.0\r\nHost: {node}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -255,3 +255,7 @@ fn exchange(node: &str, message: &Message) -> io::Result<Answer> {
     }
     Ok(serde_json::from_str(body)?)
 }
+
+/// The released name of [`NodeResponse`].
+#[deprecated = "renamed to `NodeResponse`"]
+pub type Answer = NodeResponse;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use diwan_call::{Record, now_ns};
 
 use crate::guard::{Decision, Entry, Resource};
-use crate::state::{Call, Refusal};
+use crate::state::{Call, Rejection};
 
 /// A call was refused by a limit or a breaker: it was not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +16,7 @@ pub struct Refused {
     /// What was called.
     pub resource: Arc<str>,
     /// By what, and for how long.
-    pub refusal: Refusal,
+    pub refusal: Rejection,
 }
 
 /// A call under way. It ends when this is dropped.
@@ -126,7 +126,7 @@ impl Resource {
     }
 
     /// A refusal with the resource's name.
-    pub fn refused(&self, refusal: Refusal) -> Refused {
+    pub fn refused(&self, refusal: Rejection) -> Refused {
         Refused {
             resource: self.name().clone(),
             refusal,

@@ -13,7 +13,7 @@ use crate::breaker::BreakerState;
 use crate::index::Index;
 use crate::record::Recorded;
 use crate::rule::Rules;
-use crate::state::{Call, Check, Kind, Progress, Refusal, ResourceRules, State};
+use crate::state::{Call, Check, Kind, Progress, Rejection, ResourceRules, State};
 use crate::system::{System, Watcher};
 use crate::window::{Figures, Node};
 
@@ -30,7 +30,7 @@ pub enum Decision {
     /// It is to wait, and to ask again then.
     Wait(Duration),
     /// It may not, and is not carried out.
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 /// A call between its first question and its end.
@@ -357,8 +357,8 @@ impl Resource {
         call: &Call<'_>,
         entry: &Entry,
         now_ms: u64,
-    ) -> Result<(), Refusal> {
-        let refused = |kind| Refusal {
+    ) -> Result<(), Rejection> {
+        let refused = |kind| Rejection {
             kind,
             rule: 0,
             retry_after: Duration::ZERO,

@@ -7,6 +7,8 @@
 //!   simultaneous calls exceed a limit.
 //! - A resource without rules only counts its calls.
 
+#![warn(missing_docs)]
+
 mod breaker;
 pub mod connect;
 mod enter;
@@ -34,8 +36,12 @@ pub use guard::{Decision, Entry, Guard, Report, Resource};
 pub use read::RuleError;
 pub use record::Recorded;
 pub use rule::Rules;
-pub use state::{Call, Kind, Refusal};
+pub use state::{Call, Kind, Rejection};
 pub use system::SystemLimit;
 pub use timeline::{Step, Timeline, TimelineError};
 pub use value::Value;
 pub use window::Figures;
+
+/// The released name of [`Rejection`].
+#[deprecated = "renamed to `Rejection`"]
+pub type Refusal = Rejection;

@@ -67,7 +67,7 @@ pub enum Kind {
 
 /// A refused call. It was not carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     /// Which kind of rule.
     pub kind: Kind,
     /// Which one of this kind, in the order in which the resource's rules are asked.
@@ -106,7 +106,7 @@ impl Progress {
 pub(crate) enum Check {
     Pass,
     Wait(u64),
-    Refuse(Refusal),
+    Refuse(Rejection),
     /// The flow rule at this place wants to know another resource's figures: they go to [`State::check`].
     Ask(u32),
 }
@@ -478,7 +478,7 @@ impl State {
     #[cold]
     fn refuse_by(&mut self, now_ms: u64, call: &Call<'_>, kind: Kind, rule: u32, ns: u64) -> Check {
         self.refused(now_ms, call);
-        Check::Refuse(Refusal {
+        Check::Refuse(Rejection {
             kind,
             rule,
             retry_after: Duration::from_nanos(ns),
@@ -607,7 +607,7 @@ impl State {
     }
 
     /// A refusal by the words of its rule.
-    pub(crate) fn describe(&self, refusal: &Refusal) -> String {
+    pub(crate) fn describe(&self, refusal: &Rejection) -> String {
         let place = refusal.rule as usize;
         let rule = match refusal.kind {
             Kind::Flow => self.flows.get(place).map(|limit| match limit.rule.limits {

@@ -1,5 +1,5 @@
 //! Tests of limits and breakers from outside.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod conformance;
 mod properties;

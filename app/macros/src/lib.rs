@@ -4,6 +4,8 @@
 //! `#[diwan::traced]`: a function that is a span.
 //! `#[diwan::main]`: a program of a function that says what an application offers.
 
+#![warn(missing_docs)]
+
 mod guarded;
 mod main_function;
 mod method;

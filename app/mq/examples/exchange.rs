@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// A new group may wait for its queues, and a broker for its first question about a transaction.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -47,7 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut wanted: BTreeSet<String> = (0..10).map(|number| format!("order {number}")).collect();
     wanted.extend(["committed".to_owned(), "committed later".to_owned()]);
     while !wanted.is_empty() {
-        let text = timeout(PATIENCE, arrivals.recv()).await;
+        let text = timeout(WAIT_TIMEOUT, arrivals.recv()).await;
         let text = text.map_err(|_| format!("these did not arrive: {wanted:?}"))?;
         let text = text.ok_or("the consumer has ended")?;
         if text == "rolled back" {

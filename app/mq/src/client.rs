@@ -73,8 +73,8 @@ impl Client {
         if let Some(connection) = self.connected(address) {
             return Ok((connection, false));
         }
-        let (access, patience) = (self.options.access.clone(), self.options.request_timeout);
-        let connection = Connection::open(address, access, patience, self.requests.clone()).await?;
+        let (access, timeout) = (self.options.access.clone(), self.options.request_timeout);
+        let connection = Connection::open(address, access, timeout, self.requests.clone()).await?;
         if let Some(other) = self.connected(address) {
             // Somebody else was quicker.
             return Ok((other, false));
@@ -98,8 +98,8 @@ impl Client {
     async fn greet(&self, connection: &Connection) -> Result<(), MqError> {
         let body = self.membership.heartbeat(&self.id);
         let command = Command::request(code::HEART_BEAT, 0);
-        let patience = self.options.request_timeout;
-        let (answer, _) = connection.ask(command, body.as_bytes(), patience).await?;
+        let timeout = self.options.request_timeout;
+        let (answer, _) = connection.ask(command, body.as_bytes(), timeout).await?;
         accepted(answer).map(drop)
     }
 

@@ -51,11 +51,11 @@ impl Connection {
     pub(crate) async fn open(
         address: &str,
         access: Option<Access>,
-        patience: Duration,
+        wait_max: Duration,
         requests: mpsc::UnboundedSender<ServerRequest>,
     ) -> Result<Arc<Self>, MqError> {
         let no_answer = |why: &dyn ToString| MqError::no_answer(address, why.to_string());
-        let connected = timeout(patience, TcpStream::connect(address)).await;
+        let connected = timeout(wait_max, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| no_answer(&"nobody takes the connection"))?;
         let stream = stream.map_err(|error| no_answer(&error))?;
         stream
@@ -114,19 +114,19 @@ impl Connection {
         &self,
         mut command: Command,
         body: &[u8],
-        patience: Duration,
+        wait_max: Duration,
     ) -> Result<(Command, Bytes), MqError> {
         command.opaque = self.next.fetch_add(1, Relaxed);
         let opaque = command.opaque;
         let (tell, told) = oneshot::channel();
         lock(&self.waiting).insert(opaque, tell);
         self.write(command, body)?;
-        let answer = timeout(patience, told).await;
+        let answer = timeout(wait_max, told).await;
         lock(&self.waiting).remove(&opaque);
         let why = match answer {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(_)) => "the connection has ended".to_owned(),
-            Err(_) => format!("nothing came for {patience:?}"),
+            Err(_) => format!("nothing came for {wait_max:?}"),
         };
         Err(MqError::no_answer(&self.address, why))
     }

@@ -322,8 +322,8 @@ impl Shared {
             command.fields.add(name, value);
         }
         let broker = self.client.broker(&address).await?;
-        let patience = POLL + self.client.options.request_timeout;
-        let (answer, body) = broker.ask(command, b"", patience).await?;
+        let wait_max = POLL + self.client.options.request_timeout;
+        let (answer, body) = broker.ask(command, b"", wait_max).await?;
         let next = answer.fields.get("nextBeginOffset");
         let next = next.and_then(|next| next.parse().ok());
         match answer.code {

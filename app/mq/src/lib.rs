@@ -24,6 +24,8 @@
 //! # Why it is so
 //! A consumer takes the messages of a queue one after another, so that order holds within each; more queues are more at once.
 
+#![warn(missing_docs)]
+
 mod client;
 mod connection;
 mod consumer;

@@ -248,8 +248,8 @@ impl Producer {
             command.fields.add(name, value);
         }
         let broker = self.client.broker(&target.address).await?;
-        let patience = self.client.options.request_timeout;
-        let (answer, _) = broker.ask(command, &message.body, patience).await?;
+        let timeout = self.client.options.request_timeout;
+        let (answer, _) = broker.ask(command, &message.body, timeout).await?;
         if answer.code != response::SUCCESS && !STORED.contains(&answer.code) {
             return Err(MqError::Refused {
                 code: answer.code,

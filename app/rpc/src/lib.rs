@@ -11,12 +11,14 @@
 //! - Clients' connections live on threads of their own, so that a client works from any runtime or none. A call costs two changes of
 //!   threads for it.
 
+#![warn(missing_docs)]
+
 pub mod client;
 pub mod codec;
 mod context;
 mod error;
 pub mod guard;
-mod laps;
+mod phase_timings;
 pub mod registry;
 pub mod server;
 mod trace;

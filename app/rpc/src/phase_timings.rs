@@ -8,7 +8,7 @@ use diwan_trace::{CallDetails, Tracer};
 
 /// Parts are measured one behind the other.
 #[derive(Default)]
-pub(crate) struct Laps {
+pub(crate) struct PhaseTimings {
     details: Option<Box<CallDetails>>,
     /// When the current part began.
     since_ns: u64,
@@ -16,7 +16,7 @@ pub(crate) struct Laps {
 
 type Part = fn(&mut CallDetails) -> &mut Option<Duration>;
 
-impl Laps {
+impl PhaseTimings {
     /// Begins the first part. `invoke_type` is asked only if somebody wants to know.
     pub(crate) fn begin(invoke_type: impl FnOnce() -> Cow<'static, str>) -> Self {
         let mut laps = Self::default();

@@ -9,8 +9,8 @@ use diwan_sofarpc::names::APP;
 use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
 
 use crate::guard::{Guarded, Resources};
-use crate::laps::Laps;
-use crate::server::Outcome as Answer;
+use crate::phase_timings::PhaseTimings;
+use crate::server::Outcome as CallResult;
 use crate::{Context, ErrorKind};
 
 /// An outgoing call whose span is wanted.
@@ -37,7 +37,13 @@ impl Traced {
 
     pub(crate) fn refused<R: AsRef<Resources>>(self, guarded: &Guarded<R>) {
         let (names, record) = (guarded.names(), guarded.refusal());
-        self.report(names, record, ResultCode::RpcError, None, Laps::default());
+        self.report(
+            names,
+            record,
+            ResultCode::RpcError,
+            None,
+            PhaseTimings::default(),
+        );
     }
 
     pub(crate) fn end<R: AsRef<Resources>>(
@@ -46,7 +52,7 @@ impl Traced {
         has_thrown: bool,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
-        laps: Laps,
+        laps: PhaseTimings,
     ) {
         let names = guarded.names();
         let result = match failure {
@@ -63,7 +69,7 @@ impl Traced {
         record: Record,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
-        laps: Laps,
+        laps: PhaseTimings,
     ) {
         self.report(resources.names(), record, result_of(failure), remote, laps);
     }
@@ -74,7 +80,7 @@ impl Traced {
         record: Record,
         result: ResultCode,
         remote: Option<SocketAddr>,
-        laps: Laps,
+        laps: PhaseTimings,
     ) {
         let ended = Ended {
             context: self.0,
@@ -125,9 +131,9 @@ pub(crate) fn has_thrown(context: Option<&Context>, exception: &dyn Display) {
 pub(crate) fn ended_at_server<R: AsRef<Resources>>(
     context: Option<&Context>,
     guarded: Guarded<R>,
-    outcome: Answer,
+    outcome: CallResult,
     remote: SocketAddr,
-    laps: Laps,
+    laps: PhaseTimings,
 ) {
     if !Tracer::global().is_on() {
         return drop(guarded);
@@ -135,9 +141,9 @@ pub(crate) fn ended_at_server<R: AsRef<Resources>>(
     let names = guarded.names();
     let record = guarded.end();
     let result = match outcome {
-        Answer::Value => ResultCode::Success,
-        Answer::Exception => ResultCode::Exception,
-        Answer::Failed => ResultCode::RpcError,
+        CallResult::Value => ResultCode::Success,
+        CallResult::Exception => ResultCode::Exception,
+        CallResult::Failed => ResultCode::RpcError,
     };
     report(context, names, record, result, remote, laps);
 }
@@ -152,7 +158,7 @@ pub(crate) fn refused_by_server<R: AsRef<Resources>>(
         return;
     }
     let (names, record) = (guarded.names(), guarded.refusal());
-    let laps = Laps::default();
+    let laps = PhaseTimings::default();
     report(context, names, record, ResultCode::RpcError, remote, laps);
 }
 
@@ -162,7 +168,7 @@ fn report(
     record: Record,
     result: ResultCode,
     remote: SocketAddr,
-    laps: Laps,
+    laps: PhaseTimings,
 ) {
     let Some(context) = context else {
         return;

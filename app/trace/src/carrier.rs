@@ -11,7 +11,7 @@ use diwan_otlp::to_hex;
 use http::HeaderMap;
 
 use crate::SpanContext;
-use crate::context::{Baggage, Place};
+use crate::context::{Baggage, SpanIdentity};
 
 /// Headers of SOFARPC's requests. Each also is the key of an entry of that map.
 const TRACE: &str = "rpc_trace_context.sofaTraceId";
@@ -72,13 +72,13 @@ impl SpanContext {
             return Some(context);
         };
         let span = entry(SPAN).filter(|id| !id.is_empty());
-        Some(Self::of(Place {
+        Some(Self::of(SpanIdentity {
             trace: trace.into(),
             span: span.unwrap_or("0").into(),
             is_sampled: entry(SAMPLED) != Some("false"),
             has_caller: true,
             baggage: Baggage::shared(text(SYSTEM), text(BUSINESS), caller),
-            ..Place::default()
+            ..SpanIdentity::default()
         }))
     }
 
@@ -126,9 +126,9 @@ impl SpanContext {
 
     /// Reads `tcid=..&spid=..&pspid=..&sample=true&`, with baggage behind it.
     pub fn from_text(text: &str) -> Option<Self> {
-        let mut place = Place {
+        let mut place = SpanIdentity {
             is_sampled: true,
-            ..Place::default()
+            ..SpanIdentity::default()
         };
         let (mut system, mut business) = (String::new(), String::new());
         for (key, value) in text.split('&').filter_map(|one| one.split_once('=')) {
@@ -179,7 +179,7 @@ impl SpanContext {
             let business = either("tri-trace-biz-baggage", "sofapenattrs").unwrap_or_default();
             let system = header("tri-trace-sys-baggage").unwrap_or_default();
             let caller = header("tri-trace-current-app").unwrap_or_default();
-            return Some(Self::of(Place {
+            return Some(Self::of(SpanIdentity {
                 trace: trace.into(),
                 span: either("sofa-rpcid", "tri-trace-rpcid")
                     .unwrap_or("0")
@@ -188,16 +188,16 @@ impl SpanContext {
                 has_come: true,
                 has_caller: true,
                 baggage: Baggage::shared(system, business, caller),
-                ..Place::default()
+                ..SpanIdentity::default()
             }));
         }
         let came = |trace: &str, span: &str, is_sampled| {
-            Self::of(Place {
+            Self::of(SpanIdentity {
                 trace: trace.into(),
                 span: span.into(),
                 is_sampled,
                 has_come: true,
-                ..Place::default()
+                ..SpanIdentity::default()
             })
         };
         let is_foreign = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);

@@ -15,7 +15,7 @@ use crate::{AttributeValue, CallDetails, Tracer, ring};
 /// A call's place in its trace. The client's and the server's span have the same one.
 #[derive(Debug, Default)]
 pub struct SpanContext {
-    pub(crate) place: Place,
+    pub(crate) place: SpanIdentity,
     children: AtomicU32,
     /// Under which the threads' rings have its attributes; 0 if it is none of the process's tracer.
     pub(crate) number: u64,
@@ -28,7 +28,7 @@ pub struct SpanContext {
 
 /// Which span of which trace it is. It is copied without an allocation.
 #[derive(Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct SpanIdentity {
     pub(crate) trace: TraceId,
     /// `0` for the first, `0.2` for its second child.
     pub(crate) span: Id,
@@ -97,7 +97,7 @@ impl From<OwnTrace> for TraceId {
     }
 }
 
-impl Place {
+impl SpanIdentity {
     /// Most spans have none.
     #[inline]
     fn set_baggage(&mut self, other: &Self) {
@@ -171,7 +171,7 @@ pub(crate) const UNHEARD: u64 = u64::MAX;
 const ATTRIBUTES_MAX: usize = 128;
 
 impl SpanContext {
-    pub(crate) fn of(place: Place) -> Self {
+    pub(crate) fn of(place: SpanIdentity) -> Self {
         Self {
             place,
             ..Self::default()
@@ -194,13 +194,13 @@ impl SpanContext {
 
     /// The first call of the trace that belongs to something with a name, such as a saga: all who know the name are in it.
     pub fn named(kind: &str, name: &str) -> Self {
-        Self::of(Place {
+        Self::of(SpanIdentity {
             trace: to_hex(&trace_bytes(&format!("{kind} {name}")))
                 .as_str()
                 .into(),
             span: Id::ROOT,
             is_sampled: true,
-            ..Place::default()
+            ..SpanIdentity::default()
         })
     }
 
@@ -218,7 +218,7 @@ impl SpanContext {
 
     /// The same for a place that is made where it stays.
     #[inline]
-    pub(crate) fn begin(make: impl FnOnce(&mut Place), children: AtomicU32) -> Arc<Self> {
+    pub(crate) fn begin(make: impl FnOnce(&mut SpanIdentity), children: AtomicU32) -> Arc<Self> {
         let number = match Tracer::global().is_on() {
             true => ring::next_number(),
             false => UNHEARD,
@@ -404,10 +404,10 @@ mod tests {
     #[test]
     fn a_callers_name_is_that_of_its_own_call() {
         let of = |caller| Baggage::shared("", "customer=1&", caller);
-        let came = SpanContext::of(Place {
+        let came = SpanContext::of(SpanIdentity {
             has_caller: true,
             baggage: of("shop"),
-            ..Place::default()
+            ..SpanIdentity::default()
         });
         let below = came.child();
         assert_eq!((came.caller(), below.caller()), ("shop", ""));

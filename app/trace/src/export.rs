@@ -19,7 +19,7 @@ use crate::logs::Logs;
 use crate::tracer::{Ended, Kind, Options, Shared};
 
 const PERIOD: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(3);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const ANSWER_MAX: u64 = 16 << 20;
 
 static NOT_LOGGED: Named<Counter> = Named::new(
@@ -236,9 +236,9 @@ fn authorization_in(headers: &str) -> Option<String> {
 pub(crate) fn post(node: &str, path: &str, kind: &str, body: &[u8]) -> io::Result<Vec<u8>> {
     let addr = node.to_socket_addrs()?.next();
     let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&addr, EXPORT_TIMEOUT)?;
+    stream.set_read_timeout(Some(EXPORT_TIMEOUT))?;
+    stream.set_write_timeout(Some(EXPORT_TIMEOUT))?;
     let authorization = AUTHORIZATION.get_or_init(|| {
         let headers = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
         authorization_in(&headers).unwrap_or_default()

@@ -34,7 +34,7 @@ type CallName = ([Arc<str>; 2], Kind);
 
 /// Which traces a program keeps, and since which word of the node's it knows those of others.
 #[derive(Serialize)]
-struct Question<'e> {
+struct KeptRequest<'e> {
     kept: Vec<String>,
     after: u64,
     /// Who said that word.
@@ -66,7 +66,7 @@ struct DropCounts {
 
 /// What others keep.
 #[derive(Deserialize)]
-struct Answer {
+struct KeptResponse {
     kept: Vec<String>,
     last: u64,
     #[serde(default)]
@@ -247,7 +247,7 @@ impl Keeper {
         self.telling.extend(self.untold.drain(..more));
         let now = || (self.asked.clone(), self.counts);
         let (asked, counts) = self.reported.get_or_insert_with(now);
-        let question = Question {
+        let question = KeptRequest {
             kept: self.telling.iter().map(|id| to_hex(id)).collect(),
             after: self.last,
             epoch: self.epoch,
@@ -273,7 +273,7 @@ impl Keeper {
     /// # Errors
     /// It makes no sense.
     pub fn answered(&mut self, answer: &[u8], now_ns: u64) -> serde_json::Result<()> {
-        let answer: Answer = serde_json::from_slice(answer)?;
+        let answer: KeptResponse = serde_json::from_slice(answer)?;
         self.telling.clear();
         if let Some((reported, told)) = self.reported.take() {
             self.asked = CallCounts {

@@ -7,6 +7,8 @@
 //! - A span costs its thread no allocation and no lock, and no more readings of the clock than the record of the call has: it is written into a
 //!   ring of the thread's own, and what it says beside it. Whoever reads the rings puts both together.
 
+#![warn(missing_docs)]
+
 mod attributes;
 mod carrier;
 mod comma;
@@ -23,14 +25,14 @@ mod layer;
 mod lines;
 mod logs;
 mod names;
+mod number_format;
 mod operation;
 mod packed;
-mod pieces;
 mod request;
 mod ring;
+mod ring_buffer;
 mod span;
 mod tracer;
-mod words;
 
 pub use attributes::AttributeValue;
 pub use comma::{CommaDigest, CommaStatistic};

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::details::CallDetails;
 use crate::digest::{Ids, in_java_order, write_line};
-use crate::pieces::{Piece, texts};
+use crate::number_format::{Piece, texts};
 use crate::tracer::{Ended, Kind, ResultCode};
 
 const SECOND_NS: u64 = 1_000_000_000;

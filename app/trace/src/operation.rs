@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU32;
 
 use diwan_call::{Outcome, Record, now_ns};
 
-use crate::context::Place;
+use crate::context::SpanIdentity;
 use crate::current::{lend, with_current};
 use crate::ring::{Names, SpanEnd};
 use crate::{Kind, ResultCode, SpanContext, Tracer};
@@ -151,7 +151,7 @@ impl Running {
     #[inline]
     fn begun(names: Names, began_ns: u64) -> Self {
         let context = with_current(|above| {
-            let make = |place: &mut Place| match above {
+            let make = |place: &mut SpanIdentity| match above {
                 Some(above) => place.go_below(above),
                 None => place.begin_trace(began_ns),
             };

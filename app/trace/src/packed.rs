@@ -7,11 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use diwan_call::{Outcome, Record};
 
 use crate::attributes::Attribute;
-use crate::context::{Place, SpanContext};
+use crate::context::{SpanContext, SpanIdentity};
 use crate::ids::{Id, OwnTrace};
 use crate::names::{KnownNames, Numbers};
 use crate::ring::{SpanEnd, wake};
-use crate::words::WordWriter;
+use crate::ring_buffer::WordWriter;
 use crate::{AttributeValue, Kind, ResultCode};
 
 /// Bytes of texts. What is longer goes another way.
@@ -53,7 +53,7 @@ const IS_NAMED: u64 = 8;
 
 /// A span that has ended, but for what no number says.
 pub(crate) struct PackedSpan {
-    pub(crate) place: Place,
+    pub(crate) place: SpanIdentity,
     /// Under which its attributes are known.
     pub(crate) number: u64,
     pub(crate) kind: Kind,
@@ -74,7 +74,7 @@ pub(crate) enum AttributeEntry {
 
 /// Its trace's id as text, if it is not there in short, and its own.
 #[inline]
-fn ids(place: &Place) -> [&[u8]; 2] {
+fn ids(place: &SpanIdentity) -> [&[u8]; 2] {
     let trace = match place.trace.own {
         None => place.trace.text().as_bytes(),
         Some(_) => &[],
@@ -232,9 +232,9 @@ pub(crate) fn put_attribute(
 }
 
 /// Reads what was written.
-pub(crate) struct Words<'w>(&'w [u64]);
+pub(crate) struct PackedReader<'w>(&'w [u64]);
 
-impl<'w> Words<'w> {
+impl<'w> PackedReader<'w> {
     pub(crate) fn new(words: &'w [u64]) -> Self {
         Self(words)
     }
@@ -284,7 +284,7 @@ impl<'w> Words<'w> {
             }
         };
         Some(PackedSpan {
-            place: Place {
+            place: SpanIdentity {
                 trace,
                 span,
                 is_sampled: is(IS_SAMPLED),
@@ -334,7 +334,7 @@ impl<'w> Words<'w> {
 mod tests {
     use super::*;
     use crate::ring::Names;
-    use crate::words::ring;
+    use crate::ring_buffer::ring;
 
     fn end(number: u64, kind: Kind, remote: Option<SocketAddr>) -> SpanEnd {
         SpanEnd {
@@ -379,7 +379,7 @@ mod tests {
         });
         let ends: Vec<_> = ends.collect();
         reader.read(&mut words);
-        let mut read = Words::new(&words);
+        let mut read = PackedReader::new(&words);
         for (context, end) in ends {
             let span = read.span().unwrap();
             assert_eq!(format!("{:?}", span.place), format!("{:?}", context.place));
@@ -428,7 +428,7 @@ mod tests {
         let long = ("a".into(), "b".repeat(TEXT_MAX).into());
         assert!(!put_attribute(&mut writer, &mut numbers, None, &long));
         reader.read(&mut words);
-        let mut read = Words::new(&words);
+        let mut read = PackedReader::new(&words);
         assert!(
             matches!(read.attribute_entry(&mut names), Some(AttributeEntry::Owner(said)) if said == owner)
         );

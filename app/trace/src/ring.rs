@@ -16,10 +16,10 @@ use crate::context::{Baggage, SpanContext, UNHEARD};
 use crate::details::CallDetails;
 use crate::names::{KnownNames, Numbers};
 use crate::packed::{
-    AttributeEntry, PackedSpan, Words, put_attribute, put_small, put_span, span_words,
+    AttributeEntry, PackedReader, PackedSpan, put_attribute, put_small, put_span, span_words,
 };
+use crate::ring_buffer::{self, WordReader, WordWriter};
 use crate::tracer::{Ended, Kind, ResultCode};
-use crate::words::{self, WordReader, WordWriter};
 
 /// Spans with parts that are no numbers.
 const PARTS_MAX: usize = 2_048;
@@ -102,9 +102,9 @@ impl Writer {
     #[cold]
     #[inline(never)]
     fn new() -> Self {
-        let (spans, spans_read) = words::ring();
+        let (spans, spans_read) = ring_buffer::ring();
         let (parts, parts_read) = RingBuffer::new(PARTS_MAX);
-        let (said, said_read) = words::ring();
+        let (said, said_read) = ring_buffer::ring();
         let reader = Reader {
             spans: spans_read,
             parts: parts_read,
@@ -236,7 +236,7 @@ impl Collector {
         let mut readers = std::mem::take(&mut self.readers);
         for reader in &mut readers {
             reader.spans.read(&mut self.words);
-            let mut words = Words::new(&self.words);
+            let mut words = PackedReader::new(&self.words);
             while let Some(span) = words.span() {
                 let parts = span.has_parts.then(|| reader.parts.pop().ok()).flatten();
                 all.push(ended(span, parts, &mut self.names));
@@ -247,7 +247,7 @@ impl Collector {
         self.meet_threads();
         for reader in &mut self.readers {
             reader.said.read(&mut self.words);
-            let mut words = Words::new(&self.words);
+            let mut words = PackedReader::new(&self.words);
             while let Some(said) = words.attribute_entry(&mut self.names) {
                 match said {
                     AttributeEntry::Owner(speaker) => reader.speaker = speaker,
@@ -360,7 +360,7 @@ pub(crate) mod tests {
         const BATCH: i64 = 100;
         let _alone = alone();
         let tracer = Tracer::global();
-        let batches = 2 * words::WORDS_MAX as i64 / BATCH;
+        let batches = 2 * ring_buffer::WORDS_MAX as i64 / BATCH;
         for batch in 0..batches {
             let new = |_| SpanContext::root(1).shared();
             let contexts: Vec<_> = (0..BATCH).map(new).collect();

@@ -283,7 +283,7 @@ impl Tracer {
     }
 
     /// Waits until what has ended and is kept was sent, before the program ends; for so long at most. Whether it was.
-    pub fn flush(&self, patience: Duration) -> bool {
+    pub fn flush(&self, timeout: Duration) -> bool {
         if !self.is_on() {
             return true;
         }
@@ -292,7 +292,7 @@ impl Tracer {
         self.0.turns_wanted.fetch_max(turns, Relaxed);
         self.0.exporter.get().inspect(|thread| thread.unpark());
         while self.0.turns.load(Acquire) < turns {
-            if began.elapsed() > patience {
+            if began.elapsed() > timeout {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -301,11 +301,11 @@ impl Tracer {
     }
 
     /// The same at a program's end. Spans that still wait for a decision count as unremarkable, and statistics are written.
-    pub fn close(&self, patience: Duration) -> bool {
+    pub fn close(&self, timeout: Duration) -> bool {
         let began = Instant::now();
-        self.flush(patience);
+        self.flush(timeout);
         self.0.is_closed.store(true, Relaxed);
-        self.flush(patience.saturating_sub(began.elapsed()))
+        self.flush(timeout.saturating_sub(began.elapsed()))
     }
 
     #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use diwan_tx_client::Branch;
 use diwan_tx_client::fence::mysql::{CREATE_TABLE, Rows, clean_up};
-use diwan_tx_client::fence::{Entered, FenceError, FenceKey, Operation, Refusal, enter};
+use diwan_tx_client::fence::{Entered, FenceError, FenceKey, Operation, Rejection, enter};
 use sqlx::mysql::MySqlPoolOptions;
 use sqlx::{Executor, MySqlPool};
 
@@ -118,17 +118,17 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     check(
         "a try after it",
         step(database, &early, Operation::Try).await,
-        refused(Refusal::RolledBackBefore),
+        refused(Rejection::RolledBackBefore),
     )?;
     check(
         "a commit of it",
         step(database, &early, Operation::Commit).await,
-        refused(Refusal::RolledBackBefore),
+        refused(Rejection::RolledBackBefore),
     )?;
     check(
         "a commit without a try",
         step(database, &key(2), Operation::Commit).await,
-        refused(Refusal::NotTried),
+        refused(Rejection::NotTried),
     )?;
     check("amounts", amounts(database).await?, (1000, 0))?;
     check(
@@ -139,7 +139,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     check(
         "the same again",
         step(database, &key(3), Operation::Try).await,
-        refused(Refusal::TriedBefore),
+        refused(Rejection::TriedBefore),
     )?;
     check("amounts", amounts(database).await?, (1000, 1))?;
     check(
@@ -210,7 +210,7 @@ async fn race(
 
 async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     let outcomes = race(database, [Operation::Try, Operation::Rollback]).await?;
-    let late = Err(FenceError::Refused(Refusal::RolledBackBefore));
+    let late = Err(FenceError::Refused(Rejection::RolledBackBefore));
     for [tried, undone] in &outcomes {
         let is_undone = tried == &Ok(Entered::Do) && undone == &Ok(Entered::Do);
         let is_kept_out = tried == &late && undone == &Ok(Entered::Nothing);
@@ -277,7 +277,7 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         Ok(Entered::Nothing),
     )?;
     for late in [done, early] {
-        let refused = Err(FenceError::Refused(Refusal::RolledBackBefore));
+        let refused = Err(FenceError::Refused(Rejection::RolledBackBefore));
         check(
             "a step after its compensation",
             step(database, &late, Operation::Act).await,

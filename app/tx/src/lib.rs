@@ -6,6 +6,8 @@
 //! then committed or rolled back; a [`fence`] keeps its steps in order whatever the network does. What is sent when is decided in
 //! `state/`, which knows no clock and no socket.
 
+#![warn(missing_docs)]
+
 mod client;
 mod connection;
 mod context;

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser;
+use diwan_external::{Address, Client, Host, LogOptions, Options};
 use diwan_external_protocol::{Reply, Request};
-use diwan_external_runtime::{Address, Client, Host, LogOptions, Options};
-use diwan_log::provider::{Guest, Kind};
+use diwan_log::provider::{ExternalLog, Kind};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
@@ -144,9 +144,13 @@ async fn measure(arguments: Arguments) {
 }
 
 /// Keeps so many commands in flight for a time; how many were carried out, and how long each took.
-async fn drive(log: &Rc<dyn Guest>, in_flight: usize, time: Duration) -> (u64, Vec<Duration>) {
+async fn drive(
+    log: &Rc<dyn ExternalLog>,
+    in_flight: usize,
+    time: Duration,
+) -> (u64, Vec<Duration>) {
     struct Run {
-        log: Rc<dyn Guest>,
+        log: Rc<dyn ExternalLog>,
         until: Instant,
         open: Cell<usize>,
         took: RefCell<Vec<Duration>>,

@@ -46,7 +46,7 @@ impl Killed for Alive {
 }
 
 const SERVICE: &str = "com.diwan.bench.Killed:1.0";
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is known of a client.
 #[derive(Default)]
@@ -94,8 +94,8 @@ async fn lists(list: &mut List, count: usize) -> Result<(Instant, usize), String
         fewest = fewest.min(providers.len());
         providers.len() == count
     });
-    let told = timeout(PATIENCE, wait).await;
-    let told = told.map_err(|_| format!("no list of {count} within {PATIENCE:?}"))?;
+    let told = timeout(WAIT_TIMEOUT, wait).await;
+    let told = told.map_err(|_| format!("no list of {count} within {WAIT_TIMEOUT:?}"))?;
     drop(told.map_err(|error| error.to_string())?);
     Ok((Instant::now(), fewest))
 }

@@ -19,7 +19,7 @@ use diwan_saga::host::{self, Host, Invoker, Promise, Proposer, Shared, Start};
 use serde_json::{Map, Value, json};
 
 const GROUP: &str = "saga";
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// One saga in so many is watched.
 const WATCHED: u64 = 1_000;
 
@@ -130,7 +130,7 @@ async fn one(host: &Host, participants: &Participants, id: String) {
         params,
         ..Start::default()
     };
-    let done = host.start(start, PATIENCE).await;
+    let done = host.start(start, WAIT_TIMEOUT).await;
     assert!(
         done.as_ref()
             .is_ok_and(|done| done.status == Status::Succeeded && !done.is_running),

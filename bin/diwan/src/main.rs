@@ -20,40 +20,21 @@ macro_rules! eprintln {
     }};
 }
 
-mod audit;
-mod backup;
-mod call;
-mod cert;
-mod clock;
-mod cluster;
-mod db;
-mod guard;
-mod json;
-mod listener;
-mod log;
-mod logs;
-mod mesh;
-mod method;
-mod new;
+mod commands;
 mod operator;
-mod raft;
-mod security;
-mod server;
-mod sim;
 mod table;
-mod top;
-mod trace;
-mod types;
-mod user;
-mod zip;
 
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use commands::{
+    OPERATORS, Operator, audit, backup, call, cert, clock, cluster, guard, log, mesh, new, raft,
+    security, server, sim, top, trace, user,
+};
 use diwan_bank::demo::{Programs, Verdict};
 use diwan_bank::{account, demo, gateway};
-use server::command::Operator;
+use diwan_node::logging;
 
 /// Threads free what others allocated, all the time, at which this one is cheaper than glibc's (docs/benchmarks.md).
 #[global_allocator]
@@ -197,20 +178,20 @@ fn main() -> ExitCode {
 
 /// All commands: those below, and those of a node's roles.
 fn command_line() -> clap::Command {
-    Arguments::command().subcommands(server::operators().map(Operator::command))
+    Arguments::command().subcommands(OPERATORS.iter().map(Operator::command))
 }
 
 fn run(matches: ArgMatches) -> Result<ExitCode, Box<dyn std::error::Error>> {
     if let Some((name, arguments)) = matches.subcommand()
-        && let Some(operator) = server::operators().find(|operator| operator.name == name)
+        && let Some(operator) = OPERATORS.iter().find(|operator| operator.name == name)
     {
-        logs::init("warn", logs::Format::Text)?;
+        logging::init("warn", logging::Format::Text)?;
         return operator.run(arguments);
     }
     let command = Arguments::from_arg_matches(&matches)?.command;
     // A node's configuration says how it logs.
     if !matches!(command, Command::Server(_)) {
-        logs::init("warn", logs::Format::Text)?;
+        logging::init("warn", logging::Format::Text)?;
     }
     match command {
         Command::Demo(options) => {
@@ -235,7 +216,7 @@ fn run(matches: ArgMatches) -> Result<ExitCode, Box<dyn std::error::Error>> {
             });
         }
         Command::Call(arguments) => return call::run(&arguments),
-        Command::Server(arguments) => return Ok(server::run(&arguments)),
+        Command::Server(arguments) => return Ok(server::run(arguments)),
         Command::Mesh(arguments) => return mesh::run(&arguments),
         Command::Sim(command) => return Ok(sim::sim(&command)),
         Command::Backup(arguments) => return backup::backup(&arguments),

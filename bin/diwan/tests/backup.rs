@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::observe::send_span;
 use crate::support::{diwan, said};
 use crate::tx::Client;
-use crate::whole_node::{PATIENCE, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
 /// What was acknowledged, by the path where it is found.
 type Written = BTreeMap<String, String>;
@@ -112,7 +112,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
         let writer = scope.spawn(|| write(&node, &stop, &acknowledged));
         let began = Instant::now();
         while acknowledged.load(Relaxed) < 30 {
-            assert!(!writer.is_finished() && began.elapsed() < PATIENCE);
+            assert!(!writer.is_finished() && began.elapsed() < WAIT_TIMEOUT);
             std::thread::sleep(Duration::from_millis(10));
         }
         // A snapshot of some logs, so that there are both, states and entries.

@@ -1,5 +1,5 @@
 //! `diwan call` as a person uses it, against a real server.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::process::{Command, Output};
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::{diwan, said};
-use crate::whole_node::{PATIENCE, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
 /// A configuration: any member takes it.
 pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
@@ -41,7 +41,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
         .until("GET /raft/system", "")
         .contains("\"silent\":true")
     {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(100));
     }
     std::thread::sleep(Duration::from_millis(500));
@@ -75,7 +75,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
             assert!(status.starts_with("no node may fail now\n"), "{status}");
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "{status}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{status}");
     }
     let (code, out, _) = first.diwan(&["cluster", "remove", &others[1].name()]);
     assert!(code == 1 && out.contains("would be no majority"), "{out}");
@@ -115,7 +115,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
             assert!(status.contains(&missing), "{status}");
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "{status}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{status}");
     }
 }
 

@@ -1,5 +1,5 @@
 //! Configurations as operators, scripts and clients see them: real nodes, their HTTP, and the command line.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
 use std::io::Write as _;

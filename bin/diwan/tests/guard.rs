@@ -11,7 +11,7 @@ use diwan_guard::{Call, Decision, Entry, Guard};
 
 use crate::support::{Node, diwan, free_address, http, said};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that only shares limits.
 struct TokenServer {
@@ -71,7 +71,7 @@ impl TokenServer {
 fn until(what: &str, is_so: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -225,7 +225,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
     };
     let connect = || {
         let stream = TcpStream::connect(&server.tokens).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         stream
     };
@@ -298,7 +298,7 @@ fn a_program_is_asked_only_where_it_called_from() {
         "registry/machine?app=shop&ip=127.0.0.2&port={port}&v=1.8.9"
     ));
     assert!(registered.unwrap().1.contains("\"success\":true"));
-    let first = told.recv_timeout(PATIENCE).unwrap();
+    let first = told.recv_timeout(WAIT_TIMEOUT).unwrap();
     assert!(first.starts_with("POST /setRules"), "{first}");
     assert_eq!(server.ask(&["guard", "top", "--once"]).0, 0);
     let is_metric = |request: String| request.starts_with("GET /metric?");
@@ -409,7 +409,7 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     });
     let (began, mut passed) = (Instant::now(), 0);
     while passed < 10 {
-        assert!(began.elapsed() < PATIENCE, "{passed} calls have passed");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{passed} calls have passed");
         passed += u32::from(call() == Decision::Pass);
         std::thread::sleep(Duration::from_millis(1));
     }

@@ -1,5 +1,5 @@
 //! Scheduled jobs on real nodes, with a small executor that speaks XXL-JOB's protocol.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::support::{Node, diwan, free_address, http, said};
 
 const TOKEN: &str = "secret";
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node whose port for executors is its own.
 struct Server {
@@ -80,7 +80,7 @@ impl Server {
             if wanted(&runs) {
                 return runs;
             }
-            assert!(began.elapsed() < PATIENCE, "{runs:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{runs:?}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -100,7 +100,7 @@ fn register(admin: &str, app: &str, address: &str) {
     let one = json!({ "registryGroup": "EXECUTOR", "registryKey": app, "registryValue": address });
     let began = Instant::now();
     while tell(admin, "registry", TOKEN, &one) != Some(200) {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -586,7 +586,7 @@ fn alarms_go_to_https_addresses_that_are_trusted() {
         server.done(&[&add[..], &["--alarm", url]].concat());
         server.done(&["trigger", name]);
     }
-    let alarm = told.recv_timeout(PATIENCE).unwrap();
+    let alarm = told.recv_timeout(WAIT_TIMEOUT).unwrap();
     assert_eq!(
         (&alarm["job"], &alarm["alarm"], &alarm["message"]),
         (&json!("night"), &json!("FAILED"), &json!("as told"))

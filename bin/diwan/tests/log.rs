@@ -1,6 +1,6 @@
 //! Nodes whose logs stand in a real engine: the engine is killed, writers are killed and stopped past their lease. What was
 //! acknowledged is there in the end, on every node.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
 use std::path::Path;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::{diwan, said};
-use crate::whole_node::{PATIENCE, Server};
+use crate::whole_node::{Server, WAIT_TIMEOUT};
 
 const LOGIN: &str = "[config]\nlogin = true\n";
 
@@ -94,7 +94,7 @@ impl Namespace {
             if code == 0 && output.contains(text) {
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "{arguments}: {output}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{arguments}: {output}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Node, diwan, free_address, http, said};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[diwan::service(interface = "com.x.Shop")]
 pub trait Shop {
@@ -109,7 +109,7 @@ fn until(node: &Node, arguments: &[&str], wanted: impl Fn(&Value) -> bool) -> Va
             return found;
         }
         assert!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < WAIT_TIMEOUT,
             "{arguments:?}: {code} {found} {why}"
         );
         std::thread::sleep(Duration::from_millis(50));
@@ -125,7 +125,7 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
 
     let mut options = Options::new(http, "bank-of-x");
     options.keep_one_in = 0;
-    options.wait = PATIENCE;
+    options.wait = WAIT_TIMEOUT;
     Tracer::global().connect(options.clone()).unwrap();
     assert!(Tracer::global().connect(options).is_err());
     let bank = Server::builder("127.0.0.1:0").publish(BankServer::new(Vault));
@@ -186,7 +186,7 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
     // It is counted once the node has answered.
     let began = Instant::now();
     while Tracer::global().counts().sent != 5 {
-        assert!(began.elapsed() < PATIENCE, "{:?}", Tracer::global());
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{:?}", Tracer::global());
         std::thread::sleep(Duration::from_millis(20));
     }
 
@@ -249,7 +249,7 @@ fn proxy_of_nobody(root: &Path, protocol: &str, matches: &Value, otlp: &str) -> 
     let mesh = mesh.stdin(Stdio::piped()).spawn().unwrap();
     let began = Instant::now();
     while TcpStream::connect(&listen).is_err() {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(20));
     }
     (mesh, listen)
@@ -348,7 +348,7 @@ fn a_trace_of_100_000_spans_is_drawn() {
     let trace = format!("{:032x}", 7);
     let began = Instant::now();
     while !send_span(&otlp, &trace) {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(50));
     }
     for first in (2..=SPANS).step_by(10_000) {
@@ -384,7 +384,7 @@ fn any_node_of_a_cluster_knows_all_traces() {
     for (place, (_, otlp)) in nodes.iter().enumerate() {
         let began = Instant::now();
         while !send_span(otlp, &format!("{:032x}", place + 1)) {
-            assert!(began.elapsed() < PATIENCE);
+            assert!(began.elapsed() < WAIT_TIMEOUT);
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -402,7 +402,7 @@ fn any_node_of_a_cluster_knows_all_traces() {
         if code == 0 && found.as_array().is_some_and(|found| found.len() == 2) {
             break note;
         }
-        assert!(began.elapsed() < PATIENCE, "{found} {note}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{found} {note}");
     };
     assert!(
         note.contains(&format!("not all nodes answer: {}", ids[1])),
@@ -432,7 +432,7 @@ fn spans_that_were_answered_survive_kills() {
         for kill in 1..=3 {
             let began = Instant::now();
             while answered.lock().unwrap().len() < 100 * kill {
-                assert!(began.elapsed() < PATIENCE);
+                assert!(began.elapsed() < WAIT_TIMEOUT);
                 std::thread::sleep(Duration::from_millis(1));
             }
             node.kill();

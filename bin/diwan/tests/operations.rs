@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
 use crate::support::{diwan, http, said};
-use crate::whole_node::{PATIENCE, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
 #[test]
 fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
@@ -292,7 +292,7 @@ fn a_terminal_shows_where_everything_is() {
         if said.contains("Ctrl-c") {
             break said;
         }
-        assert!(began.elapsed() < PATIENCE, "{said}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{said}");
         std::thread::sleep(Duration::from_millis(20));
     };
     crate::support::send_signal(child.id(), "-TERM");

@@ -1,5 +1,5 @@
 //! The service registry as operators and applications without a registry client see it: real nodes, HTTP and the command line.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Node, diwan, free_address, said};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME: &str = "com.x.Hello:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA";
 
 struct Registry {
@@ -95,7 +95,7 @@ impl Registry {
     /// A client of the protocol, with so many instances; it is connected as long as what is returned lives.
     fn connect(&self, instances: usize) -> TcpStream {
         let mut stream = TcpStream::connect(&self.listen).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         for number in 0..instances {
             let publisher = Request::PublisherRegister(PublisherRegister {
                 data_list: Some(Vec::new()),
@@ -146,7 +146,7 @@ const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
 
 fn try_ask(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(addr).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     write!(
         stream,
         "{request} HTTP/1.1\r\nHost: {addr}\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -176,7 +176,7 @@ fn until<T: std::fmt::Debug>(ask: impl Fn() -> T, wanted: impl Fn(&T) -> bool) -
         if wanted(&said) {
             return said;
         }
-        assert!(began.elapsed() < PATIENCE, "{said:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{said:?}");
         std::thread::sleep(Duration::from_millis(30));
     }
 }

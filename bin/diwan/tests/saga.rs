@@ -1,5 +1,5 @@
 //! Sagas at a real node: participants over SOFARPC, HTTP as applications and operators use it, a node that is killed on the way.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::support::{self, Node, free_address, http};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a step throws.
 #[derive(Clone, Debug, PartialEq, Eq, Hessian)]
@@ -128,7 +128,7 @@ impl World {
             {
                 return said.clone();
             }
-            assert!(began.elapsed() < PATIENCE, "{request}: {said:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{request}: {said:?}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -352,7 +352,7 @@ fn a_saga_survives_its_node() {
     assert_eq!(said["is_running"], true, "{said}");
     let began = Instant::now();
     while book.asked().is_empty() {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(5));
     }
     // It is killed while its call is on its way; the call is made again.

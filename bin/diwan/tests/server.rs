@@ -1,5 +1,5 @@
 //! `diwan server` and `diwan raft` as an operator uses them: real processes, sockets and signals.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -15,7 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{diwan, free_address, http, said};
-use crate::whole_node::{PATIENCE as TIMEOUT, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT as TIMEOUT, free_host};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Protocol {

@@ -1,5 +1,5 @@
 //! Distributed transactions as a resource manager and an operator see them: a real node, Seata's frames, HTTP and the command line.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::support::{self, Node, diwan, free_address, said};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of the coordinator.
 pub struct Client {
@@ -31,11 +31,11 @@ impl Client {
         let stream = loop {
             match TcpStream::connect(addr) {
                 Ok(stream) => break stream,
-                Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "{error}"),
             }
             std::thread::sleep(Duration::from_millis(20));
         };
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         Self {
             stream,
             input: Vec::new(),
@@ -185,7 +185,10 @@ impl World {
             if wanted(&said) {
                 return said;
             }
-            assert!(began.elapsed() < PATIENCE, "{arguments:?}: {said} {err}");
+            assert!(
+                began.elapsed() < WAIT_TIMEOUT,
+                "{arguments:?}: {said} {err}"
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
     }

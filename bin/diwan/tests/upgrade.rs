@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::access::node::apollo_signature;
 use crate::backup::load_machine;
 use crate::support::{diwan, http};
-use crate::whole_node::{PATIENCE, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
 const KINDS: [&str; 5] = ["config", "message", "timer", "trigger", "saga"];
 const SNAPSHOT_GROUPS: [&str; 6] = ["config", "mq", "job", "saga", "tx", "quota"];
@@ -70,7 +70,7 @@ fn until_progress(acknowledged: &Acknowledged) {
             all[before..].iter().filter(|it| it.0 == kind).count()
         };
         while count() < 10 {
-            assert!(began.elapsed() < PATIENCE, "no {kind} is acknowledged");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "no {kind} is acknowledged");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -256,7 +256,7 @@ fn assert_has_all(node: &Server, acknowledged: &[(&str, usize, Value)]) {
     }
     let began = Instant::now();
     while !missing_messages.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "{missing_messages:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{missing_messages:?}");
         for body in crate::backup::messages(node) {
             missing_messages.remove(&body);
         }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::{diwan, http, said};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An address of loopback that no other test has: its node has all default ports there.
 pub(crate) fn free_host() -> String {
@@ -91,7 +91,7 @@ impl Server {
             match self.ask(request, body) {
                 Some((code, answer)) if is_wanted(code, &answer) => return answer,
                 other => assert!(
-                    began.elapsed() < PATIENCE,
+                    began.elapsed() < WAIT_TIMEOUT,
                     "{request}: {other:?}\n{}",
                     self.logged()
                 ),
@@ -148,7 +148,7 @@ impl Server {
     pub(crate) fn until_logged(&self, text: &str, times: usize) {
         let began = Instant::now();
         while self.logged().matches(text).count() < times {
-            assert!(began.elapsed() < PATIENCE, "{text}: {}", self.logged());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{text}: {}", self.logged());
             std::thread::sleep(Duration::from_millis(50));
         }
     }

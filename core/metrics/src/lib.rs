@@ -16,6 +16,8 @@
 //! - A name has a bounded number of series. What comes after is counted together, and told: labels that explode cost memory everywhere.
 //! - What a pure or replicated state knows anyway is not counted a second time: it is read into [`Readings`] when somebody asks.
 
+#![warn(missing_docs)]
+
 mod calls;
 mod distribution;
 mod exemplar;

@@ -11,6 +11,8 @@
 //! - Connections of a worker share one receive buffer. A piece of a frame moves to its connection only while it is incomplete; a
 //!   frame larger than 128 KiB gets a buffer that grows as bytes arrive.
 
+#![warn(missing_docs)]
+
 mod address;
 pub mod admission;
 pub mod bolt;

@@ -128,7 +128,7 @@ pub(crate) fn apply(
 #[cfg(test)]
 mod tests {
     use diwan::tx::Branch;
-    use diwan::tx::fence::Refusal;
+    use diwan::tx::fence::Rejection;
 
     use super::*;
     use crate::ledger::Ledger;
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    fn refused(refusal: Refusal) -> Result<(), LedgerError> {
+    fn refused(refusal: Rejection) -> Result<(), LedgerError> {
         Err(LedgerError::Refused {
             transfer: "t1".into(),
             refusal,
@@ -179,14 +179,14 @@ mod tests {
         let debit = |operation| ledger.apply(step(1, operation, Side::Debit, 300));
         assert_eq!(debit(Operation::Try).await, Ok(()));
         assert_eq!(amounts(&ledger), (1000, 300));
-        assert_eq!(debit(Operation::Try).await, refused(Refusal::TriedBefore));
+        assert_eq!(debit(Operation::Try).await, refused(Rejection::TriedBefore));
         for _ in 0..2 {
             assert_eq!(debit(Operation::Commit).await, Ok(()));
             assert_eq!(amounts(&ledger), (700, 0));
         }
         assert_eq!(
             debit(Operation::Rollback).await,
-            refused(Refusal::CommittedBefore)
+            refused(Rejection::CommittedBefore)
         );
         // Another transaction for the same transfer learns that it is made.
         let again = ledger
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(debit(Operation::Rollback).await, Ok(()));
         assert_eq!(
             debit(Operation::Try).await,
-            refused(Refusal::RolledBackBefore)
+            refused(Rejection::RolledBackBefore)
         );
         assert_eq!(amounts(&ledger), (1000, 0));
     }
@@ -252,6 +252,6 @@ mod tests {
         let too_much = credit(3, Operation::Try, i64::MAX).await;
         assert_eq!(too_much, Err(LedgerError::Conflict("t1".into())));
         let untried = credit(4, Operation::Commit, 5).await;
-        assert_eq!(untried, refused(Refusal::NotTried));
+        assert_eq!(untried, refused(Rejection::NotTried));
     }
 }

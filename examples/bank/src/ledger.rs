@@ -8,7 +8,7 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTran
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use diwan::tx::fence::{FenceKey, Operation, Refusal};
+use diwan::tx::fence::{FenceKey, Operation, Rejection};
 
 use crate::fence;
 use crate::money::account_name;
@@ -128,7 +128,7 @@ pub enum LedgerError {
         /// Transfer.
         transfer: String,
         /// Why.
-        refusal: Refusal,
+        refusal: Rejection,
     },
     /// An amount that is zero, negative, or would overflow.
     #[error("amount {0} cannot be booked")]

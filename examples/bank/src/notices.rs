@@ -16,7 +16,7 @@ use crate::transfers_file::Transfer;
 /// Where notices are sent.
 pub(crate) const TOPIC: &str = "transfers";
 /// A transfer is not begun before its notice is stored.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Notice {
     /// Its transfer has not ended.
@@ -55,7 +55,7 @@ impl Notices {
         let decided = known.clone();
         let sagas = sagas.map(|addr| Arc::new(Sagas::at(addr)));
         let options = MqOptions {
-            send_timeout: PATIENCE,
+            send_timeout: WAIT_TIMEOUT,
             ..MqOptions::new([names.to_string()])
         };
         let check = move |message: ReceivedMessage| {

@@ -175,20 +175,20 @@ pub(crate) fn participant(
 }
 
 /// Why a transfer was not made by one transaction.
-enum Problem {
+enum WorkError {
     /// An account service refuses.
     Refused(AccountException),
     /// Anything else, which may be over soon.
     Trouble(String),
 }
 
-impl From<TransactionError> for Problem {
+impl From<TransactionError> for WorkError {
     fn from(error: TransactionError) -> Self {
         Self::Trouble(error.to_string())
     }
 }
 
-impl From<RpcError<AccountException>> for Problem {
+impl From<RpcError<AccountException>> for WorkError {
     fn from(error: RpcError<AccountException>) -> Self {
         match error {
             RpcError::Exception(exception) => Self::Refused(exception),
@@ -242,13 +242,13 @@ impl Transactions {
         self.open().contains(id)
     }
 
-    fn of(&self, shard: Shard) -> Result<&BranchesClient, Problem> {
+    fn of(&self, shard: Shard) -> Result<&BranchesClient, WorkError> {
         let found = self.participants.iter().find(|(one, _)| *one == shard);
         let client = found.map(|(_, client)| client);
-        client.ok_or_else(|| Problem::Trouble(format!("nobody keeps accounts {shard}")))
+        client.ok_or_else(|| WorkError::Trouble(format!("nobody keeps accounts {shard}")))
     }
 
-    async fn once(&self, transfer: &Transfer, from: Shard, to: Shard) -> Result<(), Problem> {
+    async fn once(&self, transfer: &Transfer, from: Shard, to: Shard) -> Result<(), WorkError> {
         let transactional = Transactional {
             timeout: TIMEOUT,
             ..Transactional::new("transfer")
@@ -281,7 +281,7 @@ impl Transactions {
         loop {
             let why = match self.once(transfer, from, to).await {
                 Ok(()) => return Ending::Done,
-                Err(Problem::Refused(exception)) => match &*exception.code {
+                Err(WorkError::Refused(exception)) => match &*exception.code {
                     // The debit is: so it was decided, and the credit is or will be, too.
                     "BOOKED" => return Ending::Done,
                     "NO_SUCH_ACCOUNT" | "INSUFFICIENT_FUNDS" | "CONFLICT" | "AMOUNT" => {
@@ -289,7 +289,7 @@ impl Transactions {
                     }
                     _ => exception.message,
                 },
-                Err(Problem::Trouble(why)) => why,
+                Err(WorkError::Trouble(why)) => why,
             };
             if Instant::now() > deadline {
                 self.open().insert(transfer.id.clone());

@@ -5,7 +5,9 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use diwan_log::{Command, Event, SnapshotWriter, StateMachine, Table, next_file, write_file};
+use diwan::raft::log::{
+    Command, Event, SnapshotWriter, StateMachine, Table, next_file, write_file,
+};
 
 /// The map, shared with those who read it: on the node's thread, and for the digest from another one.
 #[derive(Clone)]

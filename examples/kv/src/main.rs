@@ -6,20 +6,17 @@
 //! kv ... --log etcd://127.0.0.1:2379/kv
 //! ```
 
-#[path = "kv/machine.rs"]
 mod machine;
-#[path = "kv/requests.rs"]
 mod requests;
-#[path = "kv/web.rs"]
 mod web;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
-use diwan_external_runtime::{Address, Logs};
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeOptions};
+use diwan::raft::external::{Address, Logs};
+use diwan::raft::protocol::{Configuration, PeerId};
+use diwan::raft::{GroupOptions, NodeOptions};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -114,11 +111,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     options.wal.segment_bytes = arguments.segment_bytes;
     options.app = Some(requests::handler(shards));
     let (node, logs) = match arguments.log {
-        None => (diwan_runtime::start(options, groups)?, None),
+        None => (diwan::raft::start(options, groups)?, None),
         Some(address) => {
             let seed = options.seed;
-            let node = diwan_runtime::start(options, Vec::new())?;
-            let options = diwan_external_runtime::Options {
+            let node = diwan::raft::start(options, Vec::new())?;
+            let options = diwan::raft::external::Options {
                 node: arguments.id.to_string(),
                 members: members.peers.iter().map(PeerId::to_string).collect(),
                 lease: Duration::from_millis(arguments.lease_ms),

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_bolt::Status;
-use diwan_log::{ProposalError, ReadError};
-use diwan_net::bolt::Responder;
-use diwan_runtime::{AppHandler, Node};
+use diwan::net::bolt::Responder;
+use diwan::raft::bolt::Status;
+use diwan::raft::log::{ProposalError, ReadError};
+use diwan::raft::{AppHandler, Node};
 
 use crate::machine::{self, Shared};
 

@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::{Method, StatusCode};
 use axum::routing::{any, get};
 use bytes::{BufMut, Bytes, BytesMut};
-use diwan_runtime::NodeHandle;
+use diwan::raft::NodeHandle;
 use tokio::net::TcpListener;
 
 use crate::machine::Shared;

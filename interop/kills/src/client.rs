@@ -8,7 +8,7 @@ use diwan_bolt::{Decoded, FrameWriter, Head, Kind, decode};
 
 /// What became of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum RequestResult {
     /// It is done; a get brings what it found.
     Done(Option<Vec<u8>>),
     /// It did nothing; this member leads instead, if the answer says so.
@@ -40,16 +40,16 @@ impl Client {
     }
 
     /// Puts at the member on `port`.
-    pub fn put(&mut self, port: u16, key: &str, value: &[u8]) -> Answer {
+    pub fn put(&mut self, port: u16, key: &str, value: &[u8]) -> RequestResult {
         self.ask(port, 1, key, value)
     }
 
     /// Gets, linearizably, at the member on `port`.
-    pub fn get(&mut self, port: u16, key: &str) -> Answer {
+    pub fn get(&mut self, port: u16, key: &str) -> RequestResult {
         self.ask(port, 2, key, &[])
     }
 
-    fn ask(&mut self, port: u16, operation: u8, key: &str, value: &[u8]) -> Answer {
+    fn ask(&mut self, port: u16, operation: u8, key: &str, value: &[u8]) -> RequestResult {
         let place = self
             .connections
             .iter()
@@ -58,7 +58,7 @@ impl Client {
             Some(place) => self.connections.swap_remove(place).1,
             None => match self.connect(port) {
                 Ok(stream) => stream,
-                Err(_) => return Answer::NotDone(None),
+                Err(_) => return RequestResult::NotDone(None),
             },
         };
         self.next_id += 1;
@@ -67,7 +67,7 @@ impl Client {
                 self.connections.push((port, stream));
                 interpret(operation, &content)
             }
-            Err(_) => Answer::Unknown,
+            Err(_) => RequestResult::Unknown,
         }
     }
 
@@ -125,17 +125,17 @@ fn exchange(
     }
 }
 
-fn interpret(operation: u8, content: &[u8]) -> Answer {
+fn interpret(operation: u8, content: &[u8]) -> RequestResult {
     match content.split_first() {
-        Some((0, value)) if operation == 2 => Answer::Done(Some(value.to_vec())),
-        Some((0, _)) => Answer::Done(None),
+        Some((0, value)) if operation == 2 => RequestResult::Done(Some(value.to_vec())),
+        Some((0, _)) => RequestResult::Done(None),
         Some((1, leader)) => {
             let leader = String::from_utf8_lossy(leader);
-            Answer::NotDone(leader.split(':').nth(1).and_then(|port| port.parse().ok()))
+            RequestResult::NotDone(leader.split(':').nth(1).and_then(|port| port.parse().ok()))
         }
-        Some((2, _)) => Answer::Done(None),
+        Some((2, _)) => RequestResult::Done(None),
         // The words of `ProposalError`: everything else may have been carried out.
-        Some((3, why)) if why.starts_with(b"not carried out") => Answer::NotDone(None),
-        _ => Answer::Unknown,
+        Some((3, why)) if why.starts_with(b"not carried out") => RequestResult::NotDone(None),
+        _ => RequestResult::Unknown,
     }
 }

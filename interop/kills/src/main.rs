@@ -4,7 +4,7 @@
 //! Clients put unique values and get them linearizably; in the end one order has to explain all they saw.
 //!
 //! ```text
-//! diwan-kills --store target/debug/examples/kv --disk disk.so --place DIR [--kills 30] [--members 3] [--seed S] [--lies]
+//! diwan-kills --store target/debug/kv --disk disk.so --place DIR [--kills 30] [--members 3] [--seed S] [--lies]
 //! ```
 
 mod client;
@@ -24,7 +24,7 @@ use diwan_kills::network::Network;
 use diwan_kills::rewind::{Losses, Share};
 use diwan_sim::{Action, Random};
 
-use crate::client::{Answer, Client};
+use crate::client::{Client, RequestResult};
 use crate::history::{History, bytes_of, value_of};
 use crate::member::{Member, Program};
 
@@ -180,19 +180,19 @@ fn put(shared: &Shared, client: &mut Client, random: &mut Random, key: u64) {
         let answer = client.put(port, &name(key), &bytes);
         let returned = shared.history.now();
         match answer {
-            Answer::Done(_) => {
+            RequestResult::Done(_) => {
                 return shared
                     .history
                     .record(key, Action::Put(value), called, Some(returned));
             }
-            Answer::Unknown => {
+            RequestResult::Unknown => {
                 look_elsewhere(shared, random, port);
                 return shared.history.record(key, Action::Put(value), called, None);
             }
-            Answer::NotDone(Some(leader)) if shared.ports.contains(&leader) => {
+            RequestResult::NotDone(Some(leader)) if shared.ports.contains(&leader) => {
                 shared.leader.store(leader, Ordering::Relaxed);
             }
-            Answer::NotDone(_) => look_elsewhere(shared, random, port),
+            RequestResult::NotDone(_) => look_elsewhere(shared, random, port),
         }
         thread::sleep(Duration::from_millis(5));
     }
@@ -207,7 +207,7 @@ fn look_elsewhere(shared: &Shared, random: &mut Random, from: u16) {
 
 /// Whether there was an answer.
 fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -> bool {
-    let Answer::Done(found) = client.get(port, &name(key)) else {
+    let RequestResult::Done(found) = client.get(port, &name(key)) else {
         thread::sleep(Duration::from_millis(5));
         return false;
     };
@@ -522,7 +522,7 @@ impl Group {
         let mut client = Client::new(&self.shared.addresses);
         while let Some(awaited) = victims.last() {
             let port = self.members[*awaited].address.port();
-            if let Answer::Done(_) = client.get(port, &key) {
+            if let RequestResult::Done(_) = client.get(port, &key) {
                 victims.pop();
                 continue;
             }

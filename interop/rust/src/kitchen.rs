@@ -13,7 +13,6 @@ use crate::{
 
 /// Every kind of value that crosses the wire. Almost every answer is computed from the argument, so that a server
 /// which hands the bytes back fails.
-#[expect(missing_docs, reason = "Kitchen.java says what each answer is")]
 #[diwan::service(interface = "com.diwan.interop.Kitchen", version = "1.0")]
 pub trait Kitchen {
     async fn not(&self, value: bool) -> bool;

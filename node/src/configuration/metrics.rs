@@ -4,7 +4,7 @@ use diwan_auth::Principal;
 use diwan_config::api::Configuration;
 use diwan_metrics::Readings;
 
-pub(super) fn read(configuration: &Configuration, readings: &Readings) {
+pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
     let caller = Principal::unrestricted();
     let items = configuration
         .scan(&caller)

@@ -1,7 +1,5 @@
 //! The role of a configuration service: its ports, and the group whose log holds the releases.
 
-mod command;
-mod exchange;
 mod metrics;
 mod naming;
 mod users;
@@ -21,17 +19,16 @@ use diwan_service_host::Options;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-pub(super) use exchange::FILE_BYTES_MAX as IMPORT_BYTES_MAX;
-pub(super) use users::users_only;
+pub(crate) use diwan_config::api::export::FILE_BYTES_MAX as IMPORT_BYTES_MAX;
+pub(crate) use users::users_only;
 
 use super::ServeError;
-use super::command::Operator;
-use super::config::{ConfigError, role_section};
 use super::group::{caller, members, watch_members};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
+use super::settings::{ConfigError, role_section};
 
 /// The group whose log holds the releases.
-pub(super) const GROUP: &str = "config";
+pub(crate) const GROUP: &str = "config";
 /// A node that says nothing for so long is left out of an answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL: Duration = Duration::from_millis(50);
@@ -49,14 +46,13 @@ const APOLLO_PATHS: [&str; 4] = [
 
 const NAMING_PATHS: [&str; 3] = ["/nacos/v1/ns/", "/nacos/v2/ns/", "/nacos/v3/client/ns/"];
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "config",
     title: "a configuration service",
     off: ("no-config", "Serve no configuration"),
     keys: Config::KEYS,
     logs: &[GROUP],
     came_later: true,
-    operator: Operator::new::<command::ConfigArguments>("config"),
     routes: "\
 GET  /config/v1/items             configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
 PUT  /config/v1/items/{namespace}/{group}/{data id}    a new value; DELETE; POST /rollback, /rollout, /promote, /halt
@@ -155,7 +151,7 @@ impl Config {
     /// Both ports of Nacos' clients, for configurations and for services.
     async fn serve_nacos(&self, own: &Node, configuration: &Configuration) -> std::io::Result<()> {
         let listener = own.transport.listen("config.nacos", grpc(self.nacos))?;
-        let files = from_fn_with_state(configuration.clone(), exchange::exchange);
+        let files = from_fn_with_state(configuration.clone(), api::export::exchange);
         let http = api::nacos(configuration.clone()).layer(files);
         let http = api::guarded(configuration.clone(), http);
         own.http

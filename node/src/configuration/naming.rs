@@ -11,14 +11,14 @@ use diwan_config::api::{Connection, Naming};
 use diwan_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
 
-use crate::server::registry::LocalRegistry;
-use crate::server::role::Task;
+use crate::registry::LocalRegistry;
+use crate::role::Task;
 
 /// Over gRPC.
-pub(super) struct Registry(pub(super) Arc<LocalRegistry>);
+pub(crate) struct Registry(pub(crate) Arc<LocalRegistry>);
 
 /// Over HTTP.
-pub(super) fn routes(registry: Arc<LocalRegistry>) -> Router {
+pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
     let forward =
         async |State(registry): State<Arc<LocalRegistry>>, request: Request| match registry
             .http

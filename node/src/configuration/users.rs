@@ -8,14 +8,14 @@ use diwan_config::state::Configs;
 use diwan_metrics::Readings;
 
 use super::GROUP;
-use crate::server::ServeError;
-use crate::server::role::{Node, Prepared, RoleConfig, Running, Task};
+use crate::ServeError;
+use crate::role::{Node, Prepared, RoleConfig, Running, Task};
 
 /// Interval of the warning that the log has no leader yet.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits until this node's copy of the log is current, and then enables logins on all ports.
-pub(super) async fn load(node: &Node, configuration: &Configuration) {
+pub(crate) async fn load(node: &Node, configuration: &Configuration) {
     // An outdated copy could lack values, or still have a user who was removed.
     while !configuration.read(WARNING_INTERVAL).await {
         tracing::warn!("configurations wait for a leader of the group `{GROUP}`");
@@ -24,7 +24,7 @@ pub(super) async fn load(node: &Node, configuration: &Configuration) {
 }
 
 /// Returns the role for a node that has `--no-config` and a login. It opens no ports.
-pub(in crate::server) fn users_only() -> Box<dyn RoleConfig> {
+pub(crate) fn users_only() -> Box<dyn RoleConfig> {
     Box::new(UsersOnly)
 }
 

@@ -13,7 +13,7 @@ use diwan_auth::{
 use diwan_scheduler::api::TOKEN;
 
 use super::Config;
-use crate::server::access::{LOCAL_ONLY, reject_foreign_pages};
+use crate::access::{LOCAL_ONLY, reject_foreign_pages};
 
 #[derive(Clone)]
 struct Access {
@@ -24,7 +24,7 @@ struct Access {
 }
 
 /// Protects the job management routes as the settings specify.
-pub(super) fn guard(routes: Router, settings: &Config, users: &Authenticator) -> Router {
+pub(crate) fn guard(routes: Router, settings: &Config, users: &Authenticator) -> Router {
     let access = Access {
         login: Login::shared(users, settings.login),
         token: settings.access_token.as_str().into(),

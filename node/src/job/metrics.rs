@@ -3,7 +3,7 @@
 use diwan_metrics::Readings;
 use diwan_scheduler::api::Jobs;
 
-pub(super) fn read(jobs: &Jobs, readings: &Readings) {
+pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
     let (counts, executors, totals) =
         jobs.look(|all| ([all.job_count(), all.open()], all.executors(), all.totals()));
     let [count, open] = counts.map(|count| count as u64);

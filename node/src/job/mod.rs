@@ -1,7 +1,6 @@
 //! The role of a scheduler of jobs: its port, and the group whose log holds jobs and runs.
 
 mod access;
-mod command;
 mod metrics;
 mod spans;
 
@@ -17,25 +16,23 @@ use diwan_scheduler::state::Scheduler;
 use diwan_service_host::Options;
 use serde::Deserialize;
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
+use super::settings::{ConfigError, role_section};
 use super::{ServeError, io};
 
 /// The group whose log holds jobs and runs.
-pub(super) const GROUP: &str = "job";
+pub(crate) const GROUP: &str = "job";
 /// XXL-JOB's, which Apollo's clients have, too: the path tells them apart.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const PATHS: [&str; 2] = ["/xxl-job-admin/", "/job/v1/"];
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "job",
     title: "a scheduler of jobs",
     off: ("no-job", "Schedule no jobs"),
     keys: Config::KEYS,
     logs: &[GROUP],
     came_later: true,
-    operator: Operator::new::<command::JobArguments>("job"),
     routes: "\
 GET  /job/v1/jobs           scheduled jobs, if this node has them; /{name}; PUT creates or replaces one, DELETE removes it
 POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill

@@ -20,7 +20,7 @@ const MS: u64 = 1_000_000;
 struct OpenRuns(BTreeMap<u64, Arc<Run>>);
 
 /// Learns of runs from what the log tells the scheduler.
-pub(super) fn traced(options: Options<Scheduler>) -> Options<Scheduler> {
+pub(crate) fn traced(options: Options<Scheduler>) -> Options<Scheduler> {
     let Options {
         state,
         mut signals,

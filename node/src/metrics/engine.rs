@@ -1,6 +1,6 @@
 //! Metrics of logs that an engine keeps.
 
-use diwan_external_runtime::LogStatus;
+use diwan_external::LogStatus;
 use diwan_metrics::Readings;
 
 /// A family with one sample for each log: name, help, value.

@@ -11,7 +11,7 @@ use diwan_mq::state::{Name, Totals};
 type Reading = fn(&Lag) -> u64;
 
 /// Sums over all logs.
-pub(super) async fn read(logs: &[Messages], readings: &Readings) {
+pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
     let sum = |of: &dyn Fn(&Messages) -> u64| logs.iter().map(of).sum::<u64>();
     let total = |of: fn(&Totals) -> u64| sum(&|log| of(log.state().lock().totals()));
     let traffic = |kind: usize| sum(&|log| log.traffic()[kind]);

@@ -1,6 +1,5 @@
 //! The role of a message queue: its ports, and the group whose log holds the messages.
 
-mod command;
 mod metrics;
 
 use std::io::ErrorKind;
@@ -20,25 +19,23 @@ use diwan_service_host::Options;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section, within};
 use super::group::{advertised, members, watch_members};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::users;
+use super::settings::{ConfigError, role_section, within};
 use super::{ServeError, io};
 
 /// The groups whose logs hold the messages, the first one all of them unless `mq.logs` says otherwise.
-pub(super) const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
+pub(crate) const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "mq",
     title: "a message queue",
     off: ("no-mq", "Queue no messages"),
     keys: Config::KEYS,
     logs: &GROUPS,
     came_later: true,
-    operator: Operator::new::<command::MqArguments>("mq"),
     routes: "\
 GET  /mq/v1/topics                topics, if this node queues messages; /{topic}; PUT, DELETE; /{topic}/messages; POST sends one
 GET  /mq/v1/groups                groups of consumers; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop

@@ -12,8 +12,8 @@ use diwan_auth::{
 };
 
 use super::Config;
-use crate::server::config::ConfigError;
-use crate::server::security::secret;
+use crate::security::secret;
+use crate::settings::ConfigError;
 
 const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=1_024;
 /// Clients read these routes to find out whether the server is up.
@@ -24,7 +24,7 @@ const LOOKOUT_TOKEN: &str = "x-lookout-token";
 const GRPC_UNAUTHENTICATED: &str = "16";
 
 /// Reads `observe.write_token_file`.
-pub(super) fn write_token(settings: &Config) -> Result<Option<Arc<str>>, ConfigError> {
+pub(crate) fn write_token(settings: &Config) -> Result<Option<Arc<str>>, ConfigError> {
     let (key, Some(path)) = ("observe.write_token_file", &settings.write_token_file) else {
         return Ok(None);
     };
@@ -40,13 +40,13 @@ pub(super) fn write_token(settings: &Config) -> Result<Option<Arc<str>>, ConfigE
 }
 
 #[derive(Clone)]
-pub(super) struct Access {
+pub(crate) struct Access {
     readers: Login,
     write_token: Option<Arc<str>>,
 }
 
 impl Access {
-    pub(super) fn new(settings: &Config, users: &Authenticator) -> Result<Self, ConfigError> {
+    pub(crate) fn new(settings: &Config, users: &Authenticator) -> Result<Self, ConfigError> {
         let write_token = write_token(settings)?;
         if let Some(token) = &write_token {
             // The node sends its own spans to its OTLP port.
@@ -59,7 +59,7 @@ impl Access {
     }
 
     /// Returns a router that needs the login for GET and HEAD, and the token for other methods.
-    pub(super) fn guard(&self, router: Router) -> Router {
+    pub(crate) fn guard(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.clone(), check))
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use diwan_metrics::Readings;
 use diwan_observe::api::{Observe, Protocol};
 
-pub(super) fn read(observe: &Observe, readings: &Readings) {
+pub(crate) fn read(observe: &Observe, readings: &Readings) {
     let (counters, size) = (observe.store().counters(), observe.store().size());
     for (protocol, name) in Protocol::ALL {
         let (requests, malformed) = observe.received().of(protocol);

@@ -1,7 +1,6 @@
 //! The role that keeps traces: ports for those who send spans and those who look at them. It has no log: each node keeps what it is sent.
 
 mod access;
-mod command;
 mod metrics;
 
 use std::collections::{BTreeSet, HashMap};
@@ -21,14 +20,13 @@ use diwan_runtime::NodeHandle;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section, within};
 use super::group::caller;
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
+use super::settings::{ConfigError, role_section, within};
 use super::transport::OWN_TRACES;
 use super::{ServeError, all_logs, io as failed};
-use crate::listener::serve_in;
 use access::Access;
+use diwan_http::server::serve_in;
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
@@ -48,14 +46,13 @@ const ZIPKIN: SocketAddr = local(9411);
 const JAEGER: SocketAddr = local(16686);
 const LOOKOUT: SocketAddr = local(7200);
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "observe",
     title: "a store of traces",
     off: ("no-observe", "Take and show no traces"),
     keys: Config::KEYS,
     logs: &[],
     came_later: true,
-    operator: Operator::new::<command::ObserveArguments>("observe"),
     routes: "\
 GET  /observe/v1/status           traces of all nodes, if this one keeps any: what came, what was dropped and why
 GET  /observe/v1/services         what services did in the last minute: calls, errors, how long they took

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Claims(Map<String, Value>);
+pub(crate) struct Claims(Map<String, Value>);
 
 impl Claims {
     /// Finds a claim by its name, or else by a dotted path such as `realm_access.roles`.
@@ -17,18 +17,18 @@ impl Claims {
         })
     }
 
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.get(name)?.as_str().filter(|text| !text.is_empty())
     }
 
     /// Returns the claim `claim`, or else the subject.
-    pub(super) fn name(&self, claim: &str) -> &str {
+    pub(crate) fn name(&self, claim: &str) -> &str {
         let name = self.text(claim).or_else(|| self.text("sub"));
         name.unwrap_or_default()
     }
 
     /// Reads a list of groups or a single one. Returns `None` if the claim is missing.
-    pub(super) fn groups(&self, claim: &str) -> Option<Vec<&str>> {
+    pub(crate) fn groups(&self, claim: &str) -> Option<Vec<&str>> {
         match self.get(claim)? {
             Value::Array(groups) => Some(groups.iter().filter_map(Value::as_str).collect()),
             other => Some(vec![other.as_str()?]),
@@ -36,7 +36,7 @@ impl Claims {
     }
 
     /// Adds the claims of a UserInfo response. Returns false if it describes another user.
-    pub(super) fn add_user_info(&mut self, info: Self) -> bool {
+    pub(crate) fn add_user_info(&mut self, info: Self) -> bool {
         let is_same_user = info.text("sub") == self.text("sub");
         if is_same_user {
             for (name, value) in info.0 {

@@ -21,7 +21,7 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 type BoxError = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug)]
-pub(super) struct Client(pub(super) ClientTls);
+pub(crate) struct Client(pub(crate) ClientTls);
 
 /// The body of an OAuth error response (RFC 6749, 5.2).
 #[derive(Default, Deserialize)]
@@ -30,7 +30,7 @@ struct ErrorBody {
 }
 
 /// Parses an `https://` URL without credentials or a fragment.
-pub(super) fn https_url(text: &str) -> Option<Uri> {
+pub(crate) fn https_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok().filter(|_| !text.contains('#'))?;
     let has_credentials = url.authority()?.as_str().contains('@');
     (url.scheme_str() == Some("https") && !has_credentials).then_some(url)
@@ -38,7 +38,7 @@ pub(super) fn https_url(text: &str) -> Option<Uri> {
 
 impl Client {
     /// Sends a GET request, or a POST request if there is a form. Redirects are not followed.
-    pub(super) async fn json<T: DeserializeOwned>(
+    pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         url: &str,
         authorization: Option<String>,

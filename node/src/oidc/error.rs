@@ -8,7 +8,7 @@ use diwan_metrics::{Counter, Named};
 
 /// A login through the provider failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::server) enum LoginError {
+pub(crate) enum LoginError {
     #[error("this login has expired or was started in another browser; log in again")]
     State,
     #[error("the identity provider rejected the login: {0}")]
@@ -27,14 +27,14 @@ pub(in crate::server) enum LoginError {
 
 impl LoginError {
     /// Reports an OAuth error code, of which only plain characters are kept.
-    pub(super) fn denied(code: &str) -> Self {
+    pub(crate) fn denied(code: &str) -> Self {
         let plain = code
             .chars()
             .filter(|it| it.is_ascii_alphanumeric() || *it == '_');
         Self::Denied(plain.take(64).collect())
     }
 
-    pub(in crate::server) fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::State => StatusCode::BAD_REQUEST,
             Self::Denied(_) | Self::Token(_) | Self::NoRole(_) => StatusCode::FORBIDDEN,
@@ -44,7 +44,7 @@ impl LoginError {
     }
 
     /// Counts and logs the failure, and returns the message for the browser.
-    pub(in crate::server) fn report(&self, remote: SocketAddr) -> String {
+    pub(crate) fn report(&self, remote: SocketAddr) -> String {
         static FAILURES: Named<Counter> = Named::new(
             "diwan_console_oidc_failures",
             "Failed console logins through OpenID Connect",

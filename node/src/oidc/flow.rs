@@ -6,10 +6,10 @@ use diwan_auth::{constant_time_eq, random_token};
 use ring::digest::{SHA256, digest};
 
 /// The prefix keeps other hosts of the same domain from setting the cookie.
-pub(in crate::server) const COOKIE: &str = "__Host-diwan-oidc";
+pub(crate) const COOKIE: &str = "__Host-diwan-oidc";
 const LIFETIME_SECONDS: u64 = 600;
 
-pub(super) struct Flow {
+pub(crate) struct Flow {
     secret: String,
 }
 
@@ -18,41 +18,41 @@ fn hash(text: &str) -> String {
 }
 
 /// `Lax` is needed, because the provider's redirect is a navigation from another site.
-pub(super) fn cookie(value: &str, seconds: u64) -> String {
+pub(crate) fn cookie(value: &str, seconds: u64) -> String {
     format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Lax")
 }
 
 impl Flow {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             secret: random_token(),
         }
     }
 
     /// Returns the flow of a browser's cookie, if `state` belongs to it.
-    pub(super) fn resume(secret: Option<&str>, state: &str) -> Option<Self> {
+    pub(crate) fn resume(secret: Option<&str>, state: &str) -> Option<Self> {
         let secret = secret.filter(|secret| !secret.is_empty())?.to_owned();
         Some(Self { secret }).filter(|flow| constant_time_eq(flow.state(), state))
     }
 
-    pub(super) fn cookie(&self) -> String {
+    pub(crate) fn cookie(&self) -> String {
         cookie(&self.secret, LIFETIME_SECONDS)
     }
 
-    pub(super) fn state(&self) -> String {
+    pub(crate) fn state(&self) -> String {
         hash(&format!("state:{}", self.secret))
     }
 
-    pub(super) fn nonce(&self) -> String {
+    pub(crate) fn nonce(&self) -> String {
         hash(&format!("nonce:{}", self.secret))
     }
 
-    pub(super) fn code_verifier(&self) -> String {
+    pub(crate) fn code_verifier(&self) -> String {
         hash(&format!("verifier:{}", self.secret))
     }
 
     /// Uses the method `S256` of RFC 7636.
-    pub(super) fn code_challenge(&self) -> String {
+    pub(crate) fn code_challenge(&self) -> String {
         hash(&self.code_verifier())
     }
 }

@@ -18,14 +18,14 @@ use super::claims::Claims;
 const LEEWAY_SECONDS: u64 = 60;
 
 /// The values that a token must contain.
-pub(super) struct Expected<'a> {
-    pub(super) issuer: &'a str,
-    pub(super) client_id: &'a str,
-    pub(super) nonce: &'a str,
+pub(crate) struct Expected<'a> {
+    pub(crate) issuer: &'a str,
+    pub(crate) client_id: &'a str,
+    pub(crate) nonce: &'a str,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum TokenError {
+pub(crate) enum TokenError {
     #[error("no key of the provider verifies its signature")]
     UnknownKey,
     #[error("its claim {0} is wrong")]
@@ -36,12 +36,12 @@ pub(super) enum TokenError {
 
 /// A provider's JWKS. Keys are decoded one at a time, so that one of an unknown type is skipped.
 #[derive(Debug, Deserialize)]
-pub(super) struct KeySet {
+pub(crate) struct KeySet {
     keys: Vec<Value>,
 }
 
 impl KeySet {
-    pub(super) fn verify(&self, token: &str, expected: &Expected) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(&self, token: &str, expected: &Expected) -> Result<Claims, TokenError> {
         // The call fails only if the provider is already installed.
         let _ = RING.install_default();
         let header = jsonwebtoken::decode_header(token)?;

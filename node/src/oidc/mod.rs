@@ -21,19 +21,19 @@ use diwan_metrics::{Counter, Named};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-pub(super) use self::error::LoginError;
-pub(super) use self::flow::COOKIE as FLOW_COOKIE;
+pub(crate) use self::error::LoginError;
+pub(crate) use self::flow::COOKIE as FLOW_COOKIE;
 use self::flow::Flow;
 use self::provider::Provider;
 use self::settings::Settings;
-use super::config::{ConfigError, ConsoleOidc};
+use super::settings::{ConfigError, ConsoleOidc};
 
 /// The maximum number of logins that wait for the provider at the same time.
 const CONCURRENT_MAX: usize = 32;
 
 /// The node's client of one provider.
 #[derive(Debug)]
-pub(super) struct Oidc {
+pub(crate) struct Oidc {
     settings: Settings,
     provider: Provider,
     permits: Semaphore,
@@ -51,7 +51,7 @@ struct Callback {
 
 impl Oidc {
     /// Returns `None` if the section is empty. The provider is not contacted before the first login.
-    pub(super) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
         let Some(settings) = Settings::read(section)? else {
             return Ok(None);
         };
@@ -64,12 +64,12 @@ impl Oidc {
 
     /// Returns the URL that starts a login. It is absolute, because the flow's cookie must be set
     /// for the host that receives the callback.
-    pub(super) fn start_url(&self) -> String {
+    pub(crate) fn start_url(&self) -> String {
         format!("{}/login/oidc", self.settings.public_url)
     }
 
     /// Redirects the browser to the provider.
-    pub(super) async fn start(&self) -> Result<Response, LoginError> {
+    pub(crate) async fn start(&self) -> Result<Response, LoginError> {
         let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
         let flow = Flow::new();
         let url = self.provider.authorization_url(&self.settings, &flow);
@@ -82,7 +82,7 @@ impl Oidc {
     }
 
     /// Handles the callback and returns a session token. `secret` is the value of [`FLOW_COOKIE`].
-    pub(super) async fn finish(
+    pub(crate) async fn finish(
         &self,
         uri: &Uri,
         secret: Option<&str>,
@@ -118,7 +118,7 @@ impl Oidc {
     }
 
     /// Returns the `Set-Cookie` value that ends a flow.
-    pub(super) fn expired_cookie() -> String {
+    pub(crate) fn expired_cookie() -> String {
         flow::cookie("", 0)
     }
 }

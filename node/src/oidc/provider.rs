@@ -20,7 +20,7 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 #[derive(Debug)]
-pub(super) struct Provider {
+pub(crate) struct Provider {
     client: Client,
     cache: Mutex<Option<Arc<Discovered>>>,
 }
@@ -61,7 +61,7 @@ fn form(fields: &[(&str, &str)]) -> String {
 }
 
 impl Provider {
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
             client: Client(settings.trust.clone()),
             cache: Mutex::default(),
@@ -101,7 +101,7 @@ impl Provider {
         Ok(discovered)
     }
 
-    pub(super) async fn authorization_url(
+    pub(crate) async fn authorization_url(
         &self,
         settings: &Settings,
         flow: &Flow,
@@ -123,7 +123,7 @@ impl Provider {
     }
 
     /// Exchanges an authorization code for the verified claims of its user.
-    pub(super) async fn redeem(
+    pub(crate) async fn redeem(
         &self,
         settings: &Settings,
         flow: &Flow,

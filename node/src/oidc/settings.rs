@@ -7,8 +7,8 @@ use diwan_auth::Role;
 use diwan_net::ClientTls;
 
 use super::client::https_url;
-use crate::server::config::{ConfigError, ConsoleOidc};
-use crate::server::security::secret;
+use crate::security::secret;
+use crate::settings::{ConfigError, ConsoleOidc};
 
 const SECRET_BYTES_MAX: u64 = 4_096;
 
@@ -22,16 +22,16 @@ impl fmt::Debug for ClientSecret {
 
 /// A validated [`ConsoleOidc`].
 #[derive(Debug)]
-pub(super) struct Settings {
-    pub(super) issuer: String,
-    pub(super) client_id: String,
+pub(crate) struct Settings {
+    pub(crate) issuer: String,
+    pub(crate) client_id: String,
     client_secret: Option<ClientSecret>,
     /// The console's origin, without a trailing slash.
-    pub(super) public_url: String,
-    pub(super) trust: ClientTls,
-    pub(super) scope: String,
-    pub(super) name_claim: String,
-    pub(super) groups_claim: String,
+    pub(crate) public_url: String,
+    pub(crate) trust: ClientTls,
+    pub(crate) scope: String,
+    pub(crate) name_claim: String,
+    pub(crate) groups_claim: String,
     /// The groups of each role, the highest role first.
     roles: [(Role, Vec<String>); 3],
 }
@@ -57,7 +57,7 @@ fn read_secret(path: &Path) -> Result<ClientSecret, ConfigError> {
 }
 
 impl Settings {
-    pub(super) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn read(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
         if section.issuer.is_none() && section.client_id.is_none() && section.public_url.is_none() {
             return Ok(None);
         }
@@ -101,16 +101,16 @@ impl Settings {
         }))
     }
 
-    pub(super) fn client_secret(&self) -> Option<&str> {
+    pub(crate) fn client_secret(&self) -> Option<&str> {
         self.client_secret.as_ref().map(|secret| &*secret.0)
     }
 
-    pub(super) fn redirect_url(&self) -> String {
+    pub(crate) fn redirect_url(&self) -> String {
         format!("{}/login/oidc/callback", self.public_url)
     }
 
     /// Returns the highest role that one of `groups` has.
-    pub(super) fn role_of(&self, groups: &[&str]) -> Option<Role> {
+    pub(crate) fn role_of(&self, groups: &[&str]) -> Option<Role> {
         let has_any = |listed: &[String]| listed.iter().any(|group| groups.contains(&&**group));
         let found = self.roles.iter().find(|(_, listed)| has_any(listed));
         found.map(|(role, _)| *role)
@@ -119,8 +119,8 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use crate::server::config::{ServerArguments, Settings};
-    use crate::server::environment;
+    use crate::environment;
+    use crate::settings::{Overrides, Settings};
 
     const VALID: &str = "[console.oidc]\nissuer = 'https://id.test'\nclient_id = 'diwan'\n\
         public_url = 'https://diwan.test'\nadmin_groups = ['ops']\nca_file = '/no/such'";
@@ -136,7 +136,7 @@ mod tests {
             ("", "", "console.oidc.ca_file: /no/such"),
         ] {
             let text = VALID.replacen(from, to, 1);
-            let error = Settings::from(&ServerArguments::default(), &text).err();
+            let error = Settings::from(&Overrides::default(), &text).err();
             let error = error.unwrap().0;
             assert!(error.contains(message), "{error}");
         }

@@ -3,7 +3,7 @@
 use diwan_metrics::Readings;
 use diwan_quota::api::Quota;
 
-pub(super) fn read(quota: &Quota, readings: &Readings) {
+pub(crate) fn read(quota: &Quota, readings: &Readings) {
     let totals = quota.totals();
     let clients = quota
         .clients()

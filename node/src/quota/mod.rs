@@ -1,6 +1,5 @@
 //! The role of a token server: its ports, and the group whose log holds the rules.
 
-mod command;
 mod metrics;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,10 +22,9 @@ use tokio::sync::watch;
 
 use super::ServeError;
 use super::access::reject_foreign_pages;
-use super::command::Operator;
-use super::config::{ConfigError, role_section};
 use super::group::{advertised, caller, members, watch_members};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
+use super::settings::{ConfigError, role_section};
 
 /// The group whose log holds the rules.
 const GROUP: &str = "quota";
@@ -38,14 +36,13 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
 const COMMANDS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "quota",
     title: "a token server",
     off: ("no-quota", "Share no limits among Sentinel's clients"),
     keys: Config::KEYS,
     logs: &[GROUP],
     came_later: true,
-    operator: Operator::new::<command::QuotaArguments>("quota"),
     routes: "\
 GET  /quota/v1/status             limits that applications share, if this node has them; also applications, guarded
 GET  /quota/v1/rules              all rules; /{namespace}; PUT replaces an application's, POST /{namespace}/rollback

@@ -3,7 +3,7 @@
 use diwan_metrics::Readings;
 use diwan_registry::api::Status;
 
-pub(super) fn read(status: &Status, readings: &Readings) {
+pub(crate) fn read(status: &Status, readings: &Readings) {
     let counts = &status.counts;
     let figures = [
         (

@@ -1,6 +1,5 @@
 //! The registry's role: its ports, and the group of its settings.
 
-mod command;
 mod metrics;
 
 use std::net::SocketAddr;
@@ -21,24 +20,22 @@ use diwan_service_host::Signals;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section, within};
 use super::group::{advertised, barrier, caller, members, proposer, until_member, watch_members};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::access_keys;
+use super::settings::{ConfigError, role_section, within};
 use super::{ServeError, io};
 
 /// The group whose log holds the settings. Its members are the registry's nodes.
 const GROUP: &str = "registry";
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "registry",
     title: "a registry",
     off: ("no-registry", "Be no service registry"),
     keys: Registry::KEYS,
     logs: &[GROUP],
     came_later: false,
-    operator: Operator::new::<command::RegistryArguments>("registry"),
     routes: "\
 GET  /registry/v1/nodes           the service registry, if this node is one; also services, instances, subscribers,
                                   push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
@@ -90,11 +87,11 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
 
 /// This node's registry, for its other roles.
 #[derive(Default)]
-pub(super) struct LocalRegistry {
+pub(crate) struct LocalRegistry {
     /// The registry's Bolt address. It is not set if the role is off.
-    pub(super) address: OnceLock<SocketAddr>,
+    pub(crate) address: OnceLock<SocketAddr>,
     /// Once it runs.
-    pub(super) http: OnceLock<Http>,
+    pub(crate) http: OnceLock<Http>,
 }
 
 impl RoleConfig for Config {
@@ -146,7 +143,7 @@ impl Config {
         let barrier = barrier(node.clone(), GROUP);
         let host = settings.start(signals, propose, barrier);
         // Nothing is to be pushed that an operator has stopped.
-        if !host.read(SETTINGS_PATIENCE).await {
+        if !host.read(SETTINGS_TIMEOUT).await {
             tracing::warn!(
                 "the registry begins without its settings: nobody leads the group `{GROUP}`"
             );
@@ -251,7 +248,7 @@ impl Running for Http {
 }
 
 /// A registry that begins looks so long for its settings: a node without a majority has to serve, too.
-const SETTINGS_PATIENCE: Duration = Duration::from_secs(3);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node that says nothing for so long is asked again.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

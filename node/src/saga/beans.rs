@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tower::ServiceExt as _;
 
-use crate::server::registry::LocalRegistry;
+use crate::registry::LocalRegistry;
 
 /// Services that are looked through, and the bytes of their list.
 const SERVICES_MAX: usize = 100_000;
@@ -19,25 +19,25 @@ const LISTED_MAX: usize = 20;
 
 /// What is known of names.
 #[derive(Clone)]
-pub(super) struct Beans {
+pub(crate) struct Beans {
     /// As the configuration has it.
-    pub(super) table: Arc<BTreeMap<String, String>>,
-    pub(super) registry: Arc<LocalRegistry>,
+    pub(crate) table: Arc<BTreeMap<String, String>>,
+    pub(crate) registry: Arc<LocalRegistry>,
 }
 
 impl Beans {
     /// What the configuration says, `interface:version` or the same at an address.
-    pub(super) fn configured(&self, name: &str) -> Option<&str> {
+    pub(crate) fn configured(&self, name: &str) -> Option<&str> {
         self.table.get(name).map(String::as_str)
     }
 
     /// Whether a name can be nothing but a bean's.
-    pub(super) fn is_bean(name: &str) -> bool {
+    pub(crate) fn is_bean(name: &str) -> bool {
         !name.is_empty() && !name.contains(['.', ':', '/'])
     }
 
     /// The one service whose interface ends in a bean's name.
-    pub(super) async fn find(&self, name: &str) -> Result<String, String> {
+    pub(crate) async fn find(&self, name: &str) -> Result<String, String> {
         let say = "say which service it is: saga.services, or `\"Extensions\": {\"services\": ..}` of the machine";
         let services = self.services().await;
         let services = services.map_err(|why| format!("bean `{name}`: {why}; {say}"))?;

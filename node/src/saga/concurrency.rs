@@ -15,7 +15,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_
 const ANSWERS: usize = 8;
 
 /// The places for calls to one service.
-pub(super) struct ConcurrencyLimit {
+pub(crate) struct ConcurrencyLimit {
     free: Semaphore,
     width: Mutex<Width>,
 }
@@ -50,7 +50,7 @@ impl Default for ConcurrencyLimit {
 
 impl ConcurrencyLimit {
     /// Calls once there is a place, and again as long as the service has too much to do. None if it never came to that `until` then.
-    pub(super) async fn call<T, E, F>(
+    pub(crate) async fn call<T, E, F>(
         &self,
         until: Instant,
         attempt: impl Fn() -> F,
@@ -79,7 +79,7 @@ impl ConcurrencyLimit {
     }
 
     /// How many calls the service is given at once, and for how many it had no room.
-    pub(super) fn counts(&self) -> (usize, u64) {
+    pub(crate) fn counts(&self) -> (usize, u64) {
         let width = self.width();
         (width.places, width.refused)
     }

@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use super::beans::Beans;
 use super::concurrency::ConcurrencyLimit;
-use crate::json::{from_value, from_value_as_before};
-use crate::method::{Failure, Found, Sought};
-use crate::types::Types;
+use diwan_generic::{CallError, MethodCall, SignatureCache};
+use diwan_java::Types;
+use diwan_java::{from_value, from_value_as_before};
 
 /// A participant that does not answer within this is asked again, if its state's `Retry` says so, or by recovery.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,7 +29,7 @@ const WAITED: &str = "too many calls waited before it";
 
 /// The services that sagas call. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Participants {
+pub(crate) struct Participants {
     /// The Bolt address of this node's registry, in which participants are looked up.
     registry: Option<SocketAddr>,
     /// Its client, from the first participant on: a node's own registry begins after its sagas.
@@ -50,11 +50,11 @@ struct Participant {
     interface: String,
     consumer: Consumer,
     limit: ConcurrencyLimit,
-    found: Found,
+    found: SignatureCache,
 }
 
 impl Participants {
-    pub(super) fn new(
+    pub(crate) fn new(
         registry: Option<SocketAddr>,
         beans: Beans,
         types: Types,
@@ -156,7 +156,7 @@ impl Participants {
         };
         let participant = Arc::new(Participant {
             interface: interface.to_owned(),
-            found: Found::default(),
+            found: SignatureCache::default(),
             consumer: consumer.map_err(|error| error.to_string())?,
             limit: ConcurrencyLimit::default(),
         });
@@ -165,12 +165,12 @@ impl Participants {
     }
 
     /// All members of the logs know Java's values from now on.
-    pub(super) fn know_java(&self) {
+    pub(crate) fn know_java(&self) {
         self.knows_java.store(true, Relaxed);
     }
 
     /// Each service, how many calls it is given at once, and for how many it had no room.
-    pub(super) fn rooms(&self) -> Vec<(String, (usize, u64))> {
+    pub(crate) fn rooms(&self) -> Vec<(String, (usize, u64))> {
         let services = self.services.lock();
         let services = services.unwrap_or_else(PoisonError::into_inner);
         let rooms = services.iter();
@@ -219,7 +219,7 @@ async fn invoke(
     // The engine has to hear of it before it gives the call up.
     let until = Instant::now() + Duration::from_millis(call.left_ms / 10 * 9);
     let (consumer, method) = (&participant.consumer, &*call.service.method);
-    let sought = Sought {
+    let sought = MethodCall {
         interface: &participant.interface,
         method,
         arguments: &call.args,
@@ -255,8 +255,8 @@ async fn invoke(
     };
     let answer = match sought.call(&participant.found, attempt).await {
         Ok(value) => Ok(value),
-        Err(Failure::Argument(why)) => return Err(not_called(why)),
-        Err(Failure::NoMethod(error, first, others)) => {
+        Err(CallError::Argument(why)) => return Err(not_called(why)),
+        Err(CallError::NoMethod(error, first, others)) => {
             let others = match others {
                 0 => String::new(),
                 others => format!(" and in {others} other ways"),
@@ -265,7 +265,7 @@ async fn invoke(
                 "{error}; sought as {first}{others}: say the types in `ParameterTypes`"
             )));
         }
-        Err(Failure::Call(error)) => match *error {
+        Err(CallError::Call(error)) => match *error {
             RpcError::Failed { message, .. } if message == WAITED => {
                 return Err(not_called(message));
             }

@@ -6,7 +6,7 @@ use diwan_saga::host::Counts;
 /// A participant: its service, how many calls it is given at once, and for how many it had no room.
 type Participant = (String, (usize, u64));
 
-pub(super) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) {
+pub(crate) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) {
     let figures = [
         (
             "living",

@@ -1,7 +1,6 @@
 //! The role of a host of sagas: its port, the groups whose logs hold them, and the way to participants.
 
 mod beans;
-mod command;
 mod concurrency;
 mod invoke;
 mod metrics;
@@ -24,15 +23,14 @@ use diwan_saga::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section, within};
-use super::current::{Groups, current};
 use super::group::{opened, proposer};
+use super::read_barrier::{Groups, current};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::users;
+use super::settings::{ConfigError, role_section, within};
 use super::{ServeError, io};
-use crate::types::Types;
 use beans::Beans;
+use diwan_java::Types;
 use invoke::Participants;
 
 /// While nobody leads the first log it is asked again after this.
@@ -44,14 +42,13 @@ const GROUPS: [&str; 16] = [
     "saga-9", "saga-10", "saga-11", "saga-12", "saga-13", "saga-14", "saga-15",
 ];
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "saga",
     title: "a host of sagas",
     off: ("no-saga", "Run no sagas"),
     keys: Saga::KEYS,
     logs: &GROUPS,
     came_later: false,
-    operator: Operator::new::<command::SagaArguments>("saga"),
     routes: "\
 GET  /saga/v1/machines            sagas, if this node runs them: their machines; POST loads one
 GET  /saga/v1/sagas               those that run; POST starts one; /{id}
@@ -117,7 +114,11 @@ impl RoleConfig for Config {
     }
 
     fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        let types = self.table.types_file.as_deref().map(Types::read);
+        let types = self
+            .table
+            .types_file
+            .as_deref()
+            .map(diwan_generic::read_types);
         let types = types.transpose();
         let types = types.map_err(|why| io("saga.types_file")(std::io::Error::other(why)))?;
         let bounds = engine::Config {

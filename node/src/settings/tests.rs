@@ -1,10 +1,10 @@
 use super::*;
 
 fn read(text: &str) -> Result<Settings, String> {
-    let arguments = ServerArguments {
+    let arguments = Overrides {
         node: Some(PeerId::new("127.0.0.1", 8701)),
         data: Some("d".into()),
-        ..ServerArguments::default()
+        ..Overrides::default()
     };
     Settings::from(&arguments, text).map_err(|error| error.to_string())
 }
@@ -94,15 +94,15 @@ fn values_that_make_no_sense_are_refused() {
 fn a_node_that_is_told_nothing_is_the_one_of_its_directory() {
     let root = tempfile::tempdir().unwrap();
     let named = |data: &Path| {
-        let arguments = ServerArguments {
+        let arguments = Overrides {
             data: Some(data.to_owned()),
-            ..ServerArguments::default()
+            ..Overrides::default()
         };
         let settings = Settings::from(&arguments, "");
         settings.map(|settings| settings.node.to_string())
     };
     assert_eq!(named(root.path()).unwrap(), "127.0.0.1:8701");
-    let own = Settings::from(&ServerArguments::default(), "").unwrap();
+    let own = Settings::from(&Overrides::default(), "").unwrap();
     assert_eq!(own.node.to_string(), "127.0.0.1:8701");
     std::fs::write(root.path().join("node"), "diwan 1\n10.0.0.1:9\n").unwrap();
     assert_eq!(named(root.path()).unwrap(), "10.0.0.1:9");

@@ -1,11 +1,11 @@
 //! Every port of a node, with the protection that its protocol and its stock clients support.
 
 /// The loopback port to which a node sends its own spans. It has no setting.
-pub(in crate::server) const OWN_TRACES: &str = "observe.own_traces";
+pub(crate) const OWN_TRACES: &str = "observe.own_traces";
 
 /// The TLS support of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TlsSupport {
+pub(crate) enum TlsSupport {
     /// The port has no TLS, because its clients have none.
     None,
     /// The port offers TLS, but must also accept plaintext because its stock clients have no TLS.
@@ -18,30 +18,30 @@ pub(super) enum TlsSupport {
 
 /// The fixed properties of a port.
 #[derive(Debug)]
-pub(super) struct PortKind {
+pub(crate) struct PortKind {
     /// The setting that contains the port's address.
-    pub(super) key: &'static str,
-    pub(super) tls: TlsSupport,
+    pub(crate) key: &'static str,
+    pub(crate) tls: TlsSupport,
     /// The settings that turn authentication on. Each inner list needs one setting that is set.
     /// The outer list is empty if some of the port's requests never need a credential.
-    pub(super) authentication: &'static [&'static [&'static str]],
+    pub(crate) authentication: &'static [&'static [&'static str]],
 }
 
 impl PortKind {
     /// Returns the table that contains the port's setting.
-    pub(super) fn table(&self) -> &'static str {
+    pub(crate) fn table(&self) -> &'static str {
         self.key.split_once('.').map_or("", |(table, _)| table)
     }
 
     /// Returns the setting for the port's own allow list, which overrides `security.allow`.
-    pub(super) fn own_allow_key(&self) -> Option<&'static str> {
+    pub(crate) fn own_allow_key(&self) -> Option<&'static str> {
         let keys = ["registry.allow", "tx.allow", "quota.allow", "probe.allow"];
         keys.into_iter()
             .find(|key| key.strip_suffix(".allow") == Some(self.table()))
     }
 
     /// Returns true if the `[security]` table applies to the port.
-    pub(super) fn is_for_clients(&self) -> bool {
+    pub(crate) fn is_for_clients(&self) -> bool {
         self.tls != TlsSupport::Separate && self.key != "admin" && self.key != OWN_TRACES
     }
 }
@@ -62,7 +62,7 @@ const MQ_KEYS: &[&str] = &["mq.login", "mq.users_file"];
 const WRITE_TOKEN: &[&str] = &["observe.write_token_file"];
 
 #[rustfmt::skip]
-pub(super) static PORTS: [PortKind; 25] = {
+pub(crate) static PORTS: [PortKind; 25] = {
     use TlsSupport::{Full, None, Offered, Separate};
     [
         port("node",                  Separate, &[&["cluster.token_file"]]),
@@ -97,8 +97,8 @@ pub(super) static PORTS: [PortKind; 25] = {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::config::{Settings, keys};
-    use crate::server::ports::of_roles;
+    use crate::ports::of_roles;
+    use crate::settings::{Settings, keys};
 
     #[test]
     fn every_port_of_a_role_is_listed() {

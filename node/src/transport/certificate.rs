@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use diwan_metrics::{Gauge, Named};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 
-use crate::server::certificate::{end_of, renew};
-use crate::server::config::{ClientSecurity, ConfigError};
+use crate::certificate::{end_of, renew};
+use crate::settings::{ClientSecurity, ConfigError};
 
 static EXPIRY: Named<Gauge> = Named::new(
     "diwan_security_certificate_end_seconds",
@@ -23,7 +23,7 @@ struct Files {
 
 /// The TLS configurations of the client ports. Clones share them, so a reload affects every port.
 #[derive(Clone, Debug)]
-pub(super) struct Certificate {
+pub(crate) struct Certificate {
     files: Files,
     /// For the ports that follow `security.client_ca`.
     verifying: ServerTls,
@@ -33,7 +33,7 @@ pub(super) struct Certificate {
 
 impl Certificate {
     /// Loads the files named in the `[security]` table. Returns `None` if it has no certificate.
-    pub(super) fn load(table: &ClientSecurity) -> Result<Option<Self>, ConfigError> {
+    pub(crate) fn load(table: &ClientSecurity) -> Result<Option<Self>, ConfigError> {
         let needs = |key: &str, missing: &str| {
             Err(ConfigError(format!(
                 "security.{key} requires security.{missing}"
@@ -90,7 +90,7 @@ impl Certificate {
     }
 
     /// Returns the TLS configuration of a port, and whether it requires a client certificate.
-    pub(super) fn for_port(&self, verifies_clients: bool) -> (ServerTls, bool) {
+    pub(crate) fn for_port(&self, verifies_clients: bool) -> (ServerTls, bool) {
         if verifies_clients {
             let is_required = self.files.client_auth == ClientAuth::Required;
             (self.verifying.clone(), is_required)
@@ -100,7 +100,7 @@ impl Certificate {
     }
 
     /// Reloads the files whenever they change. Runs until the process exits.
-    pub(super) async fn reload_on_change(self) {
+    pub(crate) async fn reload_on_change(self) {
         let files = self.files.clone();
         let paths = [files.chain, files.key].into_iter().chain(files.client_ca);
         let reload = || {

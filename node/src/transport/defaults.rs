@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use toml::Table;
 
-use crate::server::config::ClientSecurity;
+use crate::settings::ClientSecurity;
 
 /// The defaults of strict mode: table, key and value.
 const STRICT: [(&str, &str, bool); 7] = [
@@ -18,10 +18,7 @@ const STRICT: [(&str, &str, bool); 7] = [
 ];
 
 /// Adds these defaults to `file` where it does not set the key. Returns the added keys.
-pub(in crate::server) fn add_defaults(
-    file: &mut Table,
-    security: &ClientSecurity,
-) -> BTreeSet<String> {
+pub(crate) fn add_defaults(file: &mut Table, security: &ClientSecurity) -> BTreeSet<String> {
     let mut defaults = Vec::new();
     if security.strict {
         defaults.extend(STRICT);

@@ -12,7 +12,7 @@ use super::port::Port;
 /// The verdict on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Status {
+pub enum Status {
     /// Only processes on the node's host can connect.
     Loopback,
     /// The port is authenticated and accepts only TLS.
@@ -27,7 +27,7 @@ pub(crate) enum Status {
 
 impl Status {
     /// Returns true if the operator should change the port's settings.
-    pub(crate) fn is_exposed(self) -> bool {
+    pub fn is_exposed(self) -> bool {
         matches!(self, Self::Unencrypted | Self::Open)
     }
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Status {
 /// The use of TLS on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Tls {
+pub enum Tls {
     /// The port does not use the operator's certificate.
     Off,
     /// The port accepts TLS and plaintext.
@@ -58,28 +58,28 @@ pub(crate) enum Tls {
 
 /// The response of `GET /security/v1/ports`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Report {
-    pub(crate) strict: bool,
-    pub(crate) ports: Vec<PortReport>,
+pub struct Report {
+    pub strict: bool,
+    pub ports: Vec<PortReport>,
 }
 
 /// The protection of one listening socket.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PortReport {
+pub struct PortReport {
     /// The setting that contains the address.
-    pub(crate) key: String,
-    pub(crate) address: SocketAddr,
+    pub key: String,
+    pub address: SocketAddr,
     /// The settings that make clients authenticate. It is empty if some requests need no credential.
-    pub(crate) authentication: Vec<String>,
-    pub(crate) tls: Tls,
-    pub(crate) allow: Vec<String>,
-    pub(crate) status: Status,
+    pub authentication: Vec<String>,
+    pub tls: Tls,
+    pub allow: Vec<String>,
+    pub status: Status,
     /// The change that protects an exposed port.
-    pub(crate) fix: Option<String>,
+    pub fix: Option<String>,
 }
 
 /// Assesses `port` as bound to `address`.
-pub(super) fn assess(port: &Port, address: SocketAddr) -> PortReport {
+pub(crate) fn assess(port: &Port, address: SocketAddr) -> PortReport {
     let is_authenticated = !port.authentication.is_empty();
     let status = if address.ip().to_canonical().is_loopback() {
         Status::Loopback

@@ -21,23 +21,23 @@ use diwan_net::{Listener, PortPolicy};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
-pub(super) use catalog::OWN_TRACES;
-pub(super) use defaults::add_defaults;
-pub(crate) use exposure::{PortReport, Report, Tls};
+pub(crate) use catalog::OWN_TRACES;
+pub(crate) use defaults::add_defaults;
+pub use exposure::{PortReport, Report, Tls};
 
 use super::admin::Admin;
-use super::config::{ClientSecurity, ConfigError, tables};
+use super::settings::{ClientSecurity, ConfigError, tables};
 use catalog::{PORTS, TlsSupport};
 use certificate::Certificate;
 use exposure::{Status, assess};
 use port::{Port, setting};
 
 /// The addresses that the command line can override.
-pub(super) struct NodePorts<'a> {
-    pub(super) node: &'a PeerId,
-    pub(super) listen: Option<SocketAddr>,
-    pub(super) admin: SocketAddr,
-    pub(super) probe: Option<SocketAddr>,
+pub(crate) struct NodePorts<'a> {
+    pub(crate) node: &'a PeerId,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) admin: SocketAddr,
+    pub(crate) probe: Option<SocketAddr>,
 }
 
 /// The transport policies of all ports of a node. It is cheap to clone.
@@ -55,7 +55,7 @@ impl Transport {
     ///
     /// # Errors
     /// The settings are invalid, or strict mode finds an open port.
-    pub(super) fn new(
+    pub(crate) fn new(
         security: &ClientSecurity,
         file: &Table,
         own: &NodePorts,
@@ -86,7 +86,7 @@ impl Transport {
     }
 
     /// Logs the warnings of strict mode, and starts watching the certificate files.
-    pub(super) fn start(&self) {
+    pub(crate) fn start(&self) {
         for port in &*self.warnings {
             let fix = port.fix.as_deref().unwrap_or_default();
             tracing::warn!(key = port.key, address = %port.address, "the port is not encrypted: {fix}");
@@ -103,22 +103,22 @@ impl Transport {
     }
 
     /// Returns the policy of the port whose address is in the setting `key`.
-    pub(super) fn policy(&self, key: &str) -> PortPolicy {
+    pub(crate) fn policy(&self, key: &str) -> PortPolicy {
         self.port(key).policy.clone()
     }
 
     /// Listens on `address` with the policy of the setting `key`.
-    pub(super) fn listen(&self, key: &str, address: SocketAddr) -> io::Result<Listener> {
+    pub(crate) fn listen(&self, key: &str, address: SocketAddr) -> io::Result<Listener> {
         Listener::bind(address, self.policy(key))
     }
 
     /// Returns true if the port of the setting `key` rejects plaintext.
-    pub(super) fn requires_tls(&self, key: &str) -> bool {
+    pub(crate) fn requires_tls(&self, key: &str) -> bool {
         self.port(key).tls == Tls::Required
     }
 
     /// Adds the connection counters of the ports that have TLS or an allow list.
-    pub(super) fn read_metrics(&self, readings: &Readings) {
+    pub(crate) fn read_metrics(&self, readings: &Readings) {
         for port in self.ports.iter().filter(|port| port.kind.is_for_clients()) {
             let counters = port.policy.counters();
             let add = |name, help, label, counter: &AtomicU64| {
@@ -157,7 +157,7 @@ impl Transport {
 }
 
 /// Handles `GET /security/v1/ports`.
-pub(super) async fn ports(State(admin): State<Admin>) -> Json<Report> {
+pub(crate) async fn ports(State(admin): State<Admin>) -> Json<Report> {
     let bound = admin.transport.ports.iter().flat_map(|port| {
         let mut addresses = port.policy.addresses();
         addresses.sort();

@@ -9,25 +9,25 @@ use toml::{Table, Value};
 use super::catalog::{PortKind, TlsSupport};
 use super::certificate::Certificate;
 use super::exposure::Tls;
-use crate::server::config::{ClientSecurity, ConfigError};
+use crate::settings::{ClientSecurity, ConfigError};
 
 /// A port with its configured protection.
 #[derive(Debug)]
-pub(super) struct Port {
-    pub(super) kind: &'static PortKind,
-    pub(super) policy: PortPolicy,
-    pub(super) allow: AllowList,
-    pub(super) tls: Tls,
-    pub(super) is_tls_only_exempt: bool,
-    pub(super) requires_client_certificate: bool,
+pub(crate) struct Port {
+    pub(crate) kind: &'static PortKind,
+    pub(crate) policy: PortPolicy,
+    pub(crate) allow: AllowList,
+    pub(crate) tls: Tls,
+    pub(crate) is_tls_only_exempt: bool,
+    pub(crate) requires_client_certificate: bool,
     /// The settings that make every client authenticate. It is empty if there are none.
-    pub(super) authentication: Vec<&'static str>,
+    pub(crate) authentication: Vec<&'static str>,
     /// The settings that are still needed for that.
-    pub(super) missing_authentication: Vec<&'static str>,
+    pub(crate) missing_authentication: Vec<&'static str>,
 }
 
 impl Port {
-    pub(super) fn new(
+    pub(crate) fn new(
         kind: &'static PortKind,
         security: &ClientSecurity,
         certificate: Option<&Certificate>,
@@ -92,7 +92,7 @@ impl Port {
     }
 
     /// Returns true if one socket can serve both ports.
-    pub(super) fn has_same_transport(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_transport(&self, other: &Self) -> bool {
         self.allow == other.allow
             && self.tls == other.tls
             && self.requires_client_certificate == other.requires_client_certificate
@@ -117,7 +117,7 @@ fn allow_list(kind: &PortKind, file: &Table) -> Result<(&'static str, AllowList)
 }
 
 /// Returns the value of `table.key` in the file.
-pub(super) fn setting<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
+pub(crate) fn setting<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
     let (table, key) = key.split_once('.')?;
     file.get(table)?.get(key)
 }

@@ -4,7 +4,7 @@ use diwan_metrics::Readings;
 use diwan_seata::GlobalStatus;
 use diwan_tx::api::Status;
 
-pub(super) fn read(status: &Status, readings: &Readings) {
+pub(crate) fn read(status: &Status, readings: &Readings) {
     let figures = [
         (
             "connections",

@@ -1,6 +1,5 @@
 //! The role of a coordinator of distributed transactions: its port, and the group whose log holds the transactions.
 
-mod command;
 mod metrics;
 
 use std::net::SocketAddr;
@@ -24,27 +23,25 @@ use diwan_tx::state::{self, Coordinator, Shared, Signal};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
 
-use super::command::Operator;
-use super::config::{ConfigError, role_section};
-use super::current::{Groups, current};
 use super::group::{advertised, caller, members, opened, watch_members};
+use super::read_barrier::{Groups, current};
 use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
 use super::security::users;
+use super::settings::{ConfigError, role_section};
 use super::{ServeError, io};
 
 /// The group whose log holds the transactions. Its members are the coordinator's nodes.
-pub(super) const GROUP: &str = "tx";
+pub(crate) const GROUP: &str = "tx";
 /// Another node may wait for its branches' first answers before it answers: longer than those may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) const ROLE: Role = Role {
+pub(crate) const ROLE: Role = Role {
     name: "tx",
     title: "a coordinator of transactions",
     off: ("no-tx", "Coordinate no distributed transactions"),
     keys: Tx::KEYS,
     logs: &[GROUP],
     came_later: false,
-    operator: Operator::new::<command::TxArguments>("tx"),
     routes: "\
 GET  /tx/v1/transactions          distributed transactions, if this node coordinates them; ?stuck=true, status=, contains=; /{xid}; locks
 POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
@@ -138,7 +135,7 @@ impl Config {
                 all,
                 call: caller(node.clone(), TX_CLASS, CALL_TIMEOUT),
             }),
-            decision_patience: api::DECISION_PATIENCE,
+            decision_timeout: api::DECISION_TIMEOUT,
         })
         .map_err(io(format!(
             "coordinator at {listen} (tx.listen; --no-tx if this node is not to be one)"

@@ -26,8 +26,8 @@ mod xa;
 pub use backend::PoolCounts;
 pub use cluster::{StartError, StartOptions};
 pub use config::{
-    DataSource, Group, InTransaction, LoadBalancer, Problem, ServerKey, Settings, TransactionKind,
-    User, load,
+    DataSource, Diagnostic, Group, InTransaction, LoadBalancer, ServerKey, Settings,
+    TransactionKind, User, load,
 };
 /// What whoever keeps shared logs is asked, and answers.
 pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};

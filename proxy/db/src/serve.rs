@@ -184,8 +184,8 @@ impl Proxy {
 
     /// Ends clients between two commands and outside of a transaction, and waits for the others, for so long at most; how many are left.
     /// Transactions over several databases cannot be committed from then on.
-    pub async fn drain(&self, patience: Duration) -> u64 {
-        let until = Instant::now() + patience;
+    pub async fn drain(&self, timeout: Duration) -> u64 {
+        let until = Instant::now() + timeout;
         self.ending.send_replace(true);
         while self.totals().open > 0 && Instant::now() < until {
             for cluster in self.former().into_iter().chain(self.cluster()) {

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::login::{
-    Arrival, Line, LoginError, Side, admit, change_user, enter, enter_again, greet, greeted,
+    Arrival, Connection, LoginError, Side, admit, change_user, enter, enter_again, greet, greeted,
     own_greeting,
 };
 use crate::quiet::{Traffic, has_transaction};
@@ -22,8 +22,8 @@ const LEFT_OUT: u32 = Capabilities::COMPRESS | Capabilities::TLS | Capabilities:
 
 /// A client, and the connection that it has to the database.
 pub(crate) struct Single {
-    client: Line,
-    server: Line,
+    client: Connection,
+    server: Connection,
     /// The server's.
     greeting: Greeting,
 }
@@ -108,7 +108,7 @@ impl Single {
             all(bytes)
         };
         match (self.client, self.server) {
-            (Line::Plain(client), Line::Plain(server)) => {
+            (Connection::Plain(client), Connection::Plain(server)) => {
                 let (mut client_half, mut to_client) = client.into_split();
                 let (mut server_half, mut to_server) = server.into_split();
                 loop {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use crate::Proxy;
 use crate::backend::{Backend, BackendError, PoolCounts};
 use crate::cluster::Cluster;
-use crate::xa::{Branch, End, Fate, Server as _, end};
+use crate::xa::{Branch, End, Resolution, Server as _, end};
 
 /// A data source as the proxy sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,9 +69,9 @@ pub enum ResolveError {
     Database(String),
 }
 
-fn name_of(branch: &Branch, own: Option<Fate>) -> String {
+fn name_of(branch: &Branch, own: Option<Resolution>) -> String {
     match own {
-        None | Some(Fate::Unknown) => format!("{:016x}-{}", branch.log, branch.id),
+        None | Some(Resolution::Unknown) => format!("{:016x}-{}", branch.log, branch.id),
         Some(_) => branch.id.to_string(),
     }
 }
@@ -172,7 +172,7 @@ impl Proxy {
                         id,
                         state: match fate {
                             None if logs.is_of_neighbour(&branch) => "elsewhere",
-                            None | Some(Fate::Unknown) => "foreign",
+                            None | Some(Resolution::Unknown) => "foreign",
                             Some(_) => "ending",
                         },
                         databases: vec![name],
@@ -207,11 +207,13 @@ impl Proxy {
                     None if logs.is_of_neighbour(&branch) => {
                         return own("a proxy that shares its logs ends it");
                     }
-                    Some(Fate::Live) => return own("its session ends it; KILL ends the session"),
-                    Some(Fate::Commit) if !commits => {
+                    Some(Resolution::Live) => {
+                        return own("its session ends it; KILL ends the session");
+                    }
+                    Some(Resolution::Commit) if !commits => {
                         return own("it was promised to be committed");
                     }
-                    Some(Fate::Rollback) if commits => {
+                    Some(Resolution::Rollback) if commits => {
                         return own(
                             "nobody has decided to commit it, and a part of it may never have been prepared",
                         );

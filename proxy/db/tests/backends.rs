@@ -10,7 +10,7 @@ use diwan_mysql::{Capabilities, Greeting, write_packet};
 
 use crate::support::{Client, Running, Server, servers};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A proxy in front of a shared server and one of a test's own, with an account of 100 on each.
 fn bank(name: &str, own: &Server, change: impl Fn(String) -> String) -> Running {
@@ -152,7 +152,7 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
     root.ok("SET GLOBAL read_only = OFF");
     let began = Instant::now();
     while client.text(BALANCES) != "90, 110" {
-        assert!(began.elapsed() < PATIENCE, "it is not committed");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "it is not committed");
         thread::sleep(Duration::from_millis(20));
     }
 
@@ -193,7 +193,7 @@ fn a_server_that_is_started_again_is_used_again() {
     // Without a new session, and at once.
     let began = Instant::now();
     while client.query(BALANCES).is_err() {
-        assert!(began.elapsed() < PATIENCE, "it is not used again");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "it is not used again");
     }
     transfer(&mut client);
     client.ok("COMMIT");

@@ -21,7 +21,7 @@ const ACCOUNTS: u64 = 30;
 const CLIENTS: u64 = 4;
 const KILLS: usize = 12;
 const CUTS: usize = 40;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Says that this program is to be a proxy: its configuration.
 const BE_A_PROXY: &str = "DIWAN_TEST_PROXY";
 
@@ -106,7 +106,7 @@ impl Movers {
         let begun = self.next.load(Relaxed);
         let began = Instant::now();
         while self.next.load(Relaxed) < begun + transfers {
-            assert!(began.elapsed() < PATIENCE, "no client moves money");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "no client moves money");
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -132,7 +132,7 @@ impl Movers {
             all.any(|server| server.client("").text("XA RECOVER").contains("diwan-"))
         };
         while is_open() {
-            assert!(began.elapsed() < PATIENCE, "a branch stays open");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "a branch stays open");
             thread::sleep(Duration::from_millis(50));
         }
         let address = *self.address.lock().unwrap();
@@ -247,7 +247,7 @@ fn money_survives_kills_between_prepare_and_commit() {
             word: word.into(),
             cuts: kill % 2 == 0,
         });
-        heard.recv_timeout(PATIENCE).unwrap();
+        heard.recv_timeout(WAIT_TIMEOUT).unwrap();
         proxy.kill().unwrap();
         proxy.wait().unwrap();
         relay.mend();
@@ -322,7 +322,7 @@ fn money_survives_lost_lines_at_any_word() {
             word: word.into(),
             cuts: true,
         });
-        heard.recv_timeout(PATIENCE).unwrap();
+        heard.recv_timeout(WAIT_TIMEOUT).unwrap();
         thread::sleep(Duration::from_millis(draw(&mut random, 100)));
         relay.mend();
     }

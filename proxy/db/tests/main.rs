@@ -1,6 +1,6 @@
 //! All integration tests of this crate are one program: it links once. Those that need MariaDB are ignored by default;
 //! `./test interop db` runs them.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod backends;
 mod bad_input;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Client, Relay, Running, Server, Watch, servers};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A proxy whose databases are behind relays, with three accounts of 100.
 fn bank(name: &str) -> (Running, Vec<Relay>, Client) {
@@ -29,7 +29,7 @@ fn balances(name: &str) -> Vec<String> {
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

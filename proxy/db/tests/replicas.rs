@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Running, Server};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs MariaDB"]
@@ -20,7 +20,10 @@ fn replicas_answer_reads_and_nothing_else() {
     primary.client("").ok("CREATE DATABASE split");
     let began = Instant::now();
     while on_replica.text("SHOW DATABASES LIKE 'split'").is_empty() {
-        assert!(began.elapsed() < PATIENCE, "the replica does not follow");
+        assert!(
+            began.elapsed() < WAIT_TIMEOUT,
+            "the replica does not follow"
+        );
     }
 
     let change = |text: String| {
@@ -48,7 +51,7 @@ fn replicas_answer_reads_and_nothing_else() {
         .unwrap_or_default()
         != "1"
     {
-        assert!(began.elapsed() < PATIENCE, "the row does not arrive");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the row does not arrive");
     }
     assert_eq!(client.text("SELECT @@port FROM item"), there);
     assert_eq!(client.text("SELECT @@port FROM item FOR UPDATE"), here);
@@ -82,7 +85,7 @@ fn replicas_answer_reads_and_nothing_else() {
             .unwrap_or_default()
             != wanted
         {
-            assert!(began.elapsed() < PATIENCE, "{wanted} does not answer");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{wanted} does not answer");
             std::thread::sleep(Duration::from_millis(50));
         }
     };

@@ -358,10 +358,10 @@ fn a_proxy_that_ends_waits_for_queries_and_transactions() {
             .contains("GET_LOCK('drain', 61)")
         {}
         let proxy = running.proxy.clone();
-        let patience = std::time::Duration::from_secs(60);
+        let timeout = std::time::Duration::from_secs(60);
         let drained = running
             .runtime
-            .spawn(async move { proxy.drain(patience).await });
+            .spawn(async move { proxy.drain(timeout).await });
         assert!(idle.is_ended());
         drop(keeper);
         assert_eq!(busy.next().unwrap().text(), "1");

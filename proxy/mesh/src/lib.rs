@@ -32,6 +32,6 @@ mod upgrade;
 mod why;
 mod worker;
 
-pub use config::Problem;
+pub use config::Diagnostic;
 pub use mesh::{Applications, LogLevel, Mesh, check};
-pub use why::{Question, why};
+pub use why::{RouteQuery, why};

@@ -19,20 +19,20 @@ pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
         })
     };
     match &listener.mode {
-        Mode::Tcp { .. } => vec![port(Speaks::Anything)],
+        Mode::Tcp { .. } => vec![port(ListenerProtocol::Anything)],
         Mode::Requests { accepts, .. } => {
             let calls = accepts
                 .calls
                 .iter()
-                .map(|&codec| port(Speaks::Calls(codec)));
-            let http = accepts.http.map(|http| port(Speaks::Http(http)));
+                .map(|&codec| port(ListenerProtocol::Calls(codec)));
+            let http = accepts.http.map(|http| port(ListenerProtocol::Http(http)));
             calls.chain(http).collect()
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Speaks {
+enum ListenerProtocol {
     Calls(&'static dyn Codec),
     Http(Http),
     Anything,
@@ -40,12 +40,12 @@ enum Speaks {
 
 /// One protocol of a listener, and its part on each worker.
 struct Port {
-    speaks: Speaks,
+    speaks: ListenerProtocol,
     listener: Arc<Listener>,
 }
 
 struct PortWorker {
-    speaks: Speaks,
+    speaks: ListenerProtocol,
     listener: Arc<Listener>,
     worker: Rc<Worker>,
 }
@@ -53,9 +53,9 @@ struct PortWorker {
 impl Protocol for Port {
     fn recognize(&self, first: &[u8]) -> Recognition {
         match self.speaks {
-            Speaks::Calls(codec) => codec.recognize(first),
-            Speaks::Anything => Recognition::Yes,
-            Speaks::Http(_) => match first {
+            ListenerProtocol::Calls(codec) => codec.recognize(first),
+            ListenerProtocol::Anything => Recognition::Yes,
+            ListenerProtocol::Http(_) => match first {
                 // HTTP/2 begins with PRI, and other words with P are methods.
                 b"P" | b"PR" => Recognition::More,
                 [b'A'..=b'Z', ..] => Recognition::Yes,
@@ -66,9 +66,9 @@ impl Protocol for Port {
 
     fn takes_all(&self) -> bool {
         match self.speaks {
-            Speaks::Calls(_) => false,
-            Speaks::Http(http) => http != Http::Any,
-            Speaks::Anything => true,
+            ListenerProtocol::Calls(_) => false,
+            ListenerProtocol::Http(http) => http != Http::Any,
+            ListenerProtocol::Anything => true,
         }
     }
 
@@ -92,13 +92,13 @@ impl ProtocolWorker for PortWorker {
             .cloned();
         let listener = newest.unwrap_or_else(|| self.listener.clone());
         match self.speaks {
-            Speaks::Calls(codec) => {
+            ListenerProtocol::Calls(codec) => {
                 Box::new(Downstream::new(connection, codec, &worker, &listener))
             }
-            Speaks::Http(http) => Box::new(HandOver::new(move |socket| {
+            ListenerProtocol::Http(http) => Box::new(HandOver::new(move |socket| {
                 http::serve(worker, listener, http, socket)
             })),
-            Speaks::Anything => Box::new(HandOver::new(move |socket| {
+            ListenerProtocol::Anything => Box::new(HandOver::new(move |socket| {
                 tcp::serve(worker, listener, socket)
             })),
         }

@@ -17,7 +17,7 @@ use diwan_rpc::registry::RegistryClient;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::admin::{self, Pages};
-use crate::config::{Listener, Mode, Problem, Snapshot, load};
+use crate::config::{Diagnostic, Listener, Mode, Snapshot, load};
 use crate::filter::Process;
 use crate::listen::protocols;
 use crate::rpc::Callers;
@@ -96,7 +96,7 @@ struct OpenPages {
 ///
 /// # Errors
 /// With everything that is wrong, if nothing runs with it.
-pub fn check(file: &str) -> Result<Vec<Problem>, Vec<Problem>> {
+pub fn check(file: &str) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
     load(file, None).map(|(_, problems)| problems)
 }
 
@@ -105,7 +105,7 @@ impl Mesh {
     ///
     /// # Errors
     /// With everything that is wrong, if nothing runs with it.
-    pub fn start(file: &str) -> Result<(Self, Vec<Problem>), Vec<Problem>> {
+    pub fn start(file: &str) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
         let (snapshot, problems) = load(file, None)?;
         let snapshot = Arc::new(snapshot);
         let fail = |error: io::Error| vec![problem(file, error.to_string())];
@@ -159,7 +159,7 @@ impl Mesh {
     ///
     /// # Errors
     /// With everything that is wrong; nothing has changed then.
-    pub fn reload(&self) -> Result<Vec<Problem>, Vec<Problem>> {
+    pub fn reload(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         self.inner.reload()
     }
 
@@ -247,7 +247,7 @@ impl Inner {
             .map(|port| port.server.stats().clone())
     }
 
-    pub(crate) fn reload(self: &Arc<Self>) -> Result<Vec<Problem>, Vec<Problem>> {
+    pub(crate) fn reload(self: &Arc<Self>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         let before = self.snapshot();
         let (snapshot, problems) = load(&self.file, Some(&before))?;
         self.take_over(Arc::new(snapshot))?;
@@ -256,7 +256,7 @@ impl Inner {
     }
 
     /// Opens the ports that are new, and only when all are open shows the workers another configuration.
-    fn take_over(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Problem>> {
+    fn take_over(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
         let mut state = self.lock();
         let mut opened = Vec::new();
         for (name, listener) in &snapshot.listeners {
@@ -648,8 +648,8 @@ fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
     admin.into_iter().chain(prometheus).collect()
 }
 
-fn problem(file: &str, text: String) -> Problem {
-    Problem {
+fn problem(file: &str, text: String) -> Diagnostic {
+    Diagnostic {
         file: file.to_owned(),
         line: 1,
         path: String::new(),

@@ -103,7 +103,7 @@ const BUCKETS: usize = 42 * 4;
 
 /// Counters and durations of one thing, in a shard for each worker.
 #[derive(Debug)]
-pub(crate) struct Sheet {
+pub(crate) struct ShardedMetrics {
     shards: Box<[Shard]>,
 }
 
@@ -119,7 +119,7 @@ struct Shard {
     buckets: [AtomicU32; BUCKETS],
 }
 
-impl Sheet {
+impl ShardedMetrics {
     pub(crate) fn new(workers: usize) -> Arc<Self> {
         let shard = |_| Shard {
             counters: [const { AtomicU64::new(0) }; COUNTERS_MAX],
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn percentiles_are_right_to_an_eighth() {
-        let sheet = Sheet::new(2);
+        let sheet = ShardedMetrics::new(2);
         for micros in 1..=1000 {
             sheet.took(micros as usize % 2, Duration::from_micros(micros));
         }
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn what_goes_up_and_down_is_right_over_all_workers() {
-        let sheet = Sheet::new(2);
+        let sheet = ShardedMetrics::new(2);
         sheet.add(0, Upstream::RequestActive, 3);
         sheet.sub(1, Upstream::RequestActive);
         assert_eq!(sheet.sum(Upstream::RequestActive), 2);

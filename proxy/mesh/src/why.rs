@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-use crate::Problem;
+use crate::Diagnostic;
 use crate::config::{Http, Listener, Mode, load};
 use crate::request::Request;
 use crate::route::{Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target};
 
 /// A request that somebody wonders about.
 #[derive(Clone, Debug, Default)]
-pub struct Question {
+pub struct RouteQuery {
     /// As `downstream_protocol` names it: dubbo, bolt, Http1.
     pub protocol: String,
     /// The service, or a path with or without a host in front.
@@ -22,7 +22,7 @@ pub struct Question {
     pub headers: Vec<(String, String)>,
 }
 
-impl Question {
+impl RouteQuery {
     fn is_http(&self) -> bool {
         self.protocol.to_ascii_lowercase().starts_with("http")
     }
@@ -44,7 +44,7 @@ impl Question {
     }
 }
 
-impl Request for Question {
+impl Request for RouteQuery {
     fn authority(&self) -> Option<&str> {
         let (host, _) = self.target.split_once('/')?;
         Some(host).filter(|host| self.is_http() && !host.is_empty())
@@ -90,7 +90,7 @@ impl Request for Question {
 ///
 /// # Errors
 /// With everything that is wrong with the configuration, if it does not run.
-pub fn why(file: &str, question: &Question) -> Result<String, Vec<Problem>> {
+pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
     let (snapshot, _) = load(file, None)?;
     let mut text = String::new();
     for listener in snapshot.listeners.values() {
@@ -112,7 +112,7 @@ pub fn why(file: &str, question: &Question) -> Result<String, Vec<Problem>> {
     Ok(text)
 }
 
-fn explain(text: &mut String, router: &Router, question: &Question) {
+fn explain(text: &mut String, router: &Router, question: &RouteQuery) {
     let Some(host) = router.host(question.authority()) else {
         let authority = question.authority().unwrap_or("a request without a host");
         let _ = writeln!(
@@ -138,7 +138,7 @@ fn explain(text: &mut String, router: &Router, question: &Question) {
     text.push_str("  no route takes it: 404\n");
 }
 
-fn reason(mismatch: &Mismatch<'_>, question: &Question) -> String {
+fn reason(mismatch: &Mismatch<'_>, question: &RouteQuery) -> String {
     match mismatch {
         Mismatch::Empty => "it has no condition".to_owned(),
         Mismatch::Path(_) if question.path().is_none() => {

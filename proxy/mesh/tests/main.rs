@@ -1,5 +1,5 @@
 //! All integration tests of this crate are one program: it links once. Whole configurations are played by `interop/check-mesh`.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod administration;
 mod bad_input;

@@ -337,8 +337,8 @@ async fn outlived(route: &str) -> (Proxy, Peer, oneshot::Sender<()>) {
     let mut proxy = proxy(&[addr], "", route);
     let file = with_upgrade(&proxy);
     let text = std::fs::read_to_string(&file).unwrap();
-    let patience = r#""graceful_timeout": "100ms", "processor""#;
-    std::fs::write(&file, text.replace(r#""processor""#, patience)).unwrap();
+    let wait_max = r#""graceful_timeout": "100ms", "processor""#;
+    std::fs::write(&file, text.replace(r#""processor""#, wait_max)).unwrap();
     proxy.restart().await;
     let mut caller = Peer::connect(proxy.addr).await;
     caller.send(&request(1, b"slow")).await;

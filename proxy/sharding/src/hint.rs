@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::Refusal;
+use crate::Rejection;
 use crate::key::Key;
 use crate::lexer::Lexed;
 
@@ -27,7 +27,7 @@ pub(crate) struct Hint<'a> {
 impl<'a> Hint<'a> {
     /// # Errors
     /// A key is not known, or names no data source.
-    pub(crate) fn read(lexed: &Lexed<'_>, sources: &'a [Arc<str>]) -> Result<Self, Refusal> {
+    pub(crate) fn read(lexed: &Lexed<'_>, sources: &'a [Arc<str>]) -> Result<Self, Rejection> {
         let mut hint = Self {
             sources,
             ..Self::default()
@@ -48,9 +48,9 @@ impl<'a> Hint<'a> {
         Ok(hint)
     }
 
-    fn take(&mut self, key: &str, value: &str) -> Result<(), Refusal> {
+    fn take(&mut self, key: &str, value: &str) -> Result<(), Rejection> {
         let is_true = value.eq_ignore_ascii_case("true");
-        let refuse = |what: String| Err(Refusal::syntax(format!("SHARDINGSPHERE_HINT: {what}")));
+        let refuse = |what: String| Err(Rejection::syntax(format!("SHARDINGSPHERE_HINT: {what}")));
         let (table, name) = match key.rsplit_once('.') {
             Some((table, name)) => (Some(table.to_lowercase()), name),
             None => (None, key),

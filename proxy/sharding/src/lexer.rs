@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::{Context, Refusal};
+use crate::{Context, Rejection};
 
 /// What one statement may have: each takes 12 bytes.
 const TOKENS_MAX: usize = 8 << 20;
@@ -80,7 +80,7 @@ struct Lexer<'a> {
 
 impl<'a> Lexed<'a> {
     /// Reads the first statement; what is after its `;` is not looked at.
-    pub(crate) fn read(sql: &'a [u8], context: &Context) -> Result<Self, Refusal> {
+    pub(crate) fn read(sql: &'a [u8], context: &Context) -> Result<Self, Rejection> {
         let mut lexer = Lexer {
             sql,
             at: 0,
@@ -98,7 +98,7 @@ impl<'a> Lexed<'a> {
             },
         };
         if u32::try_from(sql.len()).is_err() {
-            return Err(Refusal::syntax("the statement is longer than 4 GiB"));
+            return Err(Rejection::syntax("the statement is longer than 4 GiB"));
         }
         lexer.run()?;
         Ok(lexer.lexed)
@@ -192,7 +192,7 @@ impl<'a> Lexed<'a> {
     }
 
     /// A refusal that shows what stands at a token.
-    pub(crate) fn syntax(&self, at: usize) -> Refusal {
+    pub(crate) fn syntax(&self, at: usize) -> Rejection {
         let start = self.bytes(at, at).start;
         let near = String::from_utf8_lossy(&self.sql[start..self.end.max(start)]);
         let near: String = near.chars().take(80).collect();
@@ -202,7 +202,7 @@ impl<'a> Lexed<'a> {
             .count()
             + 1;
         let text = "You have an error in your SQL syntax, or it is not understood here";
-        Refusal::syntax(format!("{text}, near '{near}' at line {line}"))
+        Rejection::syntax(format!("{text}, near '{near}' at line {line}"))
     }
 }
 
@@ -215,17 +215,17 @@ impl Lexer<'_> {
         self.sql.get(self.at + ahead).copied().unwrap_or_default()
     }
 
-    fn open(&self, what: &str, start: usize) -> Refusal {
-        Refusal::syntax(format!("{what} that begins at byte {start} has no end"))
+    fn open(&self, what: &str, start: usize) -> Rejection {
+        Rejection::syntax(format!("{what} that begins at byte {start} has no end"))
     }
 
-    fn push(&mut self, kind: Kind, start: usize) -> Result<(), Refusal> {
+    fn push(&mut self, kind: Kind, start: usize) -> Result<(), Rejection> {
         let tokens = &mut self.lexed.tokens;
         if kind == Kind::Parameter {
             self.lexed.parameters.push(tokens.len());
         }
         if tokens.len() >= TOKENS_MAX {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 format!("the statement has more than {TOKENS_MAX} words"),
                 "Split it",
             ));
@@ -238,7 +238,7 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    fn run(&mut self) -> Result<(), Refusal> {
+    fn run(&mut self) -> Result<(), Rejection> {
         while self.at < self.sql.len() {
             let start = self.at;
             let byte = self.peek(0);
@@ -300,7 +300,7 @@ impl Lexer<'_> {
         })
     }
 
-    fn comment(&mut self) -> Result<bool, Refusal> {
+    fn comment(&mut self) -> Result<bool, Rejection> {
         let rest = &self.sql[self.at..];
         let is_dashes = rest.starts_with(b"--")
             && rest
@@ -349,7 +349,7 @@ impl Lexer<'_> {
         Ok(true)
     }
 
-    fn quoted(&mut self, quote: u8, may_escape: bool, kind: Kind) -> Result<Kind, Refusal> {
+    fn quoted(&mut self, quote: u8, may_escape: bool, kind: Kind) -> Result<Kind, Rejection> {
         let start = self.at;
         self.at += 1;
         while self.at < self.sql.len() {
@@ -375,7 +375,7 @@ impl Lexer<'_> {
         self.at += if is_lead { 2 } else { 1 };
     }
 
-    fn word(&mut self) -> Result<Kind, Refusal> {
+    fn word(&mut self) -> Result<Kind, Rejection> {
         let start = self.at;
         while is_name(self.peek(0)) {
             self.character();
@@ -396,7 +396,7 @@ impl Lexer<'_> {
     }
 
     /// A number, or a name that begins with digits.
-    fn number(&mut self) -> Result<Kind, Refusal> {
+    fn number(&mut self) -> Result<Kind, Rejection> {
         let start = self.at;
         let after_point = self
             .lexed
@@ -442,7 +442,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn variable(&mut self) -> Result<Kind, Refusal> {
+    fn variable(&mut self) -> Result<Kind, Rejection> {
         self.at += 1;
         let kind = match self.peek(0) {
             b'@' => {
@@ -466,7 +466,7 @@ impl Lexer<'_> {
 /// The statements of a text that may hold several (CLIENT_MULTI_STATEMENTS), without their `;`. Empty ones are left out.
 /// # Errors
 /// A quote or a comment has no end.
-pub fn statements<'a>(sql: &'a [u8], context: &Context) -> Result<Vec<&'a [u8]>, Refusal> {
+pub fn statements<'a>(sql: &'a [u8], context: &Context) -> Result<Vec<&'a [u8]>, Rejection> {
     let mut found = Vec::new();
     let mut rest = sql;
     loop {

@@ -2,7 +2,7 @@
 //!
 //! Pure code: [`Rules`] are read from a configuration, a [`Planner`] turns each statement into a [`Plan`], and a [`Merger`] turns the
 //! rows of its parts into the rows of one answer. Sockets, transactions and sessions are the caller's. What is not proven to equal the
-//! answer of one database is a [`Refusal`].
+//! answer of one database is a [`Rejection`].
 
 mod algorithm;
 #[cfg(test)]
@@ -26,9 +26,9 @@ mod syntax;
 pub use lexer::statements;
 pub use merge::{Column, Format, Merger, RowMerge, Step};
 pub use plan::{
-    Access, Action, Argument, Assignment, Command, Context, Merge, Part, Plan, Prepared, Refusal,
+    Access, Action, Argument, Assignment, Command, Context, Merge, Part, Plan, Prepared, Rejection,
     Target, Value,
 };
 pub use planner::{Keys, Planner, Worker};
-pub use rules::{Options, Problem, Rules};
+pub use rules::{Diagnostic, Options, Rules};
 pub use schema::{SCHEMA_QUERY, Schema};

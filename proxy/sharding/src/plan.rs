@@ -200,7 +200,7 @@ pub struct Prepared {
 
 /// A statement that is not run. It says what would make it possible.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct Refusal {
+pub struct Rejection {
     /// MySQL's number of the error.
     pub number: u16,
     /// The SQL state.
@@ -211,7 +211,7 @@ pub struct Refusal {
     pub remedy: String,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)?;
         match self.remedy.is_empty() {
@@ -221,7 +221,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// The statement has a meaning, but its answer would not be that of one database: 1235 42000 (ER_NOT_SUPPORTED_YET).
     pub fn unsupported(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::new(1235, b"42000", reason, remedy)

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::lexer::Lexed;
-use crate::names::{MemberKind, Names, Place};
+use crate::names::{MemberKind, Names, TableLocation};
 use crate::{Argument, Value};
 
 /// Bytes of the statement and what stands there instead.
@@ -64,7 +64,7 @@ pub(crate) fn table_edits(names: &Names<'_, '_>) -> Vec<Edit> {
             None => name.start,
         };
         match place {
-            Place::Sharded(_) => {
+            TableLocation::Sharded(_) => {
                 let quote = lexed.sql[name.start];
                 let quote = matches!(quote, b'`' | b'"').then_some(quote);
                 Some(Edit {

@@ -5,7 +5,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::Refusal;
+use crate::Rejection;
 use crate::algorithm::{Algorithm, Naming};
 use crate::constant::{Constants, Literal, Reach, reach, written};
 use crate::hint::Hint;
@@ -151,7 +151,7 @@ impl Route<'_, '_> {
     }
 
     /// The node of a row that is written.
-    pub(crate) fn node(&self, value: &dyn Fn(&str) -> Option<Literal>) -> Result<usize, Refusal> {
+    pub(crate) fn node(&self, value: &dyn Fn(&str) -> Option<Literal>) -> Result<usize, Rejection> {
         let table = self.table;
         if table.nodes.len() == 1 {
             return Ok(0);
@@ -187,9 +187,9 @@ impl Route<'_, '_> {
         targets: &[Arc<str>],
         value: &dyn Fn(&str) -> Option<Literal>,
         is_source: bool,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, Rejection> {
         let table = &self.table.name;
-        let refuse = |reason: String, remedy: &str| Err(Refusal::unsupported(reason, remedy));
+        let refuse = |reason: String, remedy: &str| Err(Rejection::unsupported(reason, remedy));
         let (keys, algorithm): (Vec<(&str, Key)>, _) = match strategy {
             Strategy::None => {
                 return refuse(

@@ -26,7 +26,7 @@ pub struct Client {
 
 /// What a server answers.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Answer {
+pub struct QueryResult {
     pub affected: u64,
     pub columns: Vec<Column>,
     pub rows: Vec<Vec<u8>>,
@@ -88,20 +88,20 @@ impl Client {
         }
     }
 
-    fn answer(&mut self) -> Result<Answer, Error> {
+    fn answer(&mut self) -> Result<QueryResult, Error> {
         let first = self.packet();
         match first[0] {
             0xff => Err(error(&first)),
-            0 => Ok(Answer {
+            0 => Ok(QueryResult {
                 affected: u64::from(first[1]),
-                ..Answer::default()
+                ..QueryResult::default()
             }),
             _ => {
                 let columns = self.until_eof()?;
                 let columns = columns
                     .iter()
                     .map(|column| Column::read(column, false).unwrap());
-                Ok(Answer {
+                Ok(QueryResult {
                     affected: 0,
                     columns: columns.collect(),
                     rows: self.until_eof()?,
@@ -116,7 +116,7 @@ impl Client {
         sql: &[u8],
         parameters: &[Value],
         format: Format,
-    ) -> Result<Answer, Error> {
+    ) -> Result<QueryResult, Error> {
         self.tell(sql, parameters, format);
         self.hear(format)
     }
@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// The next answer.
-    pub fn hear(&mut self, format: Format) -> Result<Answer, Error> {
+    pub fn hear(&mut self, format: Format) -> Result<QueryResult, Error> {
         if format == Format::Text {
             return self.answer();
         }

@@ -1,5 +1,5 @@
 //! The crate as a proxy uses it.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod client;
 mod mariadb;

@@ -7,11 +7,11 @@ use std::thread;
 
 use diwan_document::{Node, Value as Json, parse};
 use diwan_sharding::{
-    Action, Column, Context, Format, Merge, Merger, Options, Part, Planner, Refusal, Rules,
+    Action, Column, Context, Format, Merge, Merger, Options, Part, Planner, Rejection, Rules,
     SCHEMA_QUERY, Schema, Step, Value,
 };
 
-use crate::client::{Answer, Client, Error};
+use crate::client::{Client, Error, QueryResult};
 use crate::random::Random;
 
 const MERGE_BYTES_MAX: usize = 64 << 20;
@@ -25,7 +25,7 @@ struct Shards {
 
 #[derive(Debug)]
 enum Failure {
-    Refused(Refusal),
+    Refused(Rejection),
     Server(Error),
 }
 
@@ -105,7 +105,7 @@ impl Shards {
         parts: &[Part],
         parameters: &[Value],
         format: Format,
-    ) -> Result<Vec<Answer>, Failure> {
+    ) -> Result<Vec<QueryResult>, Failure> {
         for part in parts {
             let arguments = part.parameters.iter().map(|argument| match argument {
                 diwan_sharding::Argument::Client(at) => parameters[*at].clone(),
@@ -125,7 +125,12 @@ impl Shards {
             .map_err(Failure::Server)
     }
 
-    fn ask(&mut self, sql: &str, parameters: &[Value], format: Format) -> Result<Answer, Failure> {
+    fn ask(
+        &mut self,
+        sql: &str,
+        parameters: &[Value],
+        format: Format,
+    ) -> Result<QueryResult, Failure> {
         let plan = self
             .planner
             .plan(sql.as_bytes(), parameters, &self.context)
@@ -139,9 +144,9 @@ impl Shards {
         }
         match merge {
             Merge::Pass | Merge::Same => Ok(answers.into_iter().next().unwrap()),
-            Merge::Sum => Ok(Answer {
+            Merge::Sum => Ok(QueryResult {
                 affected: answers.iter().map(|answer| answer.affected).sum(),
-                ..Answer::default()
+                ..QueryResult::default()
             }),
             Merge::Rows(merge) => {
                 let columns: Vec<_> = answers
@@ -154,9 +159,9 @@ impl Shards {
                     .into_iter()
                     .map(|answer| answer.rows.into_iter())
                     .collect();
-                let mut answer = Answer {
+                let mut answer = QueryResult {
                     columns: merger.columns().to_vec(),
-                    ..Answer::default()
+                    ..QueryResult::default()
                 };
                 loop {
                     match merger.step().map_err(Failure::Refused)? {
@@ -201,8 +206,13 @@ fn texts(row: &[u8]) -> Vec<Option<String>> {
 }
 
 /// What differs between two answers, or nothing.
-fn difference(plain: &Answer, other: &Answer, is_ordered: bool, format: Format) -> Option<String> {
-    let names = |answer: &Answer| -> Vec<(String, u8, u8)> {
+fn difference(
+    plain: &QueryResult,
+    other: &QueryResult,
+    is_ordered: bool,
+    format: Format,
+) -> Option<String> {
+    let names = |answer: &QueryResult| -> Vec<(String, u8, u8)> {
         let columns = answer.columns.iter();
         let decimals = |it: &Column| if it.collation == 63 { it.decimals } else { 0 };
         columns

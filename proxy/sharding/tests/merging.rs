@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use diwan_sharding::{
-    Action, Column, Context, Format, Merge, Merger, Options, Planner, Refusal, RowMerge, Schema,
+    Action, Column, Context, Format, Merge, Merger, Options, Planner, Rejection, RowMerge, Schema,
     Step,
 };
 use proptest::prelude::*;
@@ -84,7 +84,7 @@ fn run(
     columns: &[Column],
     parts: &[Vec<Vec<u8>>],
     bytes_max: usize,
-) -> Result<(Vec<Vec<u8>>, usize), Refusal> {
+) -> Result<(Vec<Vec<u8>>, usize), Rejection> {
     let mut merger = Merger::new(
         merge,
         &vec![columns.to_vec(); parts.len()],

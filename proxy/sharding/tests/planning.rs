@@ -1,5 +1,5 @@
 use diwan_sharding::{
-    Access, Action, Context, Merge, Options, Plan, Planner, Refusal, Schema, Value,
+    Access, Action, Context, Merge, Options, Plan, Planner, Rejection, Schema, Value,
 };
 
 use crate::{planner, schema};
@@ -78,7 +78,7 @@ fn bank() -> Planner {
     planner(RULES, &["ds_0", "ds_1", "ds_2"], options)
 }
 
-fn plan(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Refusal> {
+fn plan(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Rejection> {
     let context = Context {
         now_ms: 1_800_000_000_000,
         last_insert_id: 77,

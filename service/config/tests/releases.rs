@@ -1,7 +1,8 @@
 //! What commands do, as users of such systems have missed it.
 
 use diwan_config::state::{
-    About, Answer, Audience, Client, Command, Configs, Key, Publish, Refusal, Release, md5_of,
+    About, Audience, Client, Command, CommandResult, Configs, Key, Publish, Rejection, Release,
+    md5_of,
 };
 use diwan_log::{Command as Entry, LogTime, StateMachine};
 use diwan_service_host::{Service, State};
@@ -25,7 +26,7 @@ impl Log {
         }
     }
 
-    fn apply(&mut self, command: Command) -> Answer {
+    fn apply(&mut self, command: Command) -> CommandResult {
         self.index += 1;
         let answer = self.machine.apply(Entry {
             index: self.index,
@@ -37,7 +38,7 @@ impl Log {
         Configs::decode_answers(&answer).remove(0)
     }
 
-    fn publish(&mut self, content: &str, gray: Option<(&str, Audience)>) -> Answer {
+    fn publish(&mut self, content: &str, gray: Option<(&str, Audience)>) -> CommandResult {
         self.apply(Command::Publish(Publish {
             key: key(),
             about: About {
@@ -83,7 +84,7 @@ fn an_old_md5_overwrites_nothing() {
     };
     log.apply(set("one", "two")).unwrap();
     let refused = log.apply(set("one", "three"));
-    assert_eq!(refused, Err(Refusal::Changed(md5_of("two"))));
+    assert_eq!(refused, Err(Rejection::Changed(md5_of("two"))));
     assert_eq!(log.content("10.0.0.1").as_deref(), Some("two"));
 }
 
@@ -102,7 +103,10 @@ fn a_rollback_brings_back_all_that_was_said() {
     assert_eq!((&*release.content, release.number), ("good", 3));
     assert_eq!(release.about.description, "about good");
     let missing = log.apply(rollback(Some(9)));
-    assert!(matches!(missing, Err(Refusal::NotFound(_))), "{missing:?}");
+    assert!(
+        matches!(missing, Err(Rejection::NotFound(_))),
+        "{missing:?}"
+    );
 }
 
 #[test]

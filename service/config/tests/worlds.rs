@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_config::state::{About, Answer, Command, Configs, Key, Publish, md5_of};
+use diwan_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 
@@ -40,7 +40,7 @@ impl Script for Publishers {
         }
     }
 
-    fn answered(&mut self, command: &Command, answer: Answer) {
+    fn answered(&mut self, command: &Command, answer: CommandResult) {
         if let (Command::Publish(publish), Ok(revision)) = (command, answer) {
             let promised = self.promised.entry(publish.key.clone()).or_default();
             *promised = promised.clone().max((revision, md5_of(&publish.content)));

@@ -5,7 +5,7 @@
 //! - A queue is an index into the log: 20 bytes per message. Consumers read from the entries that the log has written anyway.
 //! - What is delivered later, once more, or once its transaction is committed, is the same bytes again: only the index grows.
 //! - The log is deleted only from its start, so long-lived messages are copied forward. A message's
-//!   `Place` is its permanent identity, and a separate map holds the location of its newest copy.
+//!   `Position` is its permanent identity, and a separate map holds the location of its newest copy.
 //! - Every node serves everything. Reading needs what is committed, which each has; what changes something goes to the leader by itself.
 
 pub mod api;

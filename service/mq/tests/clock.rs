@@ -1,6 +1,6 @@
 //! The wall clock is a year ahead for a while, and is then corrected.
 
-use diwan_mq::state::{Answer, Command, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
+use diwan_mq::state::{Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
 
 use crate::compaction::expire;
 use crate::log::{Log, message};
@@ -30,7 +30,7 @@ fn lock(log: &mut Log, client: &str) -> bool {
         queues: vec![("t".into(), 0)],
         ms: 60_000,
     };
-    log.apply(lock) != Answer::Locked(Vec::new())
+    log.apply(lock) != CommandResult::Locked(Vec::new())
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn pop(log: &mut Log) -> Vec<Delivery> {
         attempt: 0,
     };
     match log.apply(Command::Pop(pop)) {
-        Answer::Popped(deliveries) => deliveries,
+        CommandResult::Popped(deliveries) => deliveries,
         other => panic!("{other:?}"),
     }
 }
@@ -179,11 +179,11 @@ fn a_remoting_receipt_holds_a_wall_time_and_survives_a_jump() {
         ms: 9_000,
     };
     let until_ms = log.now_ms + HOUR + 9_000;
-    assert_eq!(log.apply(hide), Answer::Receipt(until_ms));
+    assert_eq!(log.apply(hide), CommandResult::Receipt(until_ms));
     set_clock(&mut log, 4, YEAR);
     log.restore();
     let ack = Command::Ack(vec![receipt(&log, until_ms)]);
-    assert_eq!(log.apply(ack), Answer::Each(vec![Ok(())]));
+    assert_eq!(log.apply(ack), CommandResult::Each(vec![Ok(())]));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Copy-forward, bounded expiry and the restore marker. The test log deletes released entries.
 
 use diwan_mq::state::{
-    Answer, Back, Broker, Command, DeliveryTime, Move, Place, Put, Refusal, Retention, TopicConfig,
+    Back, Broker, Command, CommandResult, DeliveryTime, Move, Position, Put, Rejection, Retention,
+    TopicConfig,
 };
 use diwan_service_host::Service as _;
 
@@ -20,7 +21,7 @@ fn committed(log: &Log, group: &str, queue: u32) -> Option<u64> {
     log.state.lock().group(group)?.progress("t", queue)?.offset
 }
 
-fn dead_letter(place: Place) -> Command {
+fn dead_letter(place: Position) -> Command {
     Command::Back(Back {
         group: "g".into(),
         place,
@@ -52,7 +53,7 @@ fn compact(log: &mut Log) {
         let state = log.state.lock().frozen();
         let pending = state.pending_moves(2);
         if let Some(release) = state.release_command(&pending) {
-            assert_eq!(log.apply(release), Answer::Done);
+            assert_eq!(log.apply(release), CommandResult::Done);
         }
         log.restore();
         if pending.is_empty() {
@@ -79,7 +80,7 @@ pub fn expire(log: &mut Log, keep_ms: u64) -> usize {
         horizon_ms: 72 * HOUR,
         from,
     };
-    while let Answer::Resume(topic, queue) = log.apply(batch(from)) {
+    while let CommandResult::Resume(topic, queue) = log.apply(batch(from)) {
         (from, count) = (Some((topic, queue)), count + 1);
     }
     count
@@ -147,12 +148,15 @@ fn a_send_back_that_races_with_a_release_loses_no_bytes() {
     drop_queue(&mut log, 0);
     request_compaction(&mut log);
     let release = log.state.lock().frozen().release_command(&[]).unwrap();
-    assert_eq!(log.apply(dead_letter(revived)), Answer::Done);
-    assert_eq!(log.apply(release), Answer::Refused(Refusal::StillNeeded));
+    assert_eq!(log.apply(dead_letter(revived)), CommandResult::Done);
+    assert_eq!(
+        log.apply(release),
+        CommandResult::Refused(Rejection::StillNeeded)
+    );
     compact(&mut log);
     assert_eq!(
         log.apply(dead_letter(late)),
-        Answer::Refused(Refusal::OldReceipt)
+        CommandResult::Refused(Rejection::OldReceipt)
     );
     assert_eq!(log.bodies("%DLQ%g", 0), ["revived"]);
 }

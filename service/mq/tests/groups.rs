@@ -1,7 +1,8 @@
 //! Groups and what they have consumed.
 
 use diwan_mq::state::{
-    Answer, Back, Command, Delivery, GroupConfig, Place, Pop, Receipt, Refusal, VERSION, checksum,
+    Back, Command, CommandResult, Delivery, GroupConfig, Pop, Position, Receipt, Rejection,
+    VERSION, checksum,
 };
 
 use crate::log::{Log, message};
@@ -26,7 +27,7 @@ fn pop(count: u32) -> Pop {
 impl Log {
     fn pop(&mut self, pop: Pop) -> Vec<Delivery> {
         match self.apply(Command::Pop(pop)) {
-            Answer::Popped(found) => found,
+            CommandResult::Popped(found) => found,
             other => panic!("{other:?}"),
         }
     }
@@ -40,9 +41,9 @@ impl Log {
             .collect()
     }
 
-    fn ack(&mut self, receipt: Receipt) -> Result<(), Refusal> {
+    fn ack(&mut self, receipt: Receipt) -> Result<(), Rejection> {
         match self.apply(Command::Ack(vec![receipt])) {
-            Answer::Each(outcomes) => outcomes[0].clone(),
+            CommandResult::Each(outcomes) => outcomes[0].clone(),
             other => panic!("{other:?}"),
         }
     }
@@ -75,12 +76,12 @@ fn what_is_not_acknowledged_comes_again_and_is_a_dead_letter_in_the_end() {
     let receipt = log.receipt("g", &found[0]);
     log.restore();
     assert_eq!(log.ack(receipt.clone()), Ok(()));
-    assert_eq!(log.ack(receipt), Err(Refusal::OldReceipt));
+    assert_eq!(log.ack(receipt), Err(Rejection::OldReceipt));
     assert_eq!(log.offset(), Some(1));
     log.wait(HIDDEN_MS);
     assert_eq!(log.popped(9), [("forgotten".to_owned(), 2)]);
     let late = log.receipt("g", &found[1]);
-    assert_eq!(log.ack(late), Err(Refusal::OldReceipt));
+    assert_eq!(log.ack(late), Err(Rejection::OldReceipt));
     log.wait(HIDDEN_MS);
     assert!(log.popped(9).is_empty());
     assert_eq!(log.bodies("%DLQ%g", 0), ["forgotten"]);
@@ -97,17 +98,17 @@ fn a_new_time_to_hide_makes_the_old_receipt_void() {
         receipt: receipt.clone(),
         ms,
     };
-    let Answer::Receipt(number) = log.apply(hide(&receipt, 25_000)) else {
+    let CommandResult::Receipt(number) = log.apply(hide(&receipt, 25_000)) else {
         panic!("refused");
     };
     assert_eq!(
         log.apply(hide(&receipt, 1)),
-        Answer::Refused(Refusal::OldReceipt)
+        CommandResult::Refused(Rejection::OldReceipt)
     );
     log.wait(24_999);
     assert!(log.popped(1).is_empty());
     let newer = Receipt { number, ..receipt };
-    assert_eq!(log.apply(Command::Bury(newer)), Answer::Done);
+    assert_eq!(log.apply(Command::Bury(newer)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
     log.wait(HIDDEN_MS);
     assert!(log.popped(1).is_empty());
@@ -212,7 +213,7 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
         })
     };
     for times in 1..=2 {
-        assert_eq!(log.apply(back(place)), Answer::Done);
+        assert_eq!(log.apply(back(place)), CommandResult::Done);
         log.wait(999);
         assert_eq!(log.bodies("%RETRY%g", 0).len(), times - 1);
         log.wait(1);
@@ -221,7 +222,7 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
         place = topic.queue(0).unwrap().get(times as u64 - 1).unwrap().place;
         assert_eq!(log.body(place), "m");
     }
-    assert_eq!(log.apply(back(place)), Answer::Done);
+    assert_eq!(log.apply(back(place)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
     // What the group has consumed again is nobody else's.
     log.apply(Command::Consumed {
@@ -229,10 +230,13 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
         offsets: vec![("%RETRY%g".into(), 0, 2)],
     });
     assert!(log.bodies("%RETRY%g", 0).is_empty());
-    assert_eq!(log.apply(back(place)), Answer::Refused(Refusal::OldReceipt));
     assert_eq!(
-        log.apply(back(Place::copy(99))),
-        Answer::Refused(Refusal::OldReceipt)
+        log.apply(back(place)),
+        CommandResult::Refused(Rejection::OldReceipt)
+    );
+    assert_eq!(
+        log.apply(back(Position::copy(99))),
+        CommandResult::Refused(Rejection::OldReceipt)
     );
 }
 
@@ -245,10 +249,13 @@ fn a_queue_is_locked_for_a_minute() {
         queues: vec![("t".into(), 0), ("t".into(), 1)],
         ms,
     };
-    let both = Answer::Locked(vec![("t".into(), 0), ("t".into(), 1)]);
+    let both = CommandResult::Locked(vec![("t".into(), 0), ("t".into(), 1)]);
     assert_eq!(log.apply(lock("one", 60_000)), both);
-    assert_eq!(log.apply(lock("two", 60_000)), Answer::Locked(Vec::new()));
-    assert_eq!(log.apply(lock("two", 0)), Answer::Locked(Vec::new()));
+    assert_eq!(
+        log.apply(lock("two", 60_000)),
+        CommandResult::Locked(Vec::new())
+    );
+    assert_eq!(log.apply(lock("two", 0)), CommandResult::Locked(Vec::new()));
     log.wait(59_999);
     assert_eq!(log.apply(lock("one", 60_000)), both);
     log.wait(60_000);
@@ -347,9 +354,9 @@ fn what_one_was_given_and_has_not_done_another_reads() {
     let done = log.receipt("g", &found[1]);
     assert_eq!(log.ack(done), Ok(()));
     log.restore();
-    assert_eq!(log.apply(claim(0)), Answer::Claimed(2));
+    assert_eq!(log.apply(claim(0)), CommandResult::Claimed(2));
     let late = log.receipt("g", &found[0]);
-    assert_eq!(log.ack(late), Err(Refusal::OldReceipt));
+    assert_eq!(log.ack(late), Err(Rejection::OldReceipt));
     // What was said before the queue changed hands takes nothing back.
     log.apply(Command::Consumed {
         group: "g".into(),
@@ -374,9 +381,12 @@ fn where_order_counts_the_next_reader_begins_with_what_is_not_done() {
     let found = log.pop(pop(2));
     let done = log.receipt("g", &found[0]);
     assert_eq!(log.ack(done), Ok(()));
-    assert_eq!(log.apply(claim(0)), Answer::Refused(Refusal::InUse));
+    assert_eq!(
+        log.apply(claim(0)),
+        CommandResult::Refused(Rejection::InUse)
+    );
     log.wait(HIDDEN_MS);
-    assert_eq!(log.apply(claim(0)), Answer::Claimed(1));
+    assert_eq!(log.apply(claim(0)), CommandResult::Claimed(1));
     assert!(log.popped(9).is_empty());
     log.wait(60_000);
     assert_eq!(log.popped(9), [("b".to_owned(), 1), ("c".to_owned(), 1)]);
@@ -394,13 +404,13 @@ fn a_receipt_may_say_until_when_a_message_was_hidden() {
         ..log.receipt("g", &found[0])
     };
     let (wrong, right) = (receipt(1), receipt(found[0].until_ms));
-    assert_eq!(log.ack(wrong), Err(Refusal::OldReceipt));
+    assert_eq!(log.ack(wrong), Err(Rejection::OldReceipt));
     let hidden = log.apply(Command::Hide {
         receipt: right.clone(),
         ms: 500,
     });
-    assert_eq!(hidden, Answer::Receipt(log.now_ms + 500));
-    assert_eq!(log.ack(right.clone()), Err(Refusal::OldReceipt));
+    assert_eq!(hidden, CommandResult::Receipt(log.now_ms + 500));
+    assert_eq!(log.ack(right.clone()), Err(Rejection::OldReceipt));
     let newer = Receipt {
         until_ms: Some(log.now_ms + 500),
         ..right

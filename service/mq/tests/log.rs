@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use diwan_log::{Command as Entry, LogTime, StateMachine, WallTime};
 use diwan_mq::state::{
-    Answer, Broker, Command, Content, Delivery, DeliveryTime, Event, Name, NewMessage, Place, Put,
-    Receipt, Stored, StoredMessage, Topic, TopicConfig, VERSION, checksum, retry_topic,
+    Broker, Command, CommandResult, Content, Delivery, DeliveryTime, Event, Name, NewMessage,
+    Position, Put, Receipt, Stored, StoredMessage, Topic, TopicConfig, VERSION, checksum,
+    retry_topic,
 };
 use diwan_service_host::{Service as _, Signal, Signals, State};
 
@@ -45,12 +46,12 @@ impl Log {
         log
     }
 
-    pub fn apply(&mut self, command: Command) -> Answer {
+    pub fn apply(&mut self, command: Command) -> CommandResult {
         self.apply_all(&[command]).remove(0)
     }
 
     /// Applies commands as one entry, and then deletes the entries that have been released.
-    pub fn apply_all(&mut self, commands: &[Command]) -> Vec<Answer> {
+    pub fn apply_all(&mut self, commands: &[Command]) -> Vec<CommandResult> {
         let entry = Broker::encode(commands);
         self.entries.push(entry.clone());
         let command = Entry {
@@ -114,7 +115,7 @@ impl Log {
 
     pub fn put(&mut self, put: Put) -> Stored {
         match self.apply(Command::Put(Arc::new(put))) {
-            Answer::Stored(stored) => stored,
+            CommandResult::Stored(stored) => stored,
             other => panic!("{other:?}"),
         }
     }
@@ -132,12 +133,12 @@ impl Log {
         records.map(|(_, record)| self.body(record.place)).collect()
     }
 
-    pub fn stored(&self, place: Place) -> StoredMessage {
+    pub fn stored(&self, place: Position) -> StoredMessage {
         let location = self.state.lock().locate(place).unwrap();
         StoredMessage::read(&self.entries[location.index as usize - 1], location.at).unwrap()
     }
 
-    pub fn body(&self, place: Place) -> String {
+    pub fn body(&self, place: Position) -> String {
         String::from_utf8(self.stored(place).body.to_vec()).unwrap()
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use diwan_mq::state::{
-    Answer, Command, DeliveryTime, Event, Place, Put, Refusal, TopicConfig, Unique, WRITABLE,
-    checksum,
+    Command, CommandResult, DeliveryTime, Event, Position, Put, Rejection, TopicConfig, Unique,
+    WRITABLE, checksum,
 };
 
 use crate::log::{Log, message};
@@ -73,11 +73,14 @@ fn what_cannot_be_sent_is_refused() {
         ..message("x")
     };
     for (put, refusal) in [
-        (to("nowhere", 0), Refusal::NoTopic("nowhere".into())),
-        (to("read-only", 0), Refusal::NotWritable("read-only".into())),
+        (to("nowhere", 0), Rejection::NoTopic("nowhere".into())),
+        (
+            to("read-only", 0),
+            Rejection::NotWritable("read-only".into()),
+        ),
         (
             to("t", 2),
-            Refusal::NoQueue {
+            Rejection::NoQueue {
                 topic: "t".into(),
                 queue: 2,
                 queues: 2,
@@ -85,7 +88,7 @@ fn what_cannot_be_sent_is_refused() {
         ),
     ] {
         let answer = log.apply(Command::Put(Arc::new(put)));
-        assert_eq!(answer, Answer::Refused(refusal));
+        assert_eq!(answer, CommandResult::Refused(refusal));
     }
 }
 
@@ -150,8 +153,11 @@ fn a_timer_is_never_early_and_can_be_recalled() {
         due_ms,
         id: checksum("recalled"),
     };
-    assert_eq!(log.apply(recall()), Answer::Done);
-    assert_eq!(log.apply(recall()), Answer::Refused(Refusal::NotWaiting));
+    assert_eq!(log.apply(recall()), CommandResult::Done);
+    assert_eq!(
+        log.apply(recall()),
+        CommandResult::Refused(Rejection::NotWaiting)
+    );
     log.wait(86_400_000);
     assert_eq!(log.bodies("t", 0), ["past", "after", "at"]);
     assert_eq!(log.state.lock().timed().count(), 1);
@@ -165,11 +171,14 @@ fn half_messages_are_seen_only_once_committed() {
         ["committed", "rolled back", "forgotten"].map(|body| log.put(half(body)).place);
     assert!(log.bodies("t", 0).is_empty());
     log.restore();
-    assert!(matches!(log.apply(end(committed, true)), Answer::Stored(_)));
-    assert_eq!(log.apply(end(rolled_back, false)), Answer::Done);
-    for decided in [committed, rolled_back, Place(99)] {
+    assert!(matches!(
+        log.apply(end(committed, true)),
+        CommandResult::Stored(_)
+    ));
+    assert_eq!(log.apply(end(rolled_back, false)), CommandResult::Done);
+    for decided in [committed, rolled_back, Position(99)] {
         let answer = log.apply(end(decided, true));
-        assert_eq!(answer, Answer::Refused(Refusal::NoHalf));
+        assert_eq!(answer, CommandResult::Refused(Rejection::NoHalf));
     }
     assert_eq!(log.bodies("t", 0), ["committed"]);
 
@@ -232,7 +241,10 @@ fn old_messages_go_once_they_are_consumed() {
 fn a_deleted_topic_leaves_nothing() {
     let mut log = Log::at_version(3);
     log.put(message("x"));
-    assert_eq!(log.apply(Command::DeleteTopic("t".into())), Answer::Done);
+    assert_eq!(
+        log.apply(Command::DeleteTopic("t".into())),
+        CommandResult::Done
+    );
     let config = TopicConfig {
         perm: WRITABLE,
         ..TopicConfig::new("t", 1)

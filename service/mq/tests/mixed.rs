@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use diwan_mq::state::{
-    Answer, Back, Command, GroupConfig, Place, Pop, Receipt, Refusal, retry_topic,
+    Back, Command, CommandResult, GroupConfig, Pop, Position, Receipt, Rejection, retry_topic,
 };
 use diwan_sim::Random;
 
@@ -54,7 +54,7 @@ impl World {
             from_first: false,
             attempt: 0,
         }));
-        let Answer::Popped(found) = popped else {
+        let CommandResult::Popped(found) = popped else {
             panic!("{popped:?}");
         };
         for one in &found {
@@ -77,8 +77,8 @@ impl World {
             return;
         }
         match self.log.apply(Command::Ack(vec![receipt])) {
-            Answer::Each(outcomes) if outcomes[0] == Ok(()) => drop(self.done.insert(body)),
-            Answer::Each(outcomes) => assert_eq!(outcomes[0], Err(Refusal::OldReceipt)),
+            CommandResult::Each(outcomes) if outcomes[0] == Ok(()) => drop(self.done.insert(body)),
+            CommandResult::Each(outcomes) => assert_eq!(outcomes[0], Err(Rejection::OldReceipt)),
             other => panic!("{other:?}"),
         }
     }
@@ -93,13 +93,13 @@ impl World {
             ms: 60_000,
         };
         let from = match self.log.apply(claim) {
-            Answer::Claimed(from) => from,
+            CommandResult::Claimed(from) => from,
             // Nothing has ever come back.
-            Answer::Refused(Refusal::NoTopic(_)) => return,
+            CommandResult::Refused(Rejection::NoTopic(_)) => return,
             other => panic!("{other:?}"),
         };
         let count = 1 + self.random.below(6) as usize;
-        let found: Vec<(u64, Place)> = {
+        let found: Vec<(u64, Position)> = {
             let topic = self.log.topic(topic);
             let records = topic.queue(0).unwrap().iter(asked.max(from));
             let records = records.map(|(offset, record)| (offset, record.place));
@@ -116,7 +116,7 @@ impl World {
                     times_max: RETRIES_MAX,
                     bytes: 0,
                 };
-                assert_eq!(self.log.apply(Command::Back(back)), Answer::Done);
+                assert_eq!(self.log.apply(Command::Back(back)), CommandResult::Done);
             } else {
                 self.done.insert(self.log.body(*place));
             }
@@ -186,7 +186,7 @@ fn no_message_is_lost_between_both_kinds_of_consumers() {
         for _ in 0..100 {
             while world.pop() > 0 {}
             for (body, receipt) in std::mem::take(&mut world.given) {
-                if let Answer::Each(outcomes) = world.log.apply(Command::Ack(vec![receipt]))
+                if let CommandResult::Each(outcomes) = world.log.apply(Command::Ack(vec![receipt]))
                     && outcomes[0].is_ok()
                 {
                     world.done.insert(body);

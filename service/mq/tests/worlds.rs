@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use diwan_log::LogTime;
 use diwan_mq::state::{
-    Answer, Broker, Command, DeliveryTime, GroupConfig, Move, Place, Pop, Put, Receipt,
+    Broker, Command, CommandResult, DeliveryTime, GroupConfig, Move, Pop, Position, Put, Receipt,
     TopicConfig, Unique, VERSION,
 };
 use diwan_service_host::Service as _;
@@ -26,7 +26,7 @@ struct World {
     messages: u32,
     /// Messages that are to be in a queue in the end, by their numbers.
     promised: BTreeSet<u32>,
-    halves: Vec<(u32, Place)>,
+    halves: Vec<(u32, Position)>,
     /// Whether a half message was committed.
     decided: BTreeMap<u32, bool>,
     given: Vec<Receipt>,
@@ -198,15 +198,15 @@ impl Script for World {
         }
     }
 
-    fn answered(&mut self, command: &Command, answer: Answer) {
+    fn answered(&mut self, command: &Command, answer: CommandResult) {
         match (command, answer) {
-            (Command::Put(put), Answer::Stored(stored)) if put.is_half => {
+            (Command::Put(put), CommandResult::Stored(stored)) if put.is_half => {
                 self.halves.push((number_of(put), stored.place));
             }
-            (Command::Put(put), Answer::Stored(_)) => {
+            (Command::Put(put), CommandResult::Stored(_)) => {
                 self.promised.insert(number_of(put));
             }
-            (Command::Pop(pop), Answer::Popped(found)) => {
+            (Command::Pop(pop), CommandResult::Popped(found)) => {
                 let group = GROUPS
                     .iter()
                     .position(|group| **group == *pop.group)

@@ -1,6 +1,6 @@
 //! The store on a real disk, and what clients of other languages say to it.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod api;
 mod cluster;
-mod edge;
 mod store;

@@ -2,7 +2,7 @@
 
 use diwan_service_host::{Service as _, json};
 
-use crate::share::{Ask, Ledger, Moment};
+use crate::share::{Ledger, Moment, TokenDemand};
 use crate::state::{Command, FlowConfig, Kind, Quotas, Rule, RuleText, Ruleset};
 
 const RULES: &str = r#"[{"resource": "r", "count": 20, "clusterMode": true, "clusterConfig": {"flowId": 1, "thresholdType": 1,
@@ -22,7 +22,7 @@ pub fn fuzz_all(data: &[u8]) {
             decide(&rule, &questions(rule.flow_id));
         }
     }
-    let asks: Vec<Ask> = json::decode(data);
+    let asks: Vec<TokenDemand> = json::decode(data);
     for rule in Rule::read_all(Kind::Flow, &json::decode(RULES.as_bytes())).0 {
         for ask in &asks {
             let flow_id = ask.flow_id;
@@ -35,7 +35,7 @@ pub fn fuzz_all(data: &[u8]) {
     }
 }
 
-fn decide(rule: &Rule, asks: &[Ask]) {
+fn decide(rule: &Rule, asks: &[TokenDemand]) {
     let rules = Ruleset {
         rules: [((rule.kind, rule.flow_id), (rule.clone(), 0))].into(),
         namespaces: vec![("fuzz".into(), FlowConfig::default())],
@@ -53,7 +53,7 @@ fn decide(rule: &Rule, asks: &[Ask]) {
 }
 
 /// Questions for a rule of either kind.
-fn questions(flow_id: i64) -> Vec<Ask> {
+fn questions(flow_id: i64) -> Vec<TokenDemand> {
     let text = |tokens: &str| {
         format!(r#"[{{"flow_id": {flow_id}, "count": 3, "tokens": {tokens}, "wish": 7}}]"#)
     };
@@ -97,7 +97,7 @@ mod tests {
             1
         );
         assert!(serde_json::from_slice::<Quotas>(&seeds[1]).is_ok());
-        assert_eq!(json::decode::<Ask>(&seeds[2]).len(), 1);
+        assert_eq!(json::decode::<TokenDemand>(&seeds[2]).len(), 1);
         assert_eq!(Quotas::decode(&seeds[9]).len(), 1);
         seeds.iter().for_each(|seed| fuzz_all(seed));
     }

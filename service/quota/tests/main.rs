@@ -1,4 +1,4 @@
 //! Tests of shared limits from outside.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod worlds;

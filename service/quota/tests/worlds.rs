@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_quota::share::{Ask, Grant, Ledger, Moment, Permit, Tokens, USE_MS, Witness};
+use diwan_quota::share::{Grant, Ledger, Moment, Permit, TokenDemand, Tokens, USE_MS, Witness};
 use diwan_quota::state::{FlowConfig, Kind, Rule, Ruleset};
 use diwan_sim::Random;
 
@@ -314,7 +314,7 @@ impl World {
                     foreign_ms,
                     clients: &|_| 1,
                 };
-                let ask = Ask {
+                let ask = TokenDemand {
                     flow_id: 1,
                     count: 1,
                     tokens: Tokens::Flow {

@@ -73,7 +73,7 @@ impl Service for Table {
     /// None is a change that this version cannot read.
     type Command = Option<Change>;
     /// Nothing, or why it was refused.
-    type Answer = Bytes;
+    type Response = Bytes;
     type Effect = ();
     type Event = (ServiceName, Setting);
 

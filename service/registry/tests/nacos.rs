@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tower::ServiceExt as _;
 
 /// Longer than anything takes on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A registry without a grace of its own, and the settings that outlive it.
 fn start(settings: Option<Settings>) -> (Http, Settings) {
@@ -94,7 +94,7 @@ async fn an_instance_stays_for_four_seconds_whatever_the_registrys_grace_is() {
     http.nacos_ended(1);
     let list = "/nacos/v1/ns/instance/list?serviceName=orders";
     while ask(&http, "GET", list).await.1["hosts"] != json!([]) {
-        assert!(ended.elapsed() < PATIENCE);
+        assert!(ended.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(ended.elapsed() >= Duration::from_secs(4));
@@ -220,7 +220,7 @@ async fn the_class_and_the_type_of_a_request_select_its_operation() {
     let started = Instant::now();
     let find = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
     while ask(&http, "GET", find).await.0 != 200 {
-        assert!(started.elapsed() < PATIENCE);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

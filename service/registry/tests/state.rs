@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use diwan_registry::state::{
-    Config, ConnectionId, Content, Publication, PushId, Refusal, RegistId, Registry, Setting,
+    Config, ConnectionId, Content, Publication, PushId, RegistId, Registry, Rejection, Setting,
     Subscription,
 };
 use diwan_registry_wire::{DataBox, Scope, Version};
@@ -231,10 +231,10 @@ fn what_is_too_much_is_refused() {
     let one = ConnectionId(1);
     assert_eq!(
         registry.publish(one, publication("a"), now),
-        Err(Refusal::NoConnection)
+        Err(Rejection::NoConnection)
     );
     registry.connected(one);
-    let too_large = Refusal::TooLarge { bytes: 4, limit: 3 };
+    let too_large = Rejection::TooLarge { bytes: 4, limit: 3 };
     assert_eq!(
         registry.publish(one, publication("abcd"), now),
         Err(too_large)
@@ -246,7 +246,7 @@ fn what_is_too_much_is_refused() {
         "it is the same one"
     );
     let other = registry.watch_setting(one, name("c"), RegistId::new("w"), now);
-    assert_eq!(other, Err(Refusal::TooMany { limit: 1 }));
+    assert_eq!(other, Err(Rejection::TooMany { limit: 1 }));
 }
 
 /// The room for pushes is one for all: who never acknowledges takes one push of it, and everybody else is told everything.

@@ -7,6 +7,8 @@
 //! - Sagas are proposed from any node and their ends are seen on every one, because all replicas apply the same commands. Only calls
 //!   are the leader's.
 
+#![warn(missing_docs)]
+
 pub mod build;
 pub mod check;
 pub mod draw;

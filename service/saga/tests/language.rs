@@ -1,7 +1,7 @@
 //! Machines that load, machines that are refused, and what is said about both.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_saga::lang::{Doubt, Fault, Recover, load, load_named};
+use diwan_saga::lang::{Fault, Recover, WarningKind, load, load_named};
 
 fn machine(states: &str) -> String {
     format!(r#"{{"Name": "m", "Version": "1", "StartState": "A", "States": {{{states}}}}}"#)
@@ -25,12 +25,15 @@ fn a_name_that_leads_nowhere_is_refused_with_its_place() {
         r#""A": {"Type": "ServiceTask", "CompensateState": "C"}"#,
     ))
     .unwrap();
-    let said: Vec<&Doubt> = machine
+    let said: Vec<&WarningKind> = machine
         .warnings
         .iter()
         .map(|warning| &warning.what)
         .collect();
-    assert!(said.contains(&&Doubt::NoSuchState("C".into())), "{said:?}");
+    assert!(
+        said.contains(&&WarningKind::NoSuchState("C".into())),
+        "{said:?}"
+    );
 }
 
 /// Seata's parser is fastjson, unless it is told otherwise; lines and columns are those of the file.
@@ -116,7 +119,10 @@ fn a_key_that_stands_twice_is_named() {
     let text = machine(r#""A": {"Type": "Succeed"}, "A": {"Type": "Fail"}"#);
     let machine = load(&text).unwrap();
     assert_eq!(machine.warnings.len(), 1);
-    assert_eq!(machine.warnings[0].what, Doubt::DuplicateKey("A".into()));
+    assert_eq!(
+        machine.warnings[0].what,
+        WarningKind::DuplicateKey("A".into())
+    );
 }
 
 #[test]
@@ -243,6 +249,6 @@ fn pivot_recovery_in_both_spellings() {
     );
     let bare = with(r#""RecoverStrategy": "Pivot""#).unwrap();
     assert_eq!(bare.recover, Some(Recover::Pivot));
-    assert!(matches!(bare.warnings[0].what, Doubt::NotSeata(_)));
+    assert!(matches!(bare.warnings[0].what, WarningKind::NotSeata(_)));
     assert!(with(r#""RecoverStrategy": "Backward""#).is_err());
 }

@@ -22,7 +22,7 @@ const TENANT: &str = "000001";
 /// So often a case with chance in it is run.
 const SEEDS: u64 = 16;
 /// Within this time everything must have come to its end.
-const PATIENCE_MS: u64 = 24 * 3_600_000;
+const WAIT_TIMEOUT_MS: u64 = 24 * 3_600_000;
 
 /// One of Seata's tests.
 #[derive(Deserialize)]
@@ -188,7 +188,7 @@ impl World {
 
     /// Until whoever called the engine has its answer: it does not wait for recovery.
     fn until_stopped(&mut self) {
-        let is_over = self.live(self.now_ms + PATIENCE_MS, |sagas| {
+        let is_over = self.live(self.now_ms + WAIT_TIMEOUT_MS, |sagas| {
             sagas.iter().all(|saga| !saga.is_running)
         });
         assert!(is_over);
@@ -266,7 +266,7 @@ fn run(world: &mut World, row: &Row, step: &Step) -> Result<(), String> {
                     other => panic!("{other}"),
                 }
         };
-        if !world.live(world.now_ms + PATIENCE_MS, is_so) {
+        if !world.live(world.now_ms + WAIT_TIMEOUT_MS, is_so) {
             return Err(format!("never {until}"));
         }
     }

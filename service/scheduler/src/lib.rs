@@ -13,6 +13,7 @@ mod cron;
 mod schedule;
 pub mod sim;
 pub mod state;
+pub mod xxl_dump;
 
 pub use cron::{Cron, CronError};
 pub use schedule::{PlanRequest, Schedule, ScheduleError, Timing};

@@ -9,17 +9,17 @@ use diwan_sim::{Random, Report};
 
 use crate::Schedule;
 use crate::state::{
-    Answer, Command, Effect, Gap, Misfire, OnUnknown, Outcome, Reason, Route, RunState, Scheduler,
-    Spec, Why,
+    Command, CommandResult, Effect, Gap, Misfire, OnUnknown, Outcome, Reason, Route, RunState,
+    Scheduler, Spec, Why,
 };
 
 /// Lives through one schedule of a minute of faults. With `is_mute`, a flaw, executors answer and nobody listens.
 #[must_use]
 pub fn run(seed: u64, is_mute: bool) -> Report {
-    let world = World {
+    let world = Simulation {
         is_mute,
         version: version(seed),
-        ..World::default()
+        ..Simulation::default()
     };
     live(seed, world)
 }
@@ -27,10 +27,10 @@ pub fn run(seed: u64, is_mute: bool) -> Report {
 /// The same with five seconds of faults, and with jobs that are due as long: a tenth of the work.
 #[must_use]
 pub fn run_briefly(seed: u64) -> Report {
-    let world = World {
+    let world = Simulation {
         is_brief: true,
         version: version(seed),
-        ..World::default()
+        ..Simulation::default()
     };
     live(seed, world)
 }
@@ -45,7 +45,7 @@ fn version(seed: u64) -> u32 {
 
 /// What operators do, and executors that do as they are told.
 #[derive(Clone, Default)]
-struct World {
+struct Simulation {
     changes: u64,
     /// Runs that executors were given: job, due time, attempt.
     seen: BTreeMap<u64, (i32, u64, u32)>,
@@ -108,7 +108,7 @@ fn job(random: &mut Random, is_brief: bool) -> Command {
     }
 }
 
-impl Script for World {
+impl Script for Simulation {
     type Service = Scheduler;
 
     fn faults_s(&self) -> u64 {
@@ -144,7 +144,7 @@ impl Script for World {
         }
     }
 
-    fn answered(&mut self, _: &Command, _: Answer) {}
+    fn answered(&mut self, _: &Command, _: CommandResult) {}
 
     fn perform(&mut self, effect: Effect) -> Command {
         let trigger = match effect {

@@ -2,41 +2,27 @@
 //! Source: xuxueli/xxl-job:doc/db/tables_xxl_job.sql
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
-use clap::Args;
 use serde_json::{Value, json};
 
-#[derive(Args)]
-pub(super) struct ImportArguments {
-    /// With the tables xxl_job_info and xxl_job_group
-    dump: PathBuf,
-    /// The time zone in which XXL-JOB's administration ran, such as Asia/Shanghai; UTC if left out
-    #[arg(long)]
-    zone: Option<String>,
-    /// Print them, and change nothing
-    #[arg(long)]
-    dry_run: bool,
+/// A file is not a dump of XXL-JOB's database.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    #[error("{0}")]
+    Syntax(String),
+    #[error("no rows of a table xxl_job_info")]
+    NoJobs,
 }
 
 /// A row by the names of its columns.
 type Row = BTreeMap<String, Option<String>>;
 
-/// The jobs of a file, as `diwan job put` takes them.
-pub(super) fn jobs(arguments: &ImportArguments) -> Result<Vec<Value>, String> {
-    let file = arguments.dump.display();
-    let text = std::fs::read(&arguments.dump).map_err(|error| format!("{file}: {error}"))?;
-    let tables = tables(&String::from_utf8_lossy(&text)).map_err(|why| format!("{file}: {why}"))?;
-    let jobs = convert(&tables, arguments.zone.as_deref());
+/// Returns the jobs of a dump in the form that the admin API accepts. `zone` is the time zone of
+/// their cron expressions.
+pub fn jobs(dump: &str, zone: Option<&str>) -> Result<Vec<Value>, DumpError> {
+    let jobs = convert(&tables(dump).map_err(DumpError::Syntax)?, zone);
     if jobs.is_empty() {
-        return Err(format!("{file}: no rows of a table xxl_job_info"));
-    }
-    if arguments.zone.is_none() {
-        eprintln!("cron expressions are taken to be in UTC; --zone says otherwise");
-    }
-    if arguments.dry_run {
-        println!("{:#}", Value::Array(jobs));
-        return Ok(Vec::new());
+        return Err(DumpError::NoJobs);
     }
     Ok(jobs)
 }

@@ -2,7 +2,7 @@
 
 use diwan_log::{LogTime, WallTime};
 use diwan_scheduler::state::{
-    Answer, Command, Effect, Job, Misfire, Outcome, Run, Scheduler, Spec,
+    Command, CommandResult, Effect, Job, Misfire, Outcome, Run, Scheduler, Spec,
 };
 use diwan_scheduler::{PlanRequest, Schedule};
 use diwan_service_host::{Context, Output, Service as _};
@@ -54,7 +54,7 @@ impl World {
         self.plan();
     }
 
-    pub fn apply(&mut self, command: Command) -> Answer {
+    pub fn apply(&mut self, command: Command) -> CommandResult {
         self.apply_entry(command, false)
     }
 
@@ -63,7 +63,7 @@ impl World {
         self.apply_entry(Command::Tick, true).unwrap();
     }
 
-    fn apply_entry(&mut self, command: Command, is_repair: bool) -> Answer {
+    fn apply_entry(&mut self, command: Command, is_repair: bool) -> CommandResult {
         let ms = self.now_ms.saturating_add_signed(self.wall_offset_ms);
         let is_dated = Some(self.version) >= Scheduler::WALL_TIME_VERSION;
         let context = Context {

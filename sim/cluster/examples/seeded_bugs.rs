@@ -1,6 +1,6 @@
-//! Looks for the first seeds that catch each bug of the museum: `museum FIRST COUNT [BUG [PART OF THE VIOLATION]]`.
+//! Looks for the first seeds that catch each seeded bug: `seeded_bugs FIRST COUNT [BUG [PART OF THE VIOLATION]]`.
 
-use diwan_raft::museum::{Bug, Bugs};
+use diwan_raft::seeded_bugs::{Bug, Bugs};
 
 fn main() {
     let mut arguments = std::env::args().skip(1);

@@ -7,7 +7,7 @@ use diwan_raft::{Entry, Payload, Raft, Role};
 
 use crate::disk_loss::DiskLoss;
 use crate::group;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// What the group has promised so far.
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ impl Promises {
     }
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn check_end(&mut self) {
         if self.violation.is_none() {
             let open: Vec<u64> = self.asks.keys().copied().collect();

@@ -6,11 +6,11 @@ use diwan_raft::Role;
 
 use crate::linear::{Action, Operation, is_linearizable};
 use crate::machine;
-use crate::world::{Event, World};
+use crate::simulation::{Event, Simulation};
 
 /// An operation under way or done.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct PendingOperation {
     pub(crate) client: Client,
     pub(crate) key: u64,
     /// None: a get.
@@ -41,7 +41,7 @@ pub(crate) enum Client {
 pub(crate) const OPERATIONS_PER_KEY: u64 = 60;
 
 impl History {
-    pub(crate) fn record(&mut self, ask: Ask, seen: Option<u64>, returned: u64) {
+    pub(crate) fn record(&mut self, ask: PendingOperation, seen: Option<u64>, returned: u64) {
         let action = match ask.put {
             Some(value) => Action::Put(value),
             None => Action::Get(seen.unwrap_or(0)),
@@ -63,7 +63,7 @@ impl History {
     }
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn client_asks(&mut self, client: Client) {
         let ask = self.next_ask;
         self.next_ask += 1;
@@ -76,7 +76,7 @@ impl World {
         let put = (searches || self.random.permille(600)).then_some(ask);
         self.asks.insert(
             ask,
-            Ask {
+            PendingOperation {
                 client,
                 key,
                 put,
@@ -132,7 +132,7 @@ impl World {
         self.turn(node, group);
     }
 
-    pub(crate) fn finish(&mut self, ask: u64) -> Option<Ask> {
+    pub(crate) fn finish(&mut self, ask: u64) -> Option<PendingOperation> {
         let asked = self.asks.remove(&ask)?;
         self.faults.release(ask);
         let laziness = match self.options.idles {

@@ -21,7 +21,6 @@ type Sector = [u8; SECTOR];
 
 /// What the disk did and suffered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "the names say it")]
 pub struct DiskCounts {
     pub reads: u64,
     pub writes: u64,

@@ -5,8 +5,8 @@
 
 use diwan_raft::{Configuration, PeerId, Raft};
 
+use crate::simulation::{Event, Simulation};
 use crate::store::Store;
-use crate::world::{Event, World};
 
 /// Longer than any packet is in flight. A new process gets no messages from old connections.
 const DOWNTIME_MICROS: u64 = 3_200_000;
@@ -25,7 +25,7 @@ pub(crate) enum DiskLoss {
     Reset { intact: usize },
 }
 
-impl World {
+impl Simulation {
     /// Whether `node` runs the second cluster, whose promises are not checked.
     pub(crate) fn is_in_second_cluster(&self, node: usize) -> bool {
         matches!(self.faults.disk_loss, Some(DiskLoss::Majority { intact, .. }) if intact != node)

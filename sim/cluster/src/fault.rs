@@ -7,12 +7,12 @@ use diwan_raft::{Configuration, PeerId, Role};
 use crate::disk_loss::DiskLoss;
 use crate::network::Network;
 use crate::random::Random;
-use crate::world::{ELECTION_TIMEOUT_MICROS, Event, World};
+use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 
 /// What kind of bad luck a world has. Worlds differ: one that suffers everything at once rarely gets far enough for the
 /// rare coincidences that a world with one kind of trouble meets every minute.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Luck {
+pub(crate) struct FaultRates {
     /// How often each kind of fault comes, as weights.
     weights: [u64; 13],
     /// Longest time between faults.
@@ -23,7 +23,7 @@ pub(crate) struct Luck {
     part_after_change_permille: u64,
 }
 
-impl Luck {
+impl FaultRates {
     pub(crate) fn draw(random: &mut Random) -> Self {
         // kill, blackout, pause, partition, heal, disturb, slow disk, clock, transfer, full disk, damage, lost disk,
         // members / snapshot
@@ -85,7 +85,7 @@ pub(crate) struct Faults {
     pub(crate) first_members: usize,
     /// Which node works on which question of a client.
     held: BTreeMap<u64, usize>,
-    pub(crate) luck: Luck,
+    pub(crate) luck: FaultRates,
     /// The machine whose disk was damaged, until that is settled: one at a time.
     pub(crate) damaged: Option<Damaged>,
     pub(crate) disk_loss: Option<DiskLoss>,
@@ -100,7 +100,7 @@ pub(crate) struct Damaged {
 }
 
 impl Faults {
-    pub(crate) fn new(first_members: usize, luck: Luck) -> Self {
+    pub(crate) fn new(first_members: usize, luck: FaultRates) -> Self {
         Self {
             first_members,
             held: BTreeMap::new(),
@@ -127,7 +127,7 @@ impl Faults {
     }
 }
 
-impl World {
+impl Simulation {
     /// One fault, and the time of the next one.
     pub(crate) fn inject(&mut self) {
         if self.in_calm() {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use diwan_wal::GroupId;
 
 use crate::check::Promises;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// What the world knows of a group.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(crate) fn of_wal_id(id: GroupId) -> usize {
     usize::try_from(id.0.wrapping_sub(1)).unwrap_or(usize::MAX)
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn all_groups(&self) -> Range<usize> {
         0..self.groups.len()
     }

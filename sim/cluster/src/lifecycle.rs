@@ -11,14 +11,14 @@ use crate::group;
 use crate::machine::Machine;
 use crate::node::{Alive, Member, Node};
 use crate::persist::groups_of;
+use crate::simulation::{Event, Simulation};
 use crate::store::SEGMENT_BYTES;
 use crate::traffic::Outboxes;
-use crate::world::{Event, World};
 
 /// The correct wall time at the start of a simulation.
 const START_MS: u64 = 1_800_000_000_000;
 
-impl World {
+impl Simulation {
     pub(crate) fn start(&mut self, node: usize) {
         if self.nodes[node].alive.is_some() || self.now < self.nodes[node].down_until {
             return;
@@ -26,7 +26,7 @@ impl World {
         let groups = self.groups.len();
         let it = &mut self.nodes[node];
         it.life += 1;
-        #[cfg(feature = "museum")]
+        #[cfg(feature = "seeded-bugs")]
         if self.options.trusts_page_cache {
             it.store.trust_page_cache();
         }
@@ -117,7 +117,7 @@ impl World {
         config.catch_up_margin = 50;
         config.quiesce_after = Duration::from_millis(200);
         config.commit_delay = options.commit_delay;
-        #[cfg(feature = "museum")]
+        #[cfg(feature = "seeded-bugs")]
         {
             config.bugs = options.bugs;
         }

@@ -10,10 +10,10 @@ use diwan_wal::Error;
 
 use crate::fault::Damaged;
 use crate::node::Node;
+use crate::simulation::{Event, Simulation};
 use crate::store::{Store, Survived};
-use crate::world::{Event, World};
 
-impl World {
+impl Simulation {
     /// A sector of the machine's log goes bad while it is down, if all groups can do without it for good.
     pub(crate) fn damage_disk(&mut self, node: usize) {
         let is_recovering = self.faults.damaged.is_some() || self.faults.disk_loss.is_some();

@@ -28,10 +28,10 @@ pub struct Options {
     /// Largest clock error in parts per million.
     pub drift_ppm: u64,
     /// Old bugs that are to be present.
-    #[cfg(feature = "museum")]
-    pub bugs: diwan_raft::museum::Bugs,
+    #[cfg(feature = "seeded-bugs")]
+    pub bugs: diwan_raft::seeded_bugs::Bugs,
     /// Whether the log trusts what a failed sync left in the page cache.
-    #[cfg(feature = "museum")]
+    #[cfg(feature = "seeded-bugs")]
     pub trusts_page_cache: bool,
 }
 
@@ -52,9 +52,9 @@ impl Options {
             idles: seed % 8 == 7,
             padding_bytes: if seed % 4 == 2 { 1_500 } else { 0 },
             drift_ppm: 10_000,
-            #[cfg(feature = "museum")]
-            bugs: diwan_raft::museum::Bugs::default(),
-            #[cfg(feature = "museum")]
+            #[cfg(feature = "seeded-bugs")]
+            bugs: diwan_raft::seeded_bugs::Bugs::default(),
+            #[cfg(feature = "seeded-bugs")]
             trusts_page_cache: false,
         }
     }

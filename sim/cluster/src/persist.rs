@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use diwan_replica::Flushed;
 
 use crate::group;
+use crate::simulation::{Event, Simulation};
 use crate::store::SEGMENT_BYTES;
-use crate::world::{Event, World};
 
 /// The groups of which something is made durable.
 pub(crate) fn groups_of(flushed: &Flushed) -> BTreeSet<usize> {
@@ -14,7 +14,7 @@ pub(crate) fn groups_of(flushed: &Flushed) -> BTreeSet<usize> {
     ids.map(|id| group::of_wal_id(*id)).collect()
 }
 
-impl World {
+impl Simulation {
     /// Gives the disk what waits for it, if it is free.
     pub(crate) fn start_sync(&mut self, node: usize) {
         let it = &mut self.nodes[node];

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use diwan_raft::{PeerId, Purpose, Token};
 
-use crate::client::{Ask, Client, History};
-use crate::fault::{Faults, Luck};
+use crate::client::{Client, History, PendingOperation};
+use crate::fault::{FaultRates, Faults};
 use crate::group::Watched;
 use crate::network::Network;
 use crate::node::{Clock, Node};
@@ -18,7 +18,7 @@ use crate::watch::Ping;
 
 /// Lives through one world.
 pub fn run(options: &Options) -> Report {
-    let mut world = World::new(options);
+    let mut world = Simulation::new(options);
     world.live();
     world.report()
 }
@@ -121,7 +121,7 @@ pub(crate) enum Event {
     HalfCalm,
 }
 
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) options: Options,
     pub(crate) now: u64,
     order: u64,
@@ -133,14 +133,14 @@ pub(crate) struct World {
     pub(crate) faults: Faults,
     pub(crate) groups: Vec<Watched>,
     pub(crate) history: History,
-    pub(crate) asks: BTreeMap<u64, Ask>,
+    pub(crate) asks: BTreeMap<u64, PendingOperation>,
     pub(crate) next_ask: u64,
     digest: u64,
     pub(crate) violation: Option<Violation>,
     pub(crate) calm_since: Option<u64>,
 }
 
-impl World {
+impl Simulation {
     fn new(options: &Options) -> Self {
         let mut random = Random::new(options.seed);
         let members = if random.permille(500) { 3 } else { 5 }.min(options.nodes);
@@ -163,11 +163,11 @@ impl World {
         let faults = Faults::new(
             members,
             if options.hostile_elections {
-                Luck::of_elections()
+                FaultRates::of_elections()
             } else if options.hostile_changes {
-                Luck::of_changes()
+                FaultRates::of_changes()
             } else {
-                Luck::draw(&mut random)
+                FaultRates::draw(&mut random)
             },
         );
         let mut world = Self {

@@ -2,12 +2,12 @@
 
 use diwan_raft::{PeerId, Token};
 
+use crate::simulation::{Event, Simulation};
 use crate::store::Snapshot;
-use crate::world::{Event, World};
 
 const SNAPSHOT_ENTRIES: u64 = 200;
 
-impl World {
+impl Simulation {
     pub(crate) fn maybe_snapshot(&mut self, node: usize, group: usize) {
         let it = &self.nodes[node];
         let taken = it.store.snapshots.get(&group);

@@ -118,7 +118,7 @@ impl Store {
     }
 
     /// What a failed sync leaves in the page cache is read as if it were on the disk.
-    #[cfg(feature = "museum")]
+    #[cfg(feature = "seeded-bugs")]
     pub(crate) fn trust_page_cache(&self) {
         self.disk.keep_cached(true);
     }

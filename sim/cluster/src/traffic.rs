@@ -11,7 +11,7 @@ use diwan_replica::identity;
 use diwan_replica::wire::{self, RequestKind};
 
 use crate::group;
-use crate::world::{Event, World};
+use crate::simulation::{Event, Simulation};
 
 /// Batches gather for up to this long.
 const GATHER_MICROS: u64 = 4_000;
@@ -53,7 +53,7 @@ fn groups(said: &Tokens) -> BTreeSet<usize> {
     said.iter().map(|(group, _)| *group).collect()
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn send(
         &mut self,
         node: usize,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use diwan_raft::{Event as RaftEvent, Payload, Role, Time};
 use diwan_replica::Outcome;
 
-use crate::world::{ELECTION_TIMEOUT_MICROS, Event, World};
+use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 use crate::{group, machine};
 
-impl World {
+impl Simulation {
     /// Performs what the members of a node want done, one after the other.
     pub(crate) fn turn_all(&mut self, node: usize) {
         for group in self.all_groups() {

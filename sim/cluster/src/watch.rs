@@ -5,7 +5,7 @@ use std::time::Duration;
 use diwan_raft::Time;
 use diwan_replica::Liveness;
 
-use crate::world::{ELECTION_TIMEOUT_MICROS, Event, World};
+use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 
 const TICK_MICROS: u64 = ELECTION_TIMEOUT_MICROS / 8;
 
@@ -21,7 +21,7 @@ pub(crate) struct Ping {
     answer: Option<u64>,
 }
 
-impl World {
+impl Simulation {
     /// So many operations of busy clients, or what clients who take their time do meanwhile.
     pub(crate) fn busy(&self, operations: u64) -> u64 {
         match self.options.idles {

@@ -1,5 +1,5 @@
 //! What a log makes of an engine whose content is not what it wrote: it stops and says what is wrong, and appends nothing.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Block, Config, Leadership, Log, Refusal, Step, contract};
+use diwan_external_protocol::{Block, Config, Leadership, Log, Rejection, Step, contract};
 use diwan_sim::engine::Model;
 
 /// Lets a log do what it wants with an engine that answers at once. Returns what it wanted done.
@@ -71,7 +71,7 @@ fn says(model: &mut Model, config: Config) -> String {
         let steps = pump(&mut log, model, &mut now);
         if let Some(Step::Failed(error)) = steps.last() {
             let refused = log.propose(1, Bytes::from("more"));
-            assert_eq!(refused, Err(Refusal::NotLeader { leader: None }));
+            assert_eq!(refused, Err(Rejection::NotLeader { leader: None }));
             assert_eq!(log.next_deadline(), Duration::MAX);
             return error.to_string();
         }
@@ -198,7 +198,7 @@ fn a_command_that_fits_into_no_block_is_refused() {
     log.propose(1, Bytes::from(vec![0; limit])).unwrap();
     let refused = log.propose(2, Bytes::from(vec![0; limit + 1]));
     let bytes = limit + 1;
-    assert_eq!(refused, Err(Refusal::TooLarge { bytes, limit }));
+    assert_eq!(refused, Err(Rejection::TooLarge { bytes, limit }));
     pump(&mut log, &mut model, &mut now);
     assert_eq!(
         model.block(0).unwrap().len(),

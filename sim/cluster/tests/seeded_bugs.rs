@@ -1,11 +1,11 @@
-//! The museum: each published bug is put back in, and the simulator must notice; without it the same worlds hold.
-//! `cargo test -p diwan-sim --features museum --test museum`; `docs/museum.md` tells the stories.
+//! Each published bug is put back in, and the simulator must notice; without it the same worlds hold.
+//! `cargo test -p diwan-sim --features seeded-bugs --test seeded_bugs`; `docs/seeded-bugs.md` tells the stories.
 
-use diwan_raft::museum::{Bug, Bugs};
+use diwan_raft::seeded_bugs::{Bug, Bugs};
 use diwan_sim::{Options, run};
 
 /// What catches each bug: the seed of a world, and a part of what the checks say.
-const EXHIBITS: [(Bug, u64, &str); 13] = [
+const SEEDED_BUGS: [(Bug, u64, &str); 13] = [
     (Bug::VoteRequestBeforePersist, 499, "both lead term"),
     (Bug::VoteAnswerBeforePersist, 184, "both lead term"),
     (Bug::AcknowledgeUnsynced, 1, "without the committed entry"),
@@ -49,7 +49,7 @@ fn is_caught(what: &str, part: &str, with: &Options) {
 
 #[test]
 fn every_bug_is_caught_and_its_world_holds_without_it() {
-    for (bug, seed, part) in EXHIBITS {
+    for (bug, seed, part) in SEEDED_BUGS {
         let with = Options {
             bugs: Bugs::of(bug),
             ..world(seed)

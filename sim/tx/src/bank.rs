@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use diwan_tx_client::fence::{
-    Entered, FenceError, FenceKey, FenceStatus, FenceStore, Operation, Refusal, enter,
+    Entered, FenceError, FenceKey, FenceStatus, FenceStore, Operation, Rejection, enter,
 };
 
-use crate::world::Flaw;
+use crate::simulation::Flaw;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
@@ -35,7 +35,7 @@ pub(crate) enum Reply {
     /// The business says no; nothing is changed.
     Refused,
     /// The fence says no.
-    Fenced(Refusal),
+    Fenced(Rejection),
 }
 
 #[derive(Debug, Default)]

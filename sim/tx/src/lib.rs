@@ -8,10 +8,10 @@
 mod bank;
 mod machines;
 mod requests;
+mod simulation;
 mod tcc;
 mod verdict;
-mod world;
 
 pub use diwan_sim::{Counts, Report, Violation};
 pub use machines::machines;
-pub use world::{Flaw, Options, run};
+pub use simulation::{Flaw, Options, run};

@@ -9,10 +9,10 @@ use diwan_log::StateMachine;
 use diwan_saga::engine::{Command, Config as SagaConfig, Saga};
 use diwan_saga::expr::Vars;
 use diwan_saga::host::{self, Shared as Sagas, Signal as SagaSignal};
-use diwan_sim::service::{Fate, Group, NODES, Replicated};
+use diwan_sim::service::{Group, NODES, ProposalOutcome, Replicated};
 use diwan_sim::{Counts, Random, Report, Violation};
 use diwan_tx::state::{
-    Answer, Answers, Batch, Config as TxConfig, Coordinator as TxState, Effect, Kind,
+    Answers, Batch, CommandResult, Config as TxConfig, Coordinator as TxState, Effect, Kind,
     Shared as Coordinator, Signal as TxSignal,
 };
 use prost::Message as _;
@@ -138,7 +138,7 @@ pub(crate) struct Transfer {
     pub(crate) is_dead: bool,
 }
 
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) options: Options,
     pub(crate) random: Random,
     now_us: u64,
@@ -163,7 +163,7 @@ pub(crate) struct World {
 /// Lives through one schedule.
 #[must_use]
 pub fn run(options: &Options) -> Report {
-    let mut world = World::new(*options);
+    let mut world = Simulation::new(*options);
     world.live();
     Report {
         seed: options.seed,
@@ -178,7 +178,7 @@ pub fn run(options: &Options) -> Report {
     }
 }
 
-impl World {
+impl Simulation {
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
         let config = SagaConfig {
@@ -250,7 +250,8 @@ impl World {
         for machine in machines() {
             let (tenant, text) = (String::new(), machine.to_string());
             let data = host::batch(&[Command::Define { tenant, text }]);
-            self.sagas.propose(self.now_us, data, Fate::Answered);
+            self.sagas
+                .propose(self.now_us, data, ProposalOutcome::Answered);
         }
         for transfer in 0..self.transfers.len() {
             let at_us = self.random.below(FAULTS_US / 2);
@@ -335,20 +336,22 @@ impl World {
 
     // Groups.
 
-    fn fate(&mut self, which: Which) -> Fate {
+    fn fate(&mut self, which: Which) -> ProposalOutcome {
         let is_early = self.options.flaw == Some(Flaw::AnswersTooEarly);
         let fate = match self.is_faulty() {
-            true if self.random.permille(30) && is_early => Fate::Early,
-            true if self.random.permille(30) => Fate::Lost,
-            true if self.random.permille(30) => Fate::Unknown,
-            _ => Fate::Answered,
+            true if self.random.permille(30) && is_early => ProposalOutcome::Early,
+            true if self.random.permille(30) => ProposalOutcome::Lost,
+            true if self.random.permille(30) => ProposalOutcome::Unknown,
+            _ => ProposalOutcome::Answered,
         };
         match fate {
-            Fate::Answered => {}
-            Fate::Lost | Fate::Early => self.counts.add("leaders dead before a write"),
-            Fate::Unknown => self.counts.add("leaders dead after a write"),
+            ProposalOutcome::Answered => {}
+            ProposalOutcome::Lost | ProposalOutcome::Early => {
+                self.counts.add("leaders dead before a write")
+            }
+            ProposalOutcome::Unknown => self.counts.add("leaders dead after a write"),
         }
-        if fate != Fate::Answered {
+        if fate != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 3 * SECOND_US);
             self.after(pause, Event::Elect(which));
         }
@@ -367,7 +370,7 @@ impl World {
             Which::Sagas => self.sagas.propose(now_us, data, fate),
             Which::Transactions => self.coordinator.propose(now_us, data, fate),
         };
-        if fate != Fate::Answered {
+        if fate != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 5 * SECOND_US);
             self.after(pause, Event::Restart(which, leader));
         }
@@ -493,7 +496,7 @@ impl World {
         }
     }
 
-    pub(crate) fn ask_coordinator(&mut self, kind: Kind) -> Option<Answer> {
+    pub(crate) fn ask_coordinator(&mut self, kind: Kind) -> Option<CommandResult> {
         let batch = Batch {
             operations: vec![kind.into()],
         };

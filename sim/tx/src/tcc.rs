@@ -6,7 +6,7 @@ use diwan_tx_client::fence::Operation;
 
 use crate::bank::{Order, Reply, Side};
 use crate::requests::{Silence, Waiter, branch_key, data, resource};
-use crate::world::{Event, Way, World};
+use crate::simulation::{Event, Simulation, Way};
 
 /// Transactions that are begun for one transfer, if the coordinator does not answer.
 const BEGINS_MAX: u32 = 3;
@@ -26,7 +26,7 @@ pub(crate) struct Tcc {
     pub(crate) told: Option<bool>,
 }
 
-impl World {
+impl Simulation {
     /// Whether the application dies now: it says nothing more.
     fn dies(&mut self, transfer: usize) -> bool {
         let dies = self.is_faulty() && self.random.permille(15);

@@ -5,10 +5,10 @@ use diwan_tx_client::fence::FenceStatus;
 
 use crate::bank::Side;
 use crate::requests::{branch_key, step_key};
+use crate::simulation::{Simulation, Transfer, Way};
 use crate::tcc::Tcc;
-use crate::world::{Transfer, Way, World};
 
-impl World {
+impl Simulation {
     /// What is open, for people.
     pub(crate) fn open(&self) -> String {
         let mut open = Vec::new();

@@ -1,5 +1,5 @@
 //! Schedules in which everything fails that can: no money is lost, nothing is left half done, everything ends.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan_tx_sim::{Counts, Flaw, Options, run};
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use store::Store;
-pub use store::{ArchiveError, Page, Place, Record};
+pub use store::{ArchiveError, Page, Position, Record};
 
 /// Its name in the first release.
 #[deprecated(note = "it is called `Record`")]
@@ -33,7 +33,7 @@ pub struct Retention {
 /// What has ended.
 pub struct Entry {
     /// Where.
-    pub place: Place,
+    pub place: Position,
     /// Its name: an xid, the id of a saga. A later one of the same name is found by it.
     pub id: String,
     /// When, in milliseconds of the log's time.
@@ -170,7 +170,7 @@ impl Archive {
     /// The store fails.
     pub fn list<T>(
         &self,
-        before: Option<Place>,
+        before: Option<Position>,
         limit: usize,
         pick: impl Fn(Record) -> Option<T>,
     ) -> Result<Page<T>, ArchiveError> {

@@ -11,7 +11,7 @@ use crate::{Entry, Retention};
 
 /// Where something ended: the index of the log's entry, and which one of those that ended there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Position {
     /// The entry.
     pub index: u64,
     /// Counted from zero.
@@ -22,7 +22,7 @@ pub struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Where it ended.
-    pub place: Place,
+    pub place: Position,
     /// Its name.
     pub id: String,
     /// When, in milliseconds of the log's time.
@@ -37,7 +37,7 @@ pub struct Page<T> {
     /// What was picked.
     pub entries: Vec<T>,
     /// There is more behind this place; None: that is all.
-    pub more: Option<Place>,
+    pub more: Option<Position>,
 }
 
 /// Why the archive does not answer.
@@ -237,7 +237,7 @@ impl Store {
 
     pub(crate) fn list<T>(
         &self,
-        before: Option<Place>,
+        before: Option<Position>,
         limit: usize,
         pick: impl Fn(Record) -> Option<T>,
     ) -> Result<Page<T>> {
@@ -267,7 +267,7 @@ impl Store {
 
 fn kept((index, number): (u64, u32), (ended_ms, id, value): (u64, &str, &[u8])) -> Record {
     Record {
-        place: Place { index, number },
+        place: Position { index, number },
         id: id.to_owned(),
         ended_ms,
         value: value.to_owned(),

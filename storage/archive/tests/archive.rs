@@ -1,9 +1,9 @@
 //! What is handed over is found, once, and leaves in time; whatever the disk and the process do.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::path::Path;
 
-use diwan_archive::{Archive, Entry, Place, Record, Retention};
+use diwan_archive::{Archive, Entry, Position, Record, Retention};
 use proptest::prelude::*;
 
 const LONG: Retention = Retention {
@@ -14,7 +14,7 @@ const LONG: Retention = Retention {
 fn entry(index: u64, number: u32, id: &str, ended_ms: u64) -> Entry {
     let value = format!("{id} at {index}.{number}").into_bytes();
     Entry {
-        place: Place { index, number },
+        place: Position { index, number },
         id: id.into(),
         ended_ms,
         value: Box::new(|| value),

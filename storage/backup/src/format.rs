@@ -4,7 +4,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use diwan_archive::{Place, Record};
+use diwan_archive::{Position, Record};
 use diwan_raft::LogId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -177,7 +177,7 @@ impl Part {
                 let index = rest.try_get_u64().ok()?;
                 let number = rest.try_get_u32().ok()?;
                 Some(Record {
-                    place: Place { index, number },
+                    place: Position { index, number },
                     ended_ms: rest.try_get_u64().ok()?,
                     id: String::from_utf8(take(rest)?.into()).ok()?,
                     value: take(rest)?.into(),
@@ -338,7 +338,7 @@ mod tests {
         });
         let record = any::<(u64, u32, u64, String, Vec<u8>)>();
         let record = record.prop_map(|(index, number, ended_ms, id, value)| Record {
-            place: Place { index, number },
+            place: Position { index, number },
             ended_ms,
             id,
             value,

@@ -1,7 +1,7 @@
 //! The fuzz target.
 
 use bytes::Bytes;
-use diwan_archive::{Place, Record};
+use diwan_archive::{Position, Record};
 use diwan_raft::LogId;
 
 use crate::format::{Entry, Head, Log, Part, Total, Writer};
@@ -28,7 +28,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             command: Some(Bytes::from_static(b"command")),
         }]),
         Part::Ended(vec![Record {
-            place: Place {
+            place: Position {
                 index: 1,
                 number: 0,
             },

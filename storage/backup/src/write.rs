@@ -12,7 +12,7 @@ use diwan_runtime::{CopyError, LogCopy, NodeHandle};
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total, Writer};
 
 /// A group without a leader gets one within this, or has none.
-const LEADER_PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a backup is made of.
 pub struct Source {
@@ -53,7 +53,7 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     // All at first, so that they are of nearly one moment, however long it takes to write them.
     let mut logs = Vec::new();
     for log in &source.logs {
-        logs.extend(source.node.copy_log(log, LEADER_PATIENCE)?);
+        logs.extend(source.node.copy_log(log, LEADER_TIMEOUT)?);
     }
     let mut writer = Writer::begin(out)?;
     writer.part(&Part::Head(source.head.clone()))?;

@@ -13,15 +13,15 @@
 //! - Every read waits for the end of the log as the engine has it, on the owner, too: the owner may be the last to hear that its
 //!   block stands there.
 
-mod ask;
 mod block;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod fuzz;
 mod log;
 mod record;
+mod request;
 
-pub use ask::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};
 pub use block::{BLOCK_BYTES, Block, BlockError, COMMAND_BYTES};
-pub use log::{Config, Leadership, Log, LogError, Outcome, Refusal, Status, Step};
+pub use log::{Config, Leadership, Log, LogError, Outcome, Rejection, Status, Step};
 pub use record::{Owner, Position, RecordError, Snapshot};
+pub use request::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};

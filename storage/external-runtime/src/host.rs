@@ -9,18 +9,21 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use diwan_external_protocol::{
-    Config, Failure, Leadership, Log, Outcome, Position, Refusal, Reply, Request, Snapshot, Status,
-    Step, VALUE_BYTES_MAX,
+    Config, Failure, Leadership, Log, Outcome, Position, Rejection, Reply, Request, Snapshot,
+    Status, Step, VALUE_BYTES_MAX,
 };
-use diwan_log::provider::{Applier, Entry, Guest, Kind, Lent, Proposed, Read, Scribe, Versions};
+use diwan_log::provider::{
+    Applier, Entry, EnvelopeWriter, ExternalLog, Kind, Lent, Proposed, Read, Versions,
+};
 use diwan_log::{Committed, Event, LogTime, ProposalError, ReadError, StateMachine};
 use diwan_runtime::{NodeClock, clock};
 use tokio::sync::Notify;
 
 use crate::client::Client;
 
-/// How much longer than the first node in a log's order each further one leaves a log to those before it.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// The node at position n in a log's preference order waits n times this long before it claims
+/// the log.
+const TAKEOVER_DELAY_PER_RANK: Duration = Duration::from_millis(100);
 
 /// A proposal that has no outcome after this long is reported as unknown.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -116,7 +119,7 @@ struct Inner {
     machine: Applier,
     /// The state machine is away, to load a snapshot. The log stands still until it is back.
     loading: bool,
-    scribe: Scribe,
+    scribe: EnvelopeWriter,
     clock: NodeClock,
     next_ticket: u64,
     /// By ticket, with their deadlines.
@@ -142,7 +145,7 @@ impl Host {
             config.lease = options.lease;
             config.poll = options.lease / 12;
             let rank = before(&log.name, &options.node, &options.members).count();
-            config.patience = PATIENCE * u32::try_from(rank).unwrap_or(0);
+            config.wait_max = TAKEOVER_DELAY_PER_RANK * u32::try_from(rank).unwrap_or(0);
             config.lease_reads = options.lease_reads;
             config.snapshot_log_bytes = options.snapshot_log_bytes;
             config.snapshot_bytes_max = options.snapshot_bytes_max;
@@ -156,7 +159,7 @@ impl Host {
                     steps: VecDeque::new(),
                     loading: false,
                     machine: Applier::new((log.machine)(), log.plain),
-                    scribe: Scribe::new(log.plain),
+                    scribe: EnvelopeWriter::new(log.plain),
                     next_ticket: 0,
                     clock: NodeClock::default(),
                     proposals: BTreeMap::new(),
@@ -184,9 +187,9 @@ impl Host {
     }
 
     /// The names of the logs, and the ways into them for those who serve their clients.
-    pub fn logs(&self) -> impl Iterator<Item = (&str, Rc<dyn Guest>)> {
+    pub fn logs(&self) -> impl Iterator<Item = (&str, Rc<dyn ExternalLog>)> {
         let logs = self.logs.iter();
-        logs.map(|log| (log.name.as_str(), log.clone() as Rc<dyn Guest>))
+        logs.map(|log| (log.name.as_str(), log.clone() as Rc<dyn ExternalLog>))
     }
 
     /// How the logs stand, in the order in which they were given.
@@ -231,7 +234,7 @@ impl Host {
     }
 }
 
-impl Guest for Hosted {
+impl ExternalLog for Hosted {
     fn propose(&self, kind: Kind, data: Bytes, done: Proposed) {
         let mut inner = self.inner.borrow_mut();
         inner.log.advance(now());
@@ -318,10 +321,10 @@ impl Inner {
         }
         let proposed = self.log.propose(ticket, entry);
         proposed.map(|()| ticket).map_err(|refusal| match refusal {
-            Refusal::NotLeader { leader } => ProposalError::NotLeader { leader },
-            Refusal::Busy => ProposalError::Busy,
-            Refusal::NoSpace => ProposalError::DiskFull,
-            Refusal::TooLarge { bytes, limit } => ProposalError::TooLarge { bytes, limit },
+            Rejection::NotLeader { leader } => ProposalError::NotLeader { leader },
+            Rejection::Busy => ProposalError::Busy,
+            Rejection::NoSpace => ProposalError::DiskFull,
+            Rejection::TooLarge { bytes, limit } => ProposalError::TooLarge { bytes, limit },
         })
     }
 }

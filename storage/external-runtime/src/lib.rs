@@ -3,10 +3,12 @@
 //!
 //! # Why it is so
 //! - A log is a Raft group of ours, or stands in an engine: services see no difference. The node's thread drives each log as a
-//!   `Guest`, so that proposals and reads find it as they find a group.
+//!   `ExternalLog`, so that proposals and reads find it as they find a group.
 //! - A log keeps its indexes when it moves: what a group's log holds beside commands is an empty command in an engine, so that
 //!   sessions, archives and answers mean the same there. What is copied counts when the copy says so (the owner's nonce, a line in
 //!   the `node` file), not before.
+
+#![warn(missing_docs)]
 
 mod address;
 mod client;

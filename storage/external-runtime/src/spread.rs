@@ -15,7 +15,7 @@ const CLASS: &str = "diwan.log.next";
 /// So often an owner looks whether a log is better at another node.
 const LOOK: Duration = Duration::from_secs(5);
 /// An answer that takes longer is none.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The other one takes it meanwhile, or this one goes on.
 const ASIDE: Duration = Duration::from_secs(2);
 /// A node that lacks more blocks is not asked to lead.
@@ -70,7 +70,9 @@ async fn better<'a>(
     order.sort_by_key(|member| before(&log.name, member, members).count());
     for other in order {
         let name = Bytes::copy_from_slice(log.name.as_bytes());
-        let answer = node.call(other.parse().ok()?, CLASS, name, PATIENCE).await;
+        let answer = node
+            .call(other.parse().ok()?, CLASS, name, PEER_TIMEOUT)
+            .await;
         let next = answer.ok().and_then(|next| next.as_ref().try_into().ok());
         if next.is_some_and(|next| u64::from_be_bytes(next) + NEAR_BLOCKS >= log.status.next) {
             return Some(other);

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::clock::LogTime;
 use crate::envelope::{Envelope, EnvelopeError, Kind};
+use crate::placeholder::Placeholder;
 use crate::session::{CommandStatus, Once, Sessions, read_u32, read_u64};
-use crate::stand_in::StandIn;
 use crate::wall::{WallClock, WallTime, WallTimeline};
 use crate::{Command, Event, ProposalError, SnapshotWriter, StateMachine};
 
@@ -339,7 +339,7 @@ impl Applier {
     /// snapshot be taken.
     pub fn lend(&mut self) -> Lent {
         let (tell, missed) = mpsc::channel();
-        let stand_in = StandIn {
+        let stand_in = Placeholder {
             version: self.machine.version(),
             missed: tell,
         };

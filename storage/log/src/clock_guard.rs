@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::scribe::Clocks;
+use crate::envelope_writer::Clocks;
 
 /// Another node's reading counts for this long, so a node that has just failed still breaks a tie.
 const SAMPLE_LIFETIME_US: u64 = 600_000_000;

@@ -11,7 +11,7 @@ const AHEAD_REPORTED: u64 = 1_000_000;
 
 /// Puts commands into envelopes, as long as its replica leads.
 #[derive(Debug)]
-pub struct Scribe {
+pub struct EnvelopeWriter {
     plain: bool,
     /// Of the leadership that the state machine was told of.
     leadership: Option<(u64, LeaderClock)>,
@@ -29,7 +29,7 @@ pub struct Clocks {
     pub wall: u64,
 }
 
-impl Scribe {
+impl EnvelopeWriter {
     /// One of a log whose entries are envelopes, or are commands as they are if it is `plain`.
     pub fn new(plain: bool) -> Self {
         Self {
@@ -120,7 +120,7 @@ mod tests {
 
     /// What is reported of a wall clock that shows these seconds when the log's time is at 1,000.
     fn reported(wall: &[u64]) -> Vec<Option<i64>> {
-        let mut scribe = Scribe::new(false);
+        let mut scribe = EnvelopeWriter::new(false);
         scribe.begin(1, LogTime(1_000 * SECOND), 0);
         let write = |wall: &u64| {
             let now = Clocks {

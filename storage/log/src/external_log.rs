@@ -12,7 +12,7 @@ pub type Proposed = Box<dyn FnOnce(Result<Committed, ProposalError>)>;
 pub type Read = Box<dyn FnOnce(Result<(), ReadError>)>;
 
 /// A log that is kept elsewhere than in a node's own write-ahead log. It is used on the node's thread only.
-pub trait Guest {
+pub trait ExternalLog {
     /// Proposes what an entry may hold; `done` is told the outcome, exactly once.
     fn propose(&self, kind: Kind, data: Bytes, done: Proposed);
 

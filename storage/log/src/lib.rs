@@ -1,15 +1,17 @@
 //! What a service sees of replication, and all it sees. A service is a [`StateMachine`]; whoever serves its clients
 //! proposes commands and waits for read barriers. Nothing here says Raft: another provider keeps the same promises.
 
+#![warn(missing_docs)]
+
 mod applier;
 mod clock;
 mod clock_guard;
 mod envelope;
+mod envelope_writer;
+mod external_log;
 mod files;
-mod guest;
-mod scribe;
+mod placeholder;
 mod session;
-mod stand_in;
 mod table;
 mod wall;
 
@@ -19,9 +21,16 @@ pub mod provider {
     pub use crate::clock::{LeaderClock, Stamp};
     pub use crate::clock_guard::{ClockGuard, ClockLimits, ClockReading, ClockState};
     pub use crate::envelope::{Envelope, EnvelopeError, Kind};
-    pub use crate::guest::{Guest, Proposed, Read};
-    pub use crate::scribe::{Clocks, Scribe};
+    pub use crate::envelope_writer::{Clocks, EnvelopeWriter};
+    pub use crate::external_log::{ExternalLog, Proposed, Read};
     pub use crate::wall::WallTimeline;
+
+    /// The released name of [`ExternalLog`].
+    #[deprecated = "renamed to `ExternalLog`"]
+    pub use ExternalLog as Guest;
+    /// The released name of [`EnvelopeWriter`].
+    #[deprecated = "renamed to `EnvelopeWriter`"]
+    pub type Scribe = EnvelopeWriter;
 }
 
 use std::io;

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use crate::{Command, Event, SnapshotWriter, StateMachine};
 
 /// Keeps what happens for a state machine until it is back.
-pub(crate) struct StandIn {
+pub(crate) struct Placeholder {
     /// The state machine's.
     pub(crate) version: u32,
     pub(crate) missed: Sender<Event>,
 }
 
-impl StateMachine for StandIn {
+impl StateMachine for Placeholder {
     fn version(&self) -> u32 {
         self.version
     }

@@ -132,7 +132,7 @@ impl Raft {
     /// New members that have caught up become voters.
     pub(crate) fn advance_change(&mut self) {
         let (last, now) = (self.log.last_index(), self.now);
-        let (margin, patience) = (
+        let (margin, timeout) = (
             self.config.catch_up_margin,
             self.config.election_timeout * 2,
         );
@@ -153,7 +153,7 @@ impl Raft {
         let greeted = asked
             .learning
             .iter()
-            .all(|peer| leader.acked_token(peer) != Token(0) || now.since(asked.since) >= patience);
+            .all(|peer| leader.acked_token(peer) != Token(0) || now.since(asked.since) >= timeout);
         if (greeted || !GUARDS) && behind.clone().next().is_none() {
             let target = asked.target.clone();
             let joint = match bug!(self, SkipJoint) {
@@ -171,7 +171,7 @@ impl Raft {
                 .iter()
                 .find(|progress| progress.peer == *peer)
                 .map_or(Time(0), |progress| progress.heard);
-            now.since(heard.max(asked.since)) >= patience
+            now.since(heard.max(asked.since)) >= timeout
         };
         if let Some(lost) = behind.find(|peer| silent(peer)).cloned() {
             self.end_change(Err(ChangeError::CatchUp(lost)));

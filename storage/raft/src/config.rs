@@ -70,8 +70,8 @@ pub struct Config {
     /// Spreads election timers and numbers requests: another one for each start of each member.
     pub seed: u64,
     /// Old bugs that are to be present.
-    #[cfg(feature = "museum")]
-    pub bugs: crate::museum::Bugs,
+    #[cfg(feature = "seeded-bugs")]
+    pub bugs: crate::seeded_bugs::Bugs,
 }
 
 impl Config {
@@ -104,8 +104,8 @@ impl Config {
             clock_drift_permille: 10,
             priority_decay: 10,
             seed: 0,
-            #[cfg(feature = "museum")]
-            bugs: crate::museum::Bugs::default(),
+            #[cfg(feature = "seeded-bugs")]
+            bugs: crate::seeded_bugs::Bugs::default(),
         }
     }
 

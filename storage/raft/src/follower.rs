@@ -8,8 +8,8 @@ use crate::peer::PeerId;
 use crate::raft::{Raft, Role};
 use crate::ready::{Fetch, StepError};
 
-/// Whether a member refuses what contradicts its own log. Not in the museum, where bugs are to be noticed from outside.
-pub(crate) const GUARDS: bool = !cfg!(feature = "museum");
+/// Whether a member refuses what contradicts its own log. Not with `seeded-bugs`, where bugs are to be noticed from outside.
+pub(crate) const GUARDS: bool = !cfg!(feature = "seeded-bugs");
 
 /// A member that leads a group of its own is asked to join another: JRaft's code for one that cannot catch up
 /// (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/error/RaftError.java).

@@ -9,6 +9,8 @@
 //!   keeps what is on its way to each follower, and a later success speaks for earlier requests.
 //! - A member that starts asks for a leader after a quarter of the election timeout; pre-votes make that harmless.
 
+#![warn(missing_docs)]
+
 mod change;
 mod config;
 mod configuration;
@@ -22,8 +24,14 @@ mod identity;
 mod leader;
 mod log;
 mod message;
-#[cfg(feature = "museum")]
-pub mod museum;
+#[cfg(feature = "seeded-bugs")]
+pub mod seeded_bugs;
+/// The released name of [`seeded_bugs`].
+#[cfg(feature = "seeded-bugs")]
+#[deprecated = "renamed to `seeded_bugs`"]
+pub mod museum {
+    pub use crate::seeded_bugs::*;
+}
 mod peer;
 mod progress;
 mod quiesce;
@@ -52,24 +60,24 @@ pub use ready::{
 pub use status::{Counters, PeerStatus, Status};
 pub use time::Time;
 
-/// Checks an invariant of Raft. On in every build but the museum's, where the simulator itself must find the damage.
+/// Checks an invariant of Raft. On in every build without `seeded-bugs`, where the simulator itself must find the damage.
 macro_rules! invariant {
     ($condition:expr, $($message:tt)+) => {
-        if !cfg!(feature = "museum") {
+        if !cfg!(feature = "seeded-bugs") {
             assert!($condition, $($message)+);
         }
     };
 }
 pub(crate) use invariant;
 
-/// Whether an old bug is to be present: never outside the museum.
+/// Whether an old bug is to be present: never without the feature `seeded-bugs`.
 macro_rules! bug {
     ($raft:expr, $name:ident) => {{
-        #[cfg(feature = "museum")]
+        #[cfg(feature = "seeded-bugs")]
         {
-            $raft.config.bugs.contains(crate::museum::Bug::$name)
+            $raft.config.bugs.contains(crate::seeded_bugs::Bug::$name)
         }
-        #[cfg(not(feature = "museum"))]
+        #[cfg(not(feature = "seeded-bugs"))]
         {
             let _ = &$raft;
             false

@@ -59,17 +59,17 @@ impl Reads {
         let waiting = self
             .waiting
             .first()
-            .map_or(Time::NEVER, |read| read.since + patience(config));
+            .map_or(Time::NEVER, |read| read.since + timeout(config));
         let asked = self
             .asked
             .as_ref()
-            .map_or(Time::NEVER, |asked| asked.sent + patience(config));
+            .map_or(Time::NEVER, |asked| asked.sent + timeout(config));
         waiting.min(asked)
     }
 }
 
 /// How long a read waits for a leader, or for its word.
-fn patience(config: &Config) -> Duration {
+fn timeout(config: &Config) -> Duration {
     config.election_timeout
 }
 
@@ -255,13 +255,13 @@ impl Raft {
     }
 
     pub(crate) fn advance_reads(&mut self) {
-        let (now, patience) = (self.now, patience(&self.config));
-        let late = |read: &mut Read| now.since(read.since) >= patience;
+        let (now, timeout) = (self.now, timeout(&self.config));
+        let late = |read: &mut Read| now.since(read.since) >= timeout;
         let mut ended: Vec<Read> = self.reads.waiting.extract_if(.., late).collect();
         if let Some(asked) = self
             .reads
             .asked
-            .take_if(|asked| now.since(asked.sent) >= patience)
+            .take_if(|asked| now.since(asked.sent) >= timeout)
         {
             ended.extend(asked.reads);
         }

@@ -1,5 +1,5 @@
 //! Published bugs of Raft implementations, to be switched on one at a time by the tests that prove that the simulator
-//! finds them. Only with the cargo feature `museum`, which no release build has.
+//! finds them. Only with the cargo feature `seeded-bugs`, which no release build has.
 
 /// A bug that somebody once shipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

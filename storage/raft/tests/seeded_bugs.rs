@@ -1,10 +1,10 @@
-//! Exhibits of the museum whose coincidences are too rare for chance: told as scenarios, command by command. With the bug the
-//! checks from outside must complain; without it the same commands do no harm. `cargo test -p diwan-raft --features museum
-//! --test museum`; `docs/museum.md` tells the stories.
+//! Seeded bugs whose coincidences are too rare for chance: told as scenarios, command by command. With the bug the
+//! checks from outside must complain; without it the same commands do no harm. `cargo test -p diwan-raft --features seeded-bugs
+//! --test seeded_bugs`; `docs/seeded-bugs.md` tells the stories.
 
 mod world;
 
-use diwan_raft::museum::{Bug, Bugs};
+use diwan_raft::seeded_bugs::{Bug, Bugs};
 use world::World;
 
 /// What is wrong after the commands of a scenario.
@@ -26,7 +26,7 @@ fn is_caught(bug: Bug, scenario: &str, part: &str) {
 
 #[test]
 fn an_entry_of_an_older_term_is_committed_by_counting() {
-    let scenario = include_str!("museum/figure_8.txt");
+    let scenario = include_str!("seeded_bugs/figure_8.txt");
     is_caught(
         Bug::CommitOlderTerm,
         scenario,
@@ -36,18 +36,18 @@ fn an_entry_of_an_older_term_is_committed_by_counting() {
 
 #[test]
 fn a_leader_counts_what_its_disk_does_not_have() {
-    let scenario = include_str!("museum/unsynced_leader.txt");
+    let scenario = include_str!("seeded_bugs/unsynced_leader.txt");
     is_caught(Bug::CountOwnUnsynced, scenario, "applied 1.2");
 }
 
 #[test]
 fn strangers_get_no_pre_vote() {
-    let scenario = include_str!("museum/strangers.txt");
+    let scenario = include_str!("seeded_bugs/strangers.txt");
     is_caught(Bug::StrangersGetNoPreVote, scenario, "nobody leads");
 }
 
 #[test]
 fn a_leaver_may_not_stand() {
-    let scenario = include_str!("museum/leaver.txt");
+    let scenario = include_str!("seeded_bugs/leaver.txt");
     is_caught(Bug::LeaverMayNotStand, scenario, "nobody leads");
 }

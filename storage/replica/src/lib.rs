@@ -13,6 +13,8 @@
 //! - Silent groups trust the ping of nodes, not of groups. A node's answer names its start: one that was started anew has forgotten
 //!   that it led.
 
+#![warn(missing_docs)]
+
 pub mod batch;
 mod budget;
 #[doc(hidden)]

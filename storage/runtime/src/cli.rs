@@ -53,15 +53,15 @@ pub(crate) fn change_of(message: &Message) -> Option<String> {
 }
 
 /// Why a request of an operator was refused.
-struct Refusal(ErrorCode, String);
+struct Rejection(ErrorCode, String);
 
-impl From<PeerParseError> for Refusal {
+impl From<PeerParseError> for Rejection {
     fn from(error: PeerParseError) -> Self {
         Self(ErrorCode::Invalid, error.to_string())
     }
 }
 
-impl From<ChangeError> for Refusal {
+impl From<ChangeError> for Rejection {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
             ChangeError::NotLeader | ChangeError::SteppedDown => ErrorCode::NotPermitted,
@@ -77,20 +77,20 @@ impl From<ChangeError> for Refusal {
 enum Outcome {
     Answer(Message),
     /// Change the members, then say who was and is one.
-    Change(usize, Configuration, Answer),
+    Change(usize, Configuration, MakeResponse),
     Snapshot(usize),
 }
 
 /// Makes the answer to a membership change of the members before and after.
-type Answer = fn(&Configuration, &Configuration) -> Message;
+type MakeResponse = fn(&Configuration, &Configuration) -> Message;
 
 impl Node {
     /// Carries out what an operator asks in one of the messages of JRaft's command-line service. `done` is told the answer,
     /// an `ErrorResponse` if it was refused, when the change is complete: at once or later.
     pub fn operate(self: &Rc<Self>, message: Message, done: impl FnOnce(Message) + 'static) {
-        let finish = |result: Result<Message, Refusal>| match result {
+        let finish = |result: Result<Message, Rejection>| match result {
             Ok(message) => done(message),
-            Err(Refusal(code, why)) => done(Message::ErrorResponse(ErrorResponse {
+            Err(Rejection(code, why)) => done(Message::ErrorResponse(ErrorResponse {
                 error_code: code.number(),
                 error_message: Some(why),
             })),
@@ -106,7 +106,7 @@ impl Node {
                     Box::new(move |result| {
                         finish(
                             result
-                                .map_err(Refusal::from)
+                                .map_err(Rejection::from)
                                 .map(|()| answer(&before, &after)),
                         );
                     }),
@@ -114,7 +114,7 @@ impl Node {
             }
             Ok(Outcome::Snapshot(place)) => self.with_group(place, |hosted| {
                 hosted.snapshots.waiting.push(Box::new(move |result| {
-                    let failed = |why| Refusal(ErrorCode::Other(1014), why);
+                    let failed = |why| Rejection(ErrorCode::Other(1014), why);
                     finish(result.map_err(failed).map(|()| success()));
                 }));
                 self.take_snapshot(place, hosted);
@@ -135,9 +135,9 @@ fn configuration(node: &Node, place: usize) -> Configuration {
     node.with_group(place, |hosted| hosted.group.raft().configuration().clone())
 }
 
-fn place(node: &Node, group: &str) -> Result<usize, Refusal> {
+fn place(node: &Node, group: &str) -> Result<usize, Rejection> {
     node.place_of(group).ok_or_else(|| {
-        Refusal(
+        Rejection(
             ErrorCode::Other(1012),
             format!("there is no group {group} here"),
         )
@@ -145,7 +145,7 @@ fn place(node: &Node, group: &str) -> Result<usize, Refusal> {
 }
 
 /// Where the group is led by this node, and its members.
-fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Refusal> {
+fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
     let place = place(node, group)?;
     let (role, leader) = node.with_group(place, |hosted| {
         (
@@ -155,7 +155,7 @@ fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Refusal> {
     });
     if role != Role::Leader {
         let leader = leader.map_or_else(|| "nobody".to_owned(), |leader| leader.to_string());
-        return Err(Refusal(
+        return Err(Rejection(
             ErrorCode::NotPermitted,
             format!("this node does not lead {group}: {leader} does"),
         ));
@@ -179,7 +179,7 @@ fn learners_answer(before: &Configuration, after: &Configuration) -> Message {
     })
 }
 
-fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
+fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
     Ok(match message {
         Message::AddPeerRequest(request) => {
             let (place, current) = led(node, &request.group_id)?;
@@ -188,7 +188,7 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
             if !peers.contains(&peer) {
                 peers.push(peer);
             }
-            let answer: Answer =
+            let answer: MakeResponse =
                 |before, after| Message::AddPeerResponse(peers_answer(before, after));
             Outcome::Change(place, with_peers(&current, peers), answer)
         }
@@ -201,14 +201,14 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
                 .filter(|known| **known != peer)
                 .cloned()
                 .collect();
-            let answer: Answer =
+            let answer: MakeResponse =
                 |before, after| Message::RemovePeerResponse(peers_answer(before, after));
             Outcome::Change(place, with_peers(&current, peers), answer)
         }
         Message::ChangePeersRequest(request) => {
             let (place, current) = led(node, &request.group_id)?;
             let peers = parse(&request.new_peers)?;
-            let answer: Answer =
+            let answer: MakeResponse =
                 |before, after| Message::ChangePeersResponse(peers_answer(before, after));
             Outcome::Change(place, with_peers(&current, peers), answer)
         }
@@ -258,7 +258,7 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
                 // Any: the one that has most.
                 None => most_complete(node, place)
                     .or_else(|| current.peers.first().cloned())
-                    .ok_or_else(|| Refusal(ErrorCode::Invalid, "nobody can lead".into()))?,
+                    .ok_or_else(|| Rejection(ErrorCode::Invalid, "nobody can lead".into()))?,
             };
             node.with_group(place, |hosted| hosted.group.raft_mut().transfer_leader(&to))?;
             Outcome::Answer(success())
@@ -268,7 +268,7 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
             let place = place(node, &request.group_id)?;
             let leader = node.with_group(place, |hosted| hosted.group.raft().leader().cloned());
             let leader = leader.ok_or_else(|| {
-                Refusal(
+                Rejection(
                     ErrorCode::Again,
                     format!("{} has no leader now", request.group_id),
                 )
@@ -297,7 +297,7 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Refusal> {
             }))
         }
         other => {
-            return Err(Refusal(
+            return Err(Rejection(
                 ErrorCode::Invalid,
                 format!("{} is not a request", other.class()),
             ));

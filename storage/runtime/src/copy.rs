@@ -15,7 +15,7 @@ use crate::start::NodeHandle;
 /// What is not there yet is looked for again after this.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Entries that are applied are on the disk soon after.
-const DISK_PATIENCE: Duration = Duration::from_secs(30);
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why there is no copy.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +74,7 @@ impl LogCopy {
             if entries.first().is_some_and(|first| first.id.index == from) {
                 return Ok(entries);
             }
-            if began.elapsed() > DISK_PATIENCE {
+            if began.elapsed() > DISK_TIMEOUT {
                 let why = format!(
                     "entry {from} is not there any more: the log was replaced by a snapshot; try again"
                 );
@@ -100,8 +100,8 @@ impl NodeHandle {
     /// Copies a group's log with all that was acknowledged before. It waits for a leader and for the disk: not for a thread that has other work.
     /// None if the group is not here.
     /// # Errors
-    /// This node is no member of the group, no leader is known within `patience`, or the disk.
-    pub fn copy_log(&self, group: &str, patience: Duration) -> Result<Option<LogCopy>, CopyError> {
+    /// This node is no member of the group, no leader is known within `timeout`, or the disk.
+    pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
         let began = Instant::now();
         loop {
             let (tell, told) = mpsc::channel();
@@ -116,7 +116,7 @@ impl NodeHandle {
                 }),
             });
             match told.recv().map_err(|_| CopyError::Stopped)? {
-                Err(CopyError::NoLeader(_)) if began.elapsed() < patience => {
+                Err(CopyError::NoLeader(_)) if began.elapsed() < timeout => {
                     std::thread::sleep(PAUSE);
                     continue;
                 }
@@ -128,7 +128,7 @@ impl NodeHandle {
             match told.recv().map_err(|_| CopyError::Stopped)? {
                 // A newer snapshot is taking its place.
                 Err(error)
-                    if error.kind() == io::ErrorKind::NotFound && began.elapsed() < patience =>
+                    if error.kind() == io::ErrorKind::NotFound && began.elapsed() < timeout =>
                 {
                     std::thread::sleep(PAUSE);
                 }

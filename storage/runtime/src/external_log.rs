@@ -3,18 +3,18 @@
 
 use std::rc::Rc;
 
-use diwan_log::provider::Guest;
+use diwan_log::provider::ExternalLog;
 
 use crate::node::Node;
 
 impl Node {
     /// From now on what is proposed to `group`, and what is read of it, is the guest's.
-    pub fn host(&self, group: &str, guest: Rc<dyn Guest>) {
+    pub fn host(&self, group: &str, guest: Rc<dyn ExternalLog>) {
         self.guests.borrow_mut().insert(group.to_owned(), guest);
         self.update_clock_peers();
     }
 
-    pub(crate) fn guest(&self, group: &str) -> Option<Rc<dyn Guest>> {
+    pub(crate) fn guest(&self, group: &str) -> Option<Rc<dyn ExternalLog>> {
         self.guests.borrow().get(group).cloned()
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_log::StateMachine;
-use diwan_log::provider::{Applier, Clocks, Proposed, Read, Scribe};
+use diwan_log::provider::{Applier, Clocks, EnvelopeWriter, Proposed, Read};
 use diwan_raft::{ChangeError, Configuration, Time};
 use diwan_replica::{Group, Held};
 use diwan_wal::GroupId;
@@ -91,7 +91,7 @@ pub(crate) struct Hosted {
     pub(crate) lane: usize,
     pub(crate) group: Group,
     pub(crate) machine: Applier,
-    pub(crate) scribe: Scribe,
+    pub(crate) scribe: EnvelopeWriter,
     pub(crate) election_timeout: Duration,
     pub(crate) entry_checksums: bool,
     pub(crate) after_reset: fn(&str) -> Option<Bytes>,

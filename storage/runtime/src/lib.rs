@@ -11,6 +11,8 @@
 //!   silent, heartbeats included, while a disk hangs.
 //! - Files are written through the page cache: O_DIRECT is no faster than append and fdatasync.
 
+#![warn(missing_docs)]
+
 mod address_filter;
 mod admission;
 mod cli;
@@ -23,9 +25,9 @@ mod directory;
 mod disk;
 mod entries;
 mod error;
+mod external_log;
 mod fetch;
 mod group;
-mod guest;
 mod handler;
 mod members;
 mod metrics;

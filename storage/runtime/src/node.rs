@@ -14,7 +14,7 @@ use std::sync::mpsc as std_mpsc;
 use std::time::{Duration, Instant};
 
 use diwan_log::Event as LogEvent;
-use diwan_log::provider::{Applier, Guest, Scribe};
+use diwan_log::provider::{Applier, EnvelopeWriter, ExternalLog};
 use diwan_net::Workers;
 use diwan_net::bolt::Responder;
 use diwan_raft::{
@@ -85,7 +85,7 @@ pub struct Node {
     pub(crate) services: RefCell<Services>,
     /// Is told what operators change at this node's port.
     pub(crate) witness: RefCell<Option<Witness>>,
-    pub(crate) guests: RefCell<HashMap<String, Rc<dyn Guest>>>,
+    pub(crate) guests: RefCell<HashMap<String, Rc<dyn ExternalLog>>>,
     next_token: Cell<u64>,
     wake: Notify,
     tasks: mpsc::UnboundedSender<Task>,
@@ -196,7 +196,7 @@ impl Node {
                 wal_id: group_id(&group.name),
                 lane: usize::from(group.keeps_entries),
                 group: Group::new(Raft::new(config, start, now)),
-                scribe: Scribe::new(group.plain),
+                scribe: EnvelopeWriter::new(group.plain),
                 machine,
                 election_timeout: group.election_timeout,
                 entry_checksums: group.entry_checksums,

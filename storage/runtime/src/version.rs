@@ -22,7 +22,7 @@ pub(crate) const VERSION: &str = "diwan.Version";
 const PAUSE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// An answer that takes longer is none.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Raises the versions of the logs that a node leads, for as long as there is the node.
 pub(crate) async fn raise_all(node: Weak<Node>) {
@@ -62,7 +62,7 @@ async fn raise(node: Weak<Node>, log: String, versions: Versions) -> Option<(Str
         if member == node.id {
             continue;
         }
-        let answer = node.call(&member, VERSION, log.as_bytes(), PATIENCE);
+        let answer = node.call(&member, VERSION, log.as_bytes(), PEER_TIMEOUT);
         drop(node);
         let known = answer.await.ok().and_then(|it| it.as_ref().try_into().ok());
         newest = newest.min(known.map_or(0, u32::from_be_bytes));

@@ -11,7 +11,7 @@ use diwan_log::{Command, SnapshotWriter, StateMachine};
 use diwan_raft::PeerId;
 use diwan_runtime::{EntryReader, GroupOptions, NodeHandle, NodeOptions};
 
-use crate::support::{PATIENCE, group, names};
+use crate::support::{WAIT_TIMEOUT, group, names};
 
 const GROUP: &str = "kept";
 
@@ -81,7 +81,7 @@ async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
                 return indexes(&committed.answer);
             }
         }
-        assert!(began.elapsed() < PATIENCE, "nobody commits");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "nobody commits");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -95,7 +95,7 @@ async fn snapshot(node: &NodeHandle) -> u64 {
         if kept.snapshot_index >= kept.status.applied && !kept.snapshot_busy {
             return kept.status.last.index - kept.status.compacted.index;
         }
-        assert!(began.elapsed() < PATIENCE, "{kept:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{kept:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -106,7 +106,7 @@ async fn read(log: &EntryReader, index: u64) -> String {
         if let Some((_, data)) = log.read(index).unwrap() {
             return String::from_utf8(data[1..].to_vec()).unwrap();
         }
-        assert!(began.elapsed() < PATIENCE, "entry {index} is not there");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "entry {index} is not there");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -216,7 +216,7 @@ async fn a_log_that_is_copied_loses_nothing() {
         kept = commit(&nodes, 20, &number.to_string()).await;
     }
     let copying = node.clone();
-    let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, PATIENCE));
+    let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, WAIT_TIMEOUT));
     let copy = copy.await.unwrap().unwrap().unwrap();
     for number in 20..23 {
         snapshot(&node).await;

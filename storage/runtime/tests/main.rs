@@ -1,5 +1,5 @@
 //! All integration tests of this crate are one program: it links once.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod entries;
 mod files;

@@ -20,7 +20,7 @@ use diwan_replica::batch;
 use diwan_runtime::{GroupOptions, NodeHandle, NodeMetrics, NodeOptions, StartError, start};
 
 const GROUP: &str = "words";
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// All that was said.
 #[derive(Default)]
@@ -79,7 +79,7 @@ async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(begin.elapsed() < PATIENCE, "{what} does not come");
+        assert!(begin.elapsed() < WAIT_TIMEOUT, "{what} does not come");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -118,7 +118,7 @@ async fn metrics(node: &NodeHandle) -> NodeMetrics {
 
 /// Sends a message as JRaft does and waits for the answer.
 async fn ask(client: &Client, message: &Message) -> Result<Message, CallError> {
-    let call = client.peer().call(PATIENCE, |frame, id| {
+    let call = client.peer().call(WAIT_TIMEOUT, |frame, id| {
         let head = Head::request(id, 1, 20_000);
         let mut writer = FrameWriter::begin(frame, head, message.class().as_bytes());
         message.encode(writer.content());
@@ -217,7 +217,7 @@ async fn an_entry_with_a_wrong_checksum_is_refused_and_taken_when_it_comes_again
                 .map_err(|error| CallError::Unsendable(error.to_string()))
         })
         .unwrap();
-    let item = tokio::time::timeout(PATIENCE, answers.recv()).await;
+    let item = tokio::time::timeout(WAIT_TIMEOUT, answers.recv()).await;
     let item = item.unwrap().unwrap();
     assert_eq!((item.token, item.group), (Token(5), group));
     let Message::AppendEntriesResponse(answer) = item.message else {

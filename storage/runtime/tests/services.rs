@@ -1,4 +1,4 @@
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 //! What nodes say to each other beside Raft: services of any kind, and proposals that find their leader.
 
 use std::sync::Arc;
@@ -25,7 +25,8 @@ async fn a_service_answers_other_nodes_at_once_or_later_and_strangers_not_at_all
     let (one, other) = (start(&ids[0]), start(&ids[1]));
     let call = |content: &'static str| {
         let content = Bytes::from_static(content.as_bytes());
-        one.handle.call(ids[1].clone(), CLASS, content, PATIENCE)
+        one.handle
+            .call(ids[1].clone(), CLASS, content, WAIT_TIMEOUT)
     };
     // There is the other node, and there is no such service.
     while !call("too early")
@@ -58,7 +59,7 @@ async fn a_service_answers_other_nodes_at_once_or_later_and_strangers_not_at_all
         .await;
     let nobody = names("127.0.0.1", 1).remove(0);
     let content = Bytes::new();
-    let called = one.handle.call(nobody, CLASS, content, PATIENCE);
+    let called = one.handle.call(nobody, CLASS, content, WAIT_TIMEOUT);
     let error = called.await.unwrap_err();
     assert!(matches!(error, ServiceError::NotSent(_)), "{error:?}");
 }

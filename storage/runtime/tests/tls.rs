@@ -1,4 +1,4 @@
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 //! Nodes with mutual TLS, with certificates made on the spot.
 
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ async fn nodes_with_certificates_of_one_authority_commit_and_others_stay_outside
             .await;
     }
     let mut operator =
-        CliClient::new(PATIENCE, token("the secret of these nodes"), Some(&tls)).unwrap();
+        CliClient::new(WAIT_TIMEOUT, token("the secret of these nodes"), Some(&tls)).unwrap();
     operator.leader("g", &ids).await.unwrap();
 
     let (stats, _) = nodes[0].handle.connections().unwrap();
@@ -79,7 +79,7 @@ async fn nodes_with_certificates_of_one_authority_commit_and_others_stay_outside
         assert!(answer.is_err(), "{answer:?}");
         let began = std::time::Instant::now();
         while refused(&stats) == before {
-            assert!(began.elapsed() < PATIENCE, "not counted");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "not counted");
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     }

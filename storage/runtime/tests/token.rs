@@ -1,4 +1,4 @@
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 //! The cluster token on real sockets: who knows it takes part, who does not is refused and counted.
 
 use std::sync::Arc;
@@ -98,12 +98,13 @@ async fn nodes_with_one_token_commit() {
             );
         }
         // Operators are held to the same.
-        let mut operator = CliClient::new(PATIENCE, token(SECRET), None).unwrap();
+        let mut operator = CliClient::new(WAIT_TIMEOUT, token(SECRET), None).unwrap();
         operator.leader("g", &ids[..1]).await.unwrap();
-        let mut stranger = CliClient::new(PATIENCE, None, None).unwrap();
+        let mut stranger = CliClient::new(WAIT_TIMEOUT, None, None).unwrap();
         let error = stranger.leader("g", &ids[..1]).await.unwrap_err();
         assert!(error.to_string().contains("(1016)"), "{error}");
-        let mut wrong = CliClient::new(PATIENCE, token("another secret altogether"), None).unwrap();
+        let mut wrong =
+            CliClient::new(WAIT_TIMEOUT, token("another secret altogether"), None).unwrap();
         let error = wrong.leader("g", &ids[..1]).await.unwrap_err();
         let says = "the cluster tokens differ";
         assert!(error.to_string().contains(says), "{error}");
@@ -286,7 +287,7 @@ async fn a_recorded_handshake_is_worth_nothing_on_another_connection() {
     // There is no second try on a connection: it ends.
     let began = std::time::Instant::now();
     while thief.stats().connections_closed.load(Relaxed) == 0 {
-        assert!(began.elapsed() < PATIENCE, "the connection lives on");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the connection lives on");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::provider::{Guest, Kind, Proposed, Read as Barrier, Versions};
+use diwan_log::provider::{ExternalLog, Kind, Proposed, Read as Barrier, Versions};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 use diwan_raft::PeerId;
 use diwan_runtime::{GroupOptions, NodeMetrics, NodeOptions, StartError};
@@ -55,7 +55,7 @@ impl StateMachine for Sum {
 /// A log in an engine that waits for version 2 and never comes to it; it tells of each try.
 struct Waiting(mpsc::UnboundedSender<Kind>);
 
-impl Guest for Waiting {
+impl ExternalLog for Waiting {
     fn propose(&self, kind: Kind, _: Bytes, _: Proposed) {
         let _ = self.0.send(kind);
     }

@@ -70,7 +70,7 @@ pub enum Early<A> {
 /// Commands that stand side by side in one entry of the log.
 struct Request<S: Service> {
     commands: Vec<S::Command>,
-    reply: oneshot::Sender<Result<Vec<S::Answer>, SubmitError>>,
+    reply: oneshot::Sender<Result<Vec<S::Response>, SubmitError>>,
     taken: Option<oneshot::Sender<()>>,
 }
 
@@ -177,7 +177,7 @@ impl<S: Service> Host<S> {
     /// Carries a command out, on whichever node the leader is.
     /// # Errors
     /// It was not carried out, or that is unknown.
-    pub async fn submit(&self, command: S::Command) -> Result<S::Answer, SubmitError> {
+    pub async fn submit(&self, command: S::Command) -> Result<S::Response, SubmitError> {
         only(self.submit_all(vec![command]).await?)
     }
 
@@ -188,7 +188,7 @@ impl<S: Service> Host<S> {
     pub async fn submit_all(
         &self,
         commands: Vec<S::Command>,
-    ) -> Result<Vec<S::Answer>, SubmitError> {
+    ) -> Result<Vec<S::Response>, SubmitError> {
         let stopped = || SubmitError::Unknown("the host has stopped".into());
         let (reply, answers) = oneshot::channel();
         let request = Request {
@@ -206,7 +206,7 @@ impl<S: Service> Host<S> {
     pub async fn submit_early(
         &self,
         commands: Vec<S::Command>,
-    ) -> Result<Early<S::Answer>, SubmitError> {
+    ) -> Result<Early<S::Response>, SubmitError> {
         let stopped = || SubmitError::Unknown("the host has stopped".into());
         let (reply, mut answer) = oneshot::channel();
         let (tell, taken) = oneshot::channel();
@@ -223,23 +223,23 @@ impl<S: Service> Host<S> {
         }
     }
 
-    /// Waits until the state on this node holds whatever was committed when this was called, for `patience` at most. Whether it does.
-    pub async fn read(&self, patience: Duration) -> bool {
-        read(std::slice::from_ref(&self.barrier), patience).await
+    /// Waits until the state on this node holds whatever was committed when this was called, for `wait_max` at most. Whether it does.
+    pub async fn read(&self, wait_max: Duration) -> bool {
+        read(std::slice::from_ref(&self.barrier), wait_max).await
     }
 
-    /// Submits a command that must not be carried out twice, again while it is certain that nothing was done, for `patience` at most.
+    /// Submits a command that must not be carried out twice, again while it is certain that nothing was done, for `wait_max` at most.
     /// # Errors
     /// Those of the last attempt.
     pub async fn submit_once(
         &self,
         command: S::Command,
-        patience: Duration,
-    ) -> Result<S::Answer, SubmitError>
+        wait_max: Duration,
+    ) -> Result<S::Response, SubmitError>
     where
         S::Command: Clone,
     {
-        only(self.submit_all_once(vec![command], patience).await?)
+        only(self.submit_all_once(vec![command], wait_max).await?)
     }
 
     /// The same for commands that come together.
@@ -248,12 +248,12 @@ impl<S: Service> Host<S> {
     pub async fn submit_all_once(
         &self,
         commands: Vec<S::Command>,
-        patience: Duration,
-    ) -> Result<Vec<S::Answer>, SubmitError>
+        wait_max: Duration,
+    ) -> Result<Vec<S::Response>, SubmitError>
     where
         S::Command: Clone,
     {
-        let until = Instant::now() + patience;
+        let until = Instant::now() + wait_max;
         loop {
             match self.submit_all(commands.clone()).await {
                 Err(SubmitError::NotDone(_)) if Instant::now() < until => {
@@ -264,14 +264,14 @@ impl<S: Service> Host<S> {
         }
     }
 
-    /// Submits a command that does no harm when it is carried out twice, until there is an answer or `patience` is over.
+    /// Submits a command that does no harm when it is carried out twice, until there is an answer or `wait_max` is over.
     /// # Errors
     /// Those of the last attempt.
     pub async fn submit_repeatedly(
         &self,
         command: S::Command,
-        patience: Duration,
-    ) -> Result<S::Answer, SubmitError>
+        wait_max: Duration,
+    ) -> Result<S::Response, SubmitError>
     where
         S::Command: Clone,
     {
@@ -279,7 +279,7 @@ impl<S: Service> Host<S> {
         let mut pause = PAUSE;
         loop {
             match self.submit(command.clone()).await {
-                Err(why) if began.elapsed() <= patience => {
+                Err(why) if began.elapsed() <= wait_max => {
                     tracing::warn!(%why, "a command is not in the log yet");
                 }
                 answer => return answer,
@@ -336,8 +336,8 @@ impl<S: Service> Host<S> {
     }
 }
 
-/// Waits until this node has of several logs whatever was committed when this was called, for `patience` at most. Whether it has.
-pub async fn read(barriers: &[Barrier], patience: Duration) -> bool {
+/// Waits until this node has of several logs whatever was committed when this was called, for `wait_max` at most. Whether it has.
+pub async fn read(barriers: &[Barrier], wait_max: Duration) -> bool {
     let all = async {
         for barrier in barriers {
             while !barrier().await {
@@ -345,5 +345,5 @@ pub async fn read(barriers: &[Barrier], patience: Duration) -> bool {
             }
         }
     };
-    timeout(patience, all).await.is_ok()
+    timeout(wait_max, all).await.is_ok()
 }

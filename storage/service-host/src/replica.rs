@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use diwan_archive::{Archive, Entry, Place};
+use diwan_archive::{Archive, Entry, Position};
 use diwan_log::{Command, Event, LogTime, SnapshotWriter, StateMachine, WallClock, WallTime};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc};
@@ -169,12 +169,12 @@ impl<S: Service> Replica<S> {
         let mut output = Output::default();
         let mut state = self.state.lock();
         let apply = |command| state.apply(context, command, &mut output);
-        let answers: Vec<S::Answer> = commands.into_iter().map(apply).collect();
+        let answers: Vec<S::Response> = commands.into_iter().map(apply).collect();
         // Before anybody can look: what is not in the state any more is there.
         if let Some(archive) = self.state.archive() {
             for (number, ended) in (0..).zip(output.ended) {
                 archive.add(Entry {
-                    place: Place {
+                    place: Position {
                         index: entry.index,
                         number,
                     },

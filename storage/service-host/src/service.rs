@@ -14,7 +14,7 @@ pub trait Service: Sized + Send + 'static {
     /// A change that somebody asks for.
     type Command: Send + 'static;
     /// What it came to.
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// Work for the node that leads. It is outstanding until a command says what came of it.
     type Effect: Send + 'static;
     /// Something that every node is told, for those who wait there.
@@ -41,9 +41,9 @@ pub trait Service: Sized + Send + 'static {
     /// The commands of an entry.
     fn decode(entry: &[u8]) -> Vec<Self::Command>;
     /// The answers to the commands of an entry.
-    fn encode_answers(answers: &[Self::Answer]) -> Bytes;
+    fn encode_answers(answers: &[Self::Response]) -> Bytes;
     /// What [`Service::encode_answers`] wrote.
-    fn decode_answers(content: &[u8]) -> Vec<Self::Answer>;
+    fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
 
     /// The newest version of its commands, see [`diwan_log::StateMachine::version`].
     fn version() -> u32 {
@@ -56,7 +56,7 @@ pub trait Service: Sized + Send + 'static {
         context: Context,
         command: Self::Command,
         output: &mut Output<Self>,
-    ) -> Self::Answer;
+    ) -> Self::Response;
 
     /// When time makes a difference next, without any other command.
     fn due(&self) -> Option<LogTime>;

@@ -30,7 +30,7 @@ enum Command {
 
 impl Service for Reminders {
     type Command = Command;
-    type Answer = bool;
+    type Response = bool;
     type Effect = String;
     type Event = ();
 
@@ -226,23 +226,23 @@ async fn reminders_survive_the_node_that_leads() {
         name: name.into(),
         after_ms,
     };
-    let patience = Duration::from_secs(20);
+    let timeout = Duration::from_secs(20);
     nodes[0]
         .1
-        .submit_repeatedly(remind("now", 0), patience)
+        .submit_repeatedly(remind("now", 0), timeout)
         .await
         .unwrap();
-    assert_eq!(heard.recv_timeout(patience).unwrap(), "now");
+    assert_eq!(heard.recv_timeout(timeout).unwrap(), "now");
     nodes[1]
         .1
-        .submit_repeatedly(remind("later", 1_500), patience)
+        .submit_repeatedly(remind("later", 1_500), timeout)
         .await
         .unwrap();
     let status = nodes[0].0.ask(|node| node.status("reminders")).await;
     let leader = status.flatten().unwrap().leader.unwrap();
     let place = ids.iter().position(|id| *id == leader).unwrap();
     nodes.remove(place).0.stop().await;
-    while heard.recv_timeout(patience).unwrap() != "later" {}
+    while heard.recv_timeout(timeout).unwrap() != "later" {}
 }
 
 /// All that a node has of a log may be a snapshot: nothing in it says what time it is.

@@ -24,6 +24,8 @@
 //! assert_eq!(decoder.dialect(), Some(Dialect::Draft));
 //! ```
 
+#![warn(missing_docs)]
+
 mod class;
 mod decode;
 mod dialect;

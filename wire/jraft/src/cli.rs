@@ -4,7 +4,6 @@ use crate::rpc::ErrorResponse;
 
 /// Adds a voter.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct AddPeerRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -16,7 +15,6 @@ pub struct AddPeerRequest {
 
 /// Removes a voter.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct RemovePeerRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -28,7 +26,6 @@ pub struct RemovePeerRequest {
 
 /// Makes these the voters.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct ChangePeersRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -40,7 +37,6 @@ pub struct ChangePeersRequest {
 
 /// The voters before and after: the answer to adding, removing and changing them (three messages of one shape).
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct PeersResponse {
     #[prost(string, repeated, tag = "1")]
     pub old_peers: Vec<String>,
@@ -52,7 +48,6 @@ pub struct PeersResponse {
 
 /// Takes a snapshot now.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct SnapshotRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -62,7 +57,6 @@ pub struct SnapshotRequest {
 
 /// Manual recovery: these are the voters, whatever the log says.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct ResetPeerRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -76,7 +70,6 @@ pub struct ResetPeerRequest {
 
 /// Hands leadership on.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct TransferLeaderRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -88,7 +81,6 @@ pub struct TransferLeaderRequest {
 
 /// Who leads?
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetLeaderRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -98,7 +90,6 @@ pub struct GetLeaderRequest {
 
 /// The leader.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetLeaderResponse {
     #[prost(string, required, tag = "1")]
     pub leader_id: String,
@@ -108,7 +99,6 @@ pub struct GetLeaderResponse {
 
 /// Who are the members?
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetPeersRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -120,7 +110,6 @@ pub struct GetPeersRequest {
 
 /// The members.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetPeersResponse {
     #[prost(string, repeated, tag = "1")]
     pub peers: Vec<String>,
@@ -132,7 +121,6 @@ pub struct GetPeersResponse {
 
 /// Adds, removes or sets learners (three messages of one shape).
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct LearnersRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -144,7 +132,6 @@ pub struct LearnersRequest {
 
 /// The learners before and after.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct LearnersResponse {
     #[prost(string, repeated, tag = "1")]
     pub old_learners: Vec<String>,

@@ -3,7 +3,6 @@
 /// What an entry is (`EntryType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
-#[allow(missing_docs, reason = "the field's own names")]
 pub enum EntryType {
     Unknown = 0,
     NoOp = 1,
@@ -13,7 +12,6 @@ pub enum EntryType {
 
 /// What a log entry says beside its data.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "raft.proto's own names")]
 pub struct EntryMeta {
     #[prost(int64, required, tag = "1")]
     pub term: i64,
@@ -37,7 +35,6 @@ pub struct EntryMeta {
 
 /// What a snapshot holds.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "raft.proto's own names")]
 pub struct SnapshotMeta {
     #[prost(int64, required, tag = "1")]
     pub last_included_index: i64,

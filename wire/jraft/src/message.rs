@@ -29,7 +29,6 @@ macro_rules! messages {
     ($($name:ident: $type:ty = $class:literal,)*) => {
         /// Any message between members of a group, or between a client and a member.
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, reason = "named as JRaft names them")]
         pub enum Message {
             $($name($type),)*
         }

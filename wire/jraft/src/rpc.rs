@@ -6,7 +6,6 @@ use crate::entry::{EntryMeta, SnapshotMeta};
 
 /// A client sees whether a member answers; the answer is an [`ErrorResponse`] with code 0.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct PingRequest {
     #[prost(int64, required, tag = "1")]
     pub send_timestamp: i64,
@@ -14,7 +13,6 @@ pub struct PingRequest {
 
 /// How a request ended: code 0 is success.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct ErrorResponse {
     #[prost(int32, required, tag = "1")]
     pub error_code: i32,
@@ -38,7 +36,6 @@ pub struct ClusterIdentity {
 
 /// A leader offers a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct InstallSnapshotRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -59,7 +56,6 @@ pub struct InstallSnapshotRequest {
 
 /// The snapshot is in place, or not.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct InstallSnapshotResponse {
     #[prost(int64, required, tag = "1")]
     pub term: i64,
@@ -73,7 +69,6 @@ pub struct InstallSnapshotResponse {
 
 /// A leader asks a follower to stand at once.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct TimeoutNowRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -89,7 +84,6 @@ pub struct TimeoutNowRequest {
 
 /// The follower stands, or not.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct TimeoutNowResponse {
     #[prost(int64, required, tag = "1")]
     pub term: i64,
@@ -103,7 +97,6 @@ pub struct TimeoutNowResponse {
 
 /// A candidate asks for a vote.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct RequestVoteRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -128,7 +121,6 @@ pub struct RequestVoteRequest {
 
 /// The vote.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct RequestVoteResponse {
     #[prost(int64, required, tag = "1")]
     pub term: i64,
@@ -142,7 +134,6 @@ pub struct RequestVoteResponse {
 
 /// What the Bolt header of an append request repeats.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct AppendEntriesRequestHeader {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -154,7 +145,6 @@ pub struct AppendEntriesRequestHeader {
 
 /// A leader appends entries, probes (no entries, empty data) or tells that it lives (no entries, no data).
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct AppendEntriesRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -184,7 +174,6 @@ pub struct AppendEntriesRequest {
 
 /// Whether the entries are in place.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct AppendEntriesResponse {
     #[prost(int64, required, tag = "1")]
     pub term: i64,
@@ -203,7 +192,6 @@ pub struct AppendEntriesResponse {
 
 /// A follower pulls a piece of a snapshot file.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetFileRequest {
     #[prost(int64, required, tag = "1")]
     pub reader_id: i64,
@@ -219,7 +207,6 @@ pub struct GetFileRequest {
 
 /// The piece.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct GetFileResponse {
     #[prost(bool, required, tag = "1")]
     pub eof: bool,
@@ -233,7 +220,6 @@ pub struct GetFileResponse {
 
 /// A member asks its leader up to where a linearizable read must have applied.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct ReadIndexRequest {
     #[prost(string, required, tag = "1")]
     pub group_id: String,
@@ -252,7 +238,6 @@ pub struct ReadIndexRequest {
 
 /// Up to there.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "the proto file's own names")]
 pub struct ReadIndexResponse {
     #[prost(int64, required, tag = "1")]
     pub index: i64,

@@ -18,7 +18,6 @@ const NESTED: [u32; 2] = [1, 2];
 
 /// What is known of one file.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "local_file_meta.proto's own names")]
 pub struct LocalFileMeta {
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub user_meta: Option<Bytes>,
@@ -30,7 +29,6 @@ pub struct LocalFileMeta {
 
 /// One file of a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "local_storage.proto's own names")]
 pub struct FileEntry {
     #[prost(string, required, tag = "1")]
     pub name: String,

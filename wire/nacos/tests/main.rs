@@ -1,5 +1,5 @@
 //! Messages as clients write them, and as nobody should.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan_nacos::{
     Code, Failure, Instance, ListeningError, Metadata, Payload, Request, RequestError,

@@ -13,7 +13,6 @@ const DEPTH_MAX: usize = 100;
 
 /// Kinds of messages. Numbers of fields are those of `message.rs` and `zipkin.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "they have the names of their messages")]
 pub enum Shape {
     Request,
     ResourceSpans,

@@ -1,6 +1,5 @@
 //! OTLP's messages.
 //! Source: open-telemetry/opentelemetry-proto:opentelemetry/proto/{collector/trace/v1/trace_service,trace/v1/trace,common/v1/common}.proto
-#![expect(missing_docs, reason = "the protocol's own files describe its fields")]
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -20,7 +20,6 @@ macro_rules! messages {
     ($(#[$what:meta])* $enum:ident { $($name:ident = $class:literal $(, $pb:ident)?;)* }) => {
         $(#[$what])*
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, reason = "named as the original names them")]
         pub enum $enum {
             $($name(messages!(@type $name)),)*
         }

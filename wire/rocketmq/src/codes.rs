@@ -1,6 +1,5 @@
 //! The codes of commands.
 //! Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/{RequestCode,ResponseCode}.java
-#![allow(missing_docs, reason = "the names are the protocol's")]
 
 /// What is asked for. Some are the broker's requests to clients.
 pub mod request {

@@ -12,7 +12,6 @@ const MAGIC: [u32; 2] = [0xDAA3_20A7, 0xDAA3_20AB];
 
 /// Bits of [`Message::sys_flag`].
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/MessageSysFlag.java
-#[allow(missing_docs, reason = "the names are the protocol's")]
 pub mod sys_flag {
     pub const COMPRESSED: i32 = 1;
     /// Of a message that belongs to a transaction: what became of that.
@@ -28,7 +27,6 @@ pub mod sys_flag {
 
 /// A message in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are the protocol's")]
 pub struct Message<'a> {
     pub topic: &'a str,
     pub queue_id: i32,

@@ -6,7 +6,6 @@ const AFTER_VALUE: char = '\u{2}';
 
 /// Names that clients and servers give a meaning.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
-#[allow(missing_docs, reason = "the names are the protocol's")]
 pub mod key {
     pub const TAGS: &str = "TAGS";
     pub const KEYS: &str = "KEYS";

@@ -1,5 +1,5 @@
 //! Frames and messages of RocketMQ 5.5, and that whatever is written is read.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::net::SocketAddr;
 

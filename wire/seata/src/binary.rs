@@ -18,12 +18,12 @@ pub struct MessageError {
     /// Position in the body.
     pub offset: usize,
     /// What is wrong there.
-    pub problem: Problem,
+    pub problem: BodyError,
 }
 
 /// What is wrong with a body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Problem {
+pub enum BodyError {
     /// It ends too early.
     #[error("{needed} more bytes were announced, {left} are there")]
     Short {
@@ -62,7 +62,7 @@ struct Reader<'a> {
 type Read<T> = Result<T, MessageError>;
 
 impl<'a> Reader<'a> {
-    fn error<T>(&self, problem: Problem) -> Read<T> {
+    fn error<T>(&self, problem: BodyError) -> Read<T> {
         Err(MessageError {
             offset: self.at,
             problem,
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
                 self.at += bytes;
                 Ok(taken)
             }
-            None => self.error(Problem::Short {
+            None => self.error(BodyError::Short {
                 needed: bytes,
                 left: self.left(),
             }),
@@ -111,14 +111,14 @@ impl<'a> Reader<'a> {
     /// A text behind its length.
     fn text(&mut self, length: i64) -> Read<String> {
         let Ok(bytes) = usize::try_from(length) else {
-            return self.error(Problem::Negative(length));
+            return self.error(BodyError::Negative(length));
         };
         let offset = self.at;
         match std::str::from_utf8(self.take(bytes)?) {
             Ok(text) => Ok(text.to_owned()),
             Err(error) => Err(MessageError {
                 offset: offset + error.valid_up_to(),
-                problem: Problem::Utf8,
+                problem: BodyError::Utf8,
             }),
         }
     }
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         let byte = self.u8()?;
         of(byte).ok_or(MessageError {
             offset,
-            problem: Problem::Value { what, byte },
+            problem: BodyError::Value { what, byte },
         })
     }
 
@@ -237,7 +237,7 @@ impl<'a> Reader<'a> {
         self.i32()?;
         let count = usize::from(self.u16()?);
         if count > MERGED_MAX {
-            return self.error(Problem::TooMany(count));
+            return self.error(BodyError::TooMany(count));
         }
         // Each has two bytes at least.
         let mut messages = Vec::with_capacity(count.min(self.left() / 2));
@@ -295,7 +295,7 @@ impl<'a> Reader<'a> {
                     128.. => None,
                     byte => Some(GlobalStatus::from_byte(byte).ok_or(MessageError {
                         offset: self.at - 1,
-                        problem: Problem::Value {
+                        problem: BodyError::Value {
                             what: "status of a transaction",
                             byte,
                         },
@@ -340,7 +340,7 @@ impl<'a> Reader<'a> {
             _ => {
                 return Err(MessageError {
                     offset,
-                    problem: Problem::Type(kind),
+                    problem: BodyError::Type(kind),
                 });
             }
         })

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use diwan_seata::binary::{self, Problem};
+use diwan_seata::binary::{self, BodyError};
 use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, FrameError, Kind, decode, write};
 use diwan_seata::fuzz::fuzz_frames;
 use diwan_seata::{BranchStatus, GlobalStatus, Message};
@@ -106,7 +106,7 @@ fn every_cut_frame_is_incomplete_and_every_cut_body_is_refused_or_read() {
         for length in 0..body.len() {
             // Some fields are optional at the end.
             if let Err(error) = binary::decode(&body[..length]) {
-                assert!(matches!(error.problem, Problem::Short { .. }), "{error}");
+                assert!(matches!(error.problem, BodyError::Short { .. }), "{error}");
                 assert!(error.offset <= length);
             }
         }

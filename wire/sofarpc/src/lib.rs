@@ -16,7 +16,7 @@ mod write;
 
 pub use error::{Error, Result};
 pub use request::Request;
-pub use response::{Answer, read_response};
+pub use response::{CallResult, read_response};
 pub use unique_name::unique_name;
 pub use write::{
     RequestHead, write_entries, write_error, write_exception, write_failure, write_message,

@@ -7,7 +7,7 @@ use crate::{Error, Result};
 
 /// What a response frame says.
 #[derive(Debug, PartialEq)]
-pub enum Answer<T, X> {
+pub enum CallResult<T, X> {
     /// The method returned.
     Value(T),
     /// The method threw an exception of its service.
@@ -34,7 +34,7 @@ pub fn read_response<'a, T, X>(
     value: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<T>,
     exception: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<X>,
     other: impl FnOnce(&'a [u8]) -> Result<T>,
-) -> Result<Answer<T, X>> {
+) -> Result<CallResult<T, X>> {
     let status = match frame.head.kind {
         Kind::Response { status } => status,
         _ => return Err(Error::Missing("status: it is a request")),
@@ -42,7 +42,7 @@ pub fn read_response<'a, T, X>(
     let is_failure =
         status != Status::Success.code() || frame.class == names::SERVER_EXCEPTION_CLASS.as_bytes();
     if is_failure {
-        return Ok(Answer::Failure {
+        return Ok(CallResult::Failure {
             status,
             message: failure_message(frame, limits),
         });
@@ -52,11 +52,11 @@ pub fn read_response<'a, T, X>(
     if frame.head.codec != codec::HESSIAN2 {
         // These codecs have one string for both kinds of error.
         return if is_exception {
-            Ok(Answer::Error(
+            Ok(CallResult::Error(
                 String::from_utf8_lossy(frame.content).into_owned(),
             ))
         } else {
-            other(frame.content).map(Answer::Value)
+            other(frame.content).map(CallResult::Value)
         };
     }
 
@@ -75,25 +75,25 @@ pub fn read_response<'a, T, X>(
             b"appResponse" if decoder.take_null()? => {}
             b"appResponse" if is_exception => {
                 if let Some(exception) = exception.take() {
-                    answer = Some(Answer::Exception(exception(&mut decoder)?));
+                    answer = Some(CallResult::Exception(exception(&mut decoder)?));
                 }
             }
             b"appResponse" => {
                 if let Some(value) = value.take() {
-                    answer = Some(Answer::Value(value(&mut decoder)?));
+                    answer = Some(CallResult::Value(value(&mut decoder)?));
                 }
             }
             _ => decoder.skip()?,
         }
     }
     if is_error {
-        return Ok(Answer::Error(
+        return Ok(CallResult::Error(
             error_message.unwrap_or_default().into_owned(),
         ));
     }
     match (answer, value) {
         (Some(answer), _) => Ok(answer),
-        (None, Some(value)) => Ok(Answer::Value(value(&mut Decoder::new(b"N"))?)),
+        (None, Some(value)) => Ok(CallResult::Value(value(&mut Decoder::new(b"N"))?)),
         (None, None) => Err(Error::Missing("appResponse")),
     }
 }

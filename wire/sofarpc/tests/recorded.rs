@@ -7,7 +7,7 @@ use std::path::Path;
 use diwan_bolt::{Command, Decoded, Frame, Kind, decode};
 use diwan_hessian::{Decode, Decoder, Dialect, Encoder, Limits, Throwable, Value};
 use diwan_sofarpc::{
-    Answer, Request, RequestHead, fuzz::fuzz_messages, read_response, write_request,
+    CallResult, Request, RequestHead, fuzz::fuzz_messages, read_response, write_request,
 };
 use proptest::prelude::*;
 
@@ -58,13 +58,13 @@ fn every_recorded_frame_is_understood() {
                     |_| Ok(()),
                 );
                 match answer.unwrap_or_else(|error| panic!("{folder}/{name}: {error}")) {
-                    Answer::Value(()) => kinds[0] += 1,
-                    Answer::Exception(()) => kinds[1] += 1,
-                    Answer::Error(message) => {
+                    CallResult::Value(()) => kinds[0] += 1,
+                    CallResult::Exception(()) => kinds[1] += 1,
+                    CallResult::Error(message) => {
                         assert!(!message.is_empty(), "{folder}/{name}");
                         kinds[2] += 1;
                     }
-                    Answer::Failure { .. } => kinds[3] += 1,
+                    CallResult::Failure { .. } => kinds[3] += 1,
                 }
                 continue;
             }
@@ -114,7 +114,7 @@ fn every_truncation_of_a_content_is_a_typed_error() {
                     Decoder::skip,
                     |_| Ok(()),
                 )
-                .is_ok_and(|answer| !matches!(answer, Answer::Failure { .. })),
+                .is_ok_and(|answer| !matches!(answer, CallResult::Failure { .. })),
                 _ => {
                     let mut decoder = Decoder::new(cut.content);
                     let read = Request::read(&cut, &mut decoder);

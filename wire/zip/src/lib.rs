@@ -15,7 +15,7 @@ const ENTRIES_MAX: usize = 65_535;
 
 /// A zip file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ZipError {
+pub enum ZipError {
     #[error("invalid zip file: {0}")]
     Archive(#[from] rawzip::Error),
     #[error("the zip file has more than {ENTRIES_MAX} entries")]
@@ -30,24 +30,18 @@ pub(crate) enum ZipError {
     Entry { name: String, source: io::Error },
 }
 
-impl From<ZipError> for String {
-    fn from(error: ZipError) -> Self {
-        error.to_string()
-    }
-}
-
 /// A file in a zip file.
-pub(crate) struct Entry<'a> {
-    pub(crate) name: String,
+pub struct Entry<'a> {
+    pub name: String,
     /// The declared size after decompression. An entry of another size is rejected.
-    pub(crate) size: usize,
+    pub size: usize,
     method: CompressionMethod,
     location: ZipArchiveEntryWayfinder,
     archive: ZipSliceArchive<&'a [u8]>,
 }
 
 /// Lists the entries of a zip file. Data may precede the file, such as an executable jar's script.
-pub(crate) fn entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
+pub fn entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
     let archive = ZipArchive::from_slice(file)?;
     let (mut records, mut entries) = (archive.entries(), Vec::new());
     while let Some(record) = records.next_entry()? {
@@ -69,7 +63,7 @@ pub(crate) fn entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
 
 impl Entry<'_> {
     /// Decompresses the entry if it has at most `limit` bytes, and verifies its checksum.
-    pub(crate) fn content(&self, limit: usize) -> Result<Vec<u8>, ZipError> {
+    pub fn content(&self, limit: usize) -> Result<Vec<u8>, ZipError> {
         let (name, size) = (self.name.clone(), self.size);
         if size > limit {
             return Err(ZipError::TooLarge { name, size, limit });
@@ -107,7 +101,11 @@ fn path(name: &str) -> EntryPath<'_> {
 
 /// Writes a zip file. Each entry's size is written after its data. Java's `ZipInputStream` accepts
 /// that only for compressed entries, so all entries are deflated.
-pub(crate) fn write(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> {
+pub fn write(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, ZipError> {
+    Ok(write_archive(files)?)
+}
+
+fn write_archive(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> {
     let mut archive = ZipArchiveWriter::new(Vec::new());
     for (name, content) in files {
         let file = archive.new_file(path(name));

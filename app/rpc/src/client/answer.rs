@@ -7,7 +7,7 @@ use diwan_bolt::Status;
 use diwan_hessian::{Decode, Decoder, Limits, Throwable};
 use diwan_net::bolt::{CallError, OwnedFrame};
 use diwan_sofarpc::names::codec as code;
-use diwan_sofarpc::{Answer, read_response};
+use diwan_sofarpc::{CallResult, read_response};
 
 use crate::codec::Codecs;
 use crate::guard::retry_after;
@@ -141,9 +141,9 @@ pub(super) fn read<T, E>(
         outcome => outcome,
     };
     match answer.map_err(|error| Failure::unreadable(&error))? {
-        Answer::Value(value) => Ok(MethodReply::Value(value)),
-        Answer::Exception(answered) => Ok(answered),
-        Answer::Error(message) => {
+        CallResult::Value(value) => Ok(MethodReply::Value(value)),
+        CallResult::Exception(answered) => Ok(answered),
+        CallResult::Error(message) => {
             let message = if is_json {
                 serde_json::from_str(&message).unwrap_or(message)
             } else {
@@ -165,7 +165,7 @@ pub(super) fn read<T, E>(
                 message,
             ))
         }
-        Answer::Failure { status, message } => Err(status_failure(status, message)),
+        CallResult::Failure { status, message } => Err(status_failure(status, message)),
     }
 }
 

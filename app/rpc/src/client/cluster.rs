@@ -21,7 +21,7 @@ use super::select::Selection;
 use super::{CallInfo, ClientMethod, Provider};
 use crate::codec::Codecs;
 use crate::guard::{Arguments, Guarded, Resources, Shared, read_arguments};
-use crate::laps::Laps;
+use crate::phase_timings::PhaseTimings;
 use crate::trace::Traced;
 use crate::{Context, ErrorKind, RpcError, SetupError};
 
@@ -181,7 +181,7 @@ impl Inner {
         read: &Read<'_, T, E>,
     ) -> Result<MethodReply<T, E>, Failure> {
         let began = Instant::now();
-        let mut laps = Laps::begin(|| "sync".into());
+        let mut laps = PhaseTimings::begin(|| "sync".into());
         let mut entries = self.before(call)?;
         laps.end(|details| &mut details.filters);
         let began_ns = diwan_call::at_ns(began);
@@ -243,7 +243,7 @@ impl Inner {
         call: &Outgoing<'_>,
         entries: &Entries,
         read: &Read<'_, T, E>,
-        laps: &mut Laps,
+        laps: &mut PhaseTimings,
     ) -> Result<(SocketAddr, MethodReply<T, E>), Failure> {
         if let Some(limit) = self.selection.awaits_first_list() {
             let left = caller_waits().unwrap_or(limit);
@@ -305,7 +305,7 @@ impl Inner {
         call: &Outgoing<'_>,
         entries: &Entries,
         read: &Read<'_, T, E>,
-        laps: &mut Laps,
+        laps: &mut PhaseTimings,
     ) -> Result<MethodReply<T, E>, Failure> {
         let timeout = self.time_left(call.options, &endpoint.provider)?;
         let timeout_ms = as_ms(timeout);
@@ -334,7 +334,7 @@ impl Inner {
     }
 
     /// How the call reaches the server.
-    fn tell_way(&self, peer: &Peer, laps: &mut Laps) {
+    fn tell_way(&self, peer: &Peer, laps: &mut PhaseTimings) {
         laps.tell(|details| {
             details.route = match self.selection.is_discovered() {
                 true => "REGISTRY",
@@ -354,7 +354,7 @@ impl Inner {
             return Err(Failure::new(ErrorKind::NoList, why));
         }
         let began_ns = diwan_call::now_ns();
-        let mut laps = Laps::begin(|| "oneway".into());
+        let mut laps = PhaseTimings::begin(|| "oneway".into());
         let mut entries = self.before(call)?;
         laps.end(|details| &mut details.filters);
         let traced = Traced::begin(&mut entries, began_ns);
@@ -376,7 +376,7 @@ impl Inner {
         &self,
         call: &Outgoing<'_>,
         entries: &Entries,
-        laps: &mut Laps,
+        laps: &mut PhaseTimings,
     ) -> Result<SocketAddr, Failure> {
         laps.restart();
         let endpoint = self.select(call, &[])?;

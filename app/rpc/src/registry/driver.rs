@@ -16,9 +16,9 @@ use tokio::time::{Instant, timeout};
 
 use super::client::{Lists, RegistryOptions, Servers, random, unix_ms};
 use super::dial::{Dial, Step};
-use super::display::Display;
 use super::event::{RegistryEvent, RegistryStats};
 use super::exchange::{Pushes, register};
+use super::provider_lists::Display;
 use super::servers::{ask, resolve};
 use super::state::{Config, Now, Purpose, RegistId, State, Ticket};
 use super::zookeeper::ZooKeeper;

@@ -7,10 +7,10 @@
 mod announcement;
 mod client;
 mod dial;
-mod display;
 mod driver;
 mod event;
 mod exchange;
+mod provider_lists;
 mod servers;
 mod snapshot;
 mod state;

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::Context;
 use crate::guard::{message, read_arguments};
-use crate::laps::Laps;
+use crate::phase_timings::PhaseTimings;
 
 /// The fixed fields of a request's frame.
 const REQUEST_HEAD_BYTES: usize = 22;
@@ -53,7 +53,7 @@ impl Handler for Dispatcher {
             ..
         } = incoming;
         let now = responder.connection().now();
-        let mut laps = Laps::begin(|| "".into());
+        let mut laps = PhaseTimings::begin(|| "".into());
         let mut decoder = Decoder::with(frame.content, None, self.limits);
         let request = match Request::read(&frame, &mut decoder) {
             Ok(request) => request,

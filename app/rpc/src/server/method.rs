@@ -25,7 +25,7 @@ use super::{Outcome, RequestInfo, ServerFilter};
 use crate::Context;
 use crate::codec::Codecs;
 use crate::guard::{self, Guarded, Resources, Shared, message};
-use crate::laps::Laps;
+use crate::phase_timings::PhaseTimings;
 use crate::trace;
 
 /// The fixed fields of a response's frame.
@@ -68,7 +68,7 @@ pub trait MethodWorker {
 pub struct Finish {
     pub(super) responder: Responder,
     pub(super) context: Option<Arc<Context>>,
-    pub(super) laps: Laps,
+    pub(super) laps: PhaseTimings,
     pub(super) watched: Option<Box<Watched>>,
     /// The call, for limits and breakers.
     pub(super) guarded: Option<Guarded<Shared<Rc<Resources>>>>,

@@ -9,5 +9,9 @@ pub mod mysql;
 mod rule;
 mod store;
 
-pub use rule::{Decision, FenceStatus, Operation, Refusal, decide};
+pub use rule::{Decision, FenceStatus, Operation, Rejection, decide};
 pub use store::{Entered, FenceError, FenceKey, FenceStore, KeyTooLong, enter};
+
+/// The released name of [`Rejection`].
+#[deprecated = "renamed to `Rejection`"]
+pub use Rejection as Refusal;

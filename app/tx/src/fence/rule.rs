@@ -73,12 +73,12 @@ pub enum Decision {
     /// It was done before.
     Done,
     /// It must not be done.
-    Refuse(Refusal),
+    Refuse(Rejection),
 }
 
 /// Why an operation must not be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// A try of what was tried.
     #[error("it was tried before")]
     TriedBefore,
@@ -100,18 +100,18 @@ pub fn decide(row: Option<FenceStatus>, operation: Operation) -> Decision {
     match (operation, row) {
         (Try | Act, None) => Decision::Do(Tried),
         (Act, Some(Tried | Committed)) => Decision::Done,
-        (Try, Some(Tried)) => Decision::Refuse(Refusal::TriedBefore),
-        (Try, Some(Committed)) => Decision::Refuse(Refusal::CommittedBefore),
+        (Try, Some(Tried)) => Decision::Refuse(Rejection::TriedBefore),
+        (Try, Some(Committed)) => Decision::Refuse(Rejection::CommittedBefore),
         (Try | Act | Commit, Some(RolledBack | Suspended)) => {
-            Decision::Refuse(Refusal::RolledBackBefore)
+            Decision::Refuse(Rejection::RolledBackBefore)
         }
-        (Commit, None) => Decision::Refuse(Refusal::NotTried),
+        (Commit, None) => Decision::Refuse(Rejection::NotTried),
         (Commit, Some(Tried)) => Decision::Do(Committed),
         (Commit, Some(Committed)) => Decision::Done,
         (Rollback | Compensate, None) => Decision::Only(Suspended),
         (Rollback | Compensate, Some(Tried)) => Decision::Do(RolledBack),
         (Rollback | Compensate, Some(RolledBack | Suspended)) => Decision::Done,
-        (Rollback | Compensate, Some(Committed)) => Decision::Refuse(Refusal::CommittedBefore),
+        (Rollback | Compensate, Some(Committed)) => Decision::Refuse(Rejection::CommittedBefore),
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
     fn every_combination() {
         use Decision::{Do, Done, Only, Refuse};
         use FenceStatus::{Committed, RolledBack, Suspended, Tried};
-        use Refusal::{CommittedBefore, NotTried, RolledBackBefore, TriedBefore};
+        use Rejection::{CommittedBefore, NotTried, RolledBackBefore, TriedBefore};
         let rows = [
             None,
             Some(Tried),

@@ -4,7 +4,7 @@ use std::future::Future;
 
 use thiserror::Error;
 
-use super::rule::{Decision, FenceStatus, Operation, Refusal, decide};
+use super::rule::{Decision, FenceStatus, Operation, Rejection, decide};
 use crate::Branch;
 
 /// The original's columns are so long.
@@ -111,7 +111,7 @@ pub enum Entered {
 pub enum FenceError<E> {
     /// The operation must not be done.
     #[error("{0}")]
-    Refused(Refusal),
+    Refused(Rejection),
     /// Others change the same row at the same time: again, later.
     #[error("others work on the same branch")]
     Contended,
@@ -259,7 +259,7 @@ mod tests {
         // The rollback came between the try's look and its write.
         let mut memory = overtaken(FenceStatus::Suspended);
         let tried = enter(&mut memory, &key(), Operation::Try).await;
-        assert_eq!(tried, Err(FenceError::Refused(Refusal::RolledBackBefore)));
+        assert_eq!(tried, Err(FenceError::Refused(Rejection::RolledBackBefore)));
         // The try came between the rollback's look and its write.
         let mut memory = overtaken(FenceStatus::Tried);
         let undone = enter(&mut memory, &key(), Operation::Rollback).await;

@@ -8,7 +8,7 @@ use diwan_seata::{
 };
 
 use super::orders::{Admission, Key, OrderId, Orders};
-use super::requests::{Failure, Place, Requests, Ticket};
+use super::requests::{Failure, Requests, Stage, Ticket};
 use super::server::{Connection, Link, Pending, Server};
 
 /// After a connection has ended the next one is tried within this: all clients of a coordinator that went down would come at once
@@ -230,7 +230,7 @@ impl State {
     /// Carries out what time has brought.
     pub(crate) fn advance(&mut self, now: Duration) {
         while let Some((ticket, request)) = self.requests.expired(now) {
-            if let Place::Sent { server, id } = request.place {
+            if let Stage::Sent { server, id } = request.place {
                 self.servers[server].pending.remove(&id);
             }
             let timeout = self.config.request_timeout;

@@ -23,7 +23,7 @@ pub(crate) enum Failure {
 
 /// Where a request is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Stage {
     /// It waits for a connection.
     Waiting,
     /// It was sent to this server under this id.
@@ -34,7 +34,7 @@ pub(super) struct Request {
     pub(super) message: Message,
     /// The same once more does no harm: it goes to another server when its connection ends.
     pub(super) repeatable: bool,
-    pub(super) place: Place,
+    pub(super) place: Stage,
     pub(super) was_sent: bool,
     deadline: Duration,
 }
@@ -62,7 +62,7 @@ impl Requests {
         let request = Request {
             message,
             repeatable,
-            place: Place::Waiting,
+            place: Stage::Waiting,
             was_sent: false,
             deadline,
         };
@@ -74,7 +74,7 @@ impl Requests {
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Request> {
         let request = self.all.remove(&ticket)?;
         self.deadlines.remove(&(request.deadline, ticket));
-        if request.place == Place::Waiting {
+        if request.place == Stage::Waiting {
             self.waiting.retain(|one| *one != ticket);
         }
         Some(request)
@@ -91,7 +91,7 @@ impl Requests {
         if let Some(ticket) = self.waiting.pop_front()
             && let Some(request) = self.all.get_mut(&ticket)
         {
-            request.place = Place::Sent { server, id };
+            request.place = Stage::Sent { server, id };
             request.was_sent = true;
         }
     }
@@ -100,7 +100,7 @@ impl Requests {
     pub(super) fn lost(&mut self, ticket: Ticket) -> bool {
         match self.all.get_mut(&ticket) {
             Some(request) if request.repeatable => {
-                request.place = Place::Waiting;
+                request.place = Stage::Waiting;
                 self.waiting.push_back(ticket);
                 true
             }
@@ -112,7 +112,7 @@ impl Requests {
     pub(super) fn refused(&mut self, ticket: Ticket, is_certain: bool) -> bool {
         match self.all.get_mut(&ticket) {
             Some(request) if is_certain || request.repeatable => {
-                request.place = Place::Waiting;
+                request.place = Stage::Waiting;
                 request.was_sent &= !is_certain;
                 self.waiting.push_back(ticket);
                 true

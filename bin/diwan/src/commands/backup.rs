@@ -111,7 +111,7 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Done {
         input,
         &arguments.data,
         arguments.node.as_ref(),
-        crate::server::after_restore,
+        diwan_node::after_restore,
     )?;
     print!("{}", describe(&head, &total));
     let data = arguments.data.display();
@@ -141,7 +141,7 @@ fn describe(head: &Head, total: &Total) -> String {
     let began = jiff::Timestamp::from_millisecond(began);
     let began = began.map_or_else(|_| "?".to_owned(), |began| began.to_string());
     let logs: Vec<&str> = total.logs.iter().map(|(log, _)| log.as_str()).collect();
-    let lacking = match crate::server::roles_without(&logs).join(", ") {
+    let lacking = match diwan_node::roles_without(&logs).join(", ") {
         none if none.is_empty() => none,
         roles => format!("\nNot in it, for they were turned off at that node: {roles}\n"),
     };

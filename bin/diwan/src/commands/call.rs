@@ -10,9 +10,8 @@ use diwan::hessian::{Throwable, Value, array_of};
 use diwan::rpc::client::{CallOptions, block_on};
 use diwan::rpc::{Consumer, ConsumerOptions, RpcError};
 
-use crate::json::{from_value, guess, to_value};
-use crate::method::{Failure, Found, Sought};
-use crate::types::Types;
+use diwan_generic::{CallError, MethodCall, SignatureCache};
+use diwan_java::{from_value, guess, to_value};
 
 pub(crate) const HELP: &str = r#"Examples:
   diwan call bolt://127.0.0.1:12200 com.x.Hello:1.0 say '["Ann"]'
@@ -56,7 +55,7 @@ pub(crate) struct CallArguments {
 const STACK_FRAMES_SHOWN: usize = 10;
 
 /// Why there is no answer.
-enum Trouble {
+enum CommandError {
     Usage(String),
     Call(Box<RpcError<Throwable>>),
 }
@@ -67,8 +66,8 @@ pub(crate) fn run(arguments: &CallArguments) -> Result<ExitCode, Box<dyn std::er
             println!("{}", serde_json::to_string_pretty(&from_value(&answer))?);
             Ok(ExitCode::SUCCESS)
         }
-        Err(Trouble::Usage(problem)) => Err(problem.into()),
-        Err(Trouble::Call(error)) => match *error {
+        Err(CommandError::Usage(problem)) => Err(problem.into()),
+        Err(CommandError::Call(error)) => match *error {
             RpcError::Exception(thrown) => {
                 print_exception(&thrown);
                 Ok(ExitCode::from(2))
@@ -97,8 +96,8 @@ fn print_exception(thrown: &Throwable) {
     }
 }
 
-fn call(arguments: &CallArguments) -> Result<Value<'static>, Trouble> {
-    let usage = |problem: String| Trouble::Usage(problem);
+fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
+    let usage = |problem: String| CommandError::Usage(problem);
     let mut name = arguments.service.splitn(3, ':');
     let interface = name.next().unwrap_or_default();
     let options = ConsumerOptions {
@@ -123,8 +122,14 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, Trouble> {
             json.len()
         )));
     }
-    let types = arguments.types.as_deref().map(Types::read).transpose();
-    let types = types.map_err(usage)?.unwrap_or_default();
+    let types = arguments
+        .types
+        .as_deref()
+        .map(diwan_generic::read_types)
+        .transpose();
+    let types = types
+        .map_err(|error| usage(error.to_string()))?
+        .unwrap_or_default();
     let json: Vec<Arc<serde_json::Value>> = json.into_iter().map(Arc::new).collect();
     if declared.is_none() && !json.is_empty() {
         let guessed: Result<Vec<String>, String> = json
@@ -151,7 +156,7 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, Trouble> {
 
     let consumer = Consumer::direct(interface, &arguments.url, options)
         .map_err(|error| usage(error.to_string()))?;
-    let sought = Sought {
+    let sought = MethodCall {
         interface,
         method,
         arguments: &json,
@@ -159,7 +164,7 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, Trouble> {
         types: &types,
         fills: false,
     };
-    let found = Found::default();
+    let found = SignatureCache::default();
     let mut times = Vec::new();
     let mut answer = Value::null();
     for _ in 0..arguments.repeat.max(1) {
@@ -170,10 +175,10 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, Trouble> {
             consumer.generic(method, &signature, &values, options).await
         };
         answer = block_on(sought.call(&found, attempt)).map_err(|failure| match failure {
-            Failure::Argument(why) => usage(why),
-            Failure::Call(error) => Trouble::Call(error),
-            Failure::NoMethod(error, ..) if json.is_empty() => Trouble::Call(error),
-            Failure::NoMethod(error, first, others) => usage(format!(
+            CallError::Argument(why) => usage(why),
+            CallError::Call(error) => CommandError::Call(error),
+            CallError::NoMethod(error, ..) if json.is_empty() => CommandError::Call(error),
+            CallError::NoMethod(error, first, others) => usage(format!(
                 "{error}\nsought as {first}{}: say the types, '{method}(String,Long)'",
                 match others {
                     0 => String::new(),

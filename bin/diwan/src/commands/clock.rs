@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 
 use crate::operator::{self, Node};
-use crate::server::clock::{Confirmed, Repaired, Status};
 use crate::table::table;
+use diwan_node::clock::{Confirmed, Repaired, Status};
 
 pub(crate) const HELP: &str = "\
 Examples:

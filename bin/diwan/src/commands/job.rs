@@ -1,7 +1,5 @@
 //! `diwan job`: scheduled jobs, through a node's administration.
 
-mod import;
-
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,8 +10,8 @@ use hyper::Method;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, encoded, list};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -32,7 +30,7 @@ Examples:
 Exit codes: 0 done, 1 refused or not answered, 2 command line.";
 
 #[derive(Args)]
-pub(super) struct JobArguments {
+pub(crate) struct JobArguments {
     #[command(flatten)]
     node: Node,
     /// Wait for the answer for so long
@@ -54,7 +52,7 @@ enum JobCommand {
         file: PathBuf,
     },
     /// Take the jobs of an XXL-JOB database, from a file that mysqldump has written
-    Import(import::ImportArguments),
+    Import(ImportArguments),
     /// Show a job, with the times at which its script was changed
     Show {
         name: String,
@@ -280,7 +278,7 @@ fn run(arguments: &JobArguments) -> Result<ExitCode, Error> {
             }
         }
         JobCommand::Import(arguments) => {
-            for job in import::jobs(arguments)? {
+            for job in import(arguments)? {
                 put(&job)?;
             }
         }
@@ -479,4 +477,33 @@ fn runs(answer: &Value) -> String {
         "id", "job", "due", "attempt", "executor", "state", "message",
     ];
     table(&heading, &rows.collect::<Vec<_>>())
+}
+
+#[derive(Args)]
+struct ImportArguments {
+    /// With the tables xxl_job_info and xxl_job_group
+    dump: PathBuf,
+    /// The time zone in which XXL-JOB's administration ran, such as Asia/Shanghai; UTC if left out
+    #[arg(long)]
+    zone: Option<String>,
+    /// Print them, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Returns the jobs to store, which are none in a dry run.
+fn import(arguments: &ImportArguments) -> Result<Vec<Value>, String> {
+    let file = arguments.dump.display();
+    let dump = std::fs::read(&arguments.dump).map_err(|error| format!("{file}: {error}"))?;
+    let dump = String::from_utf8_lossy(&dump);
+    let jobs = diwan_scheduler::xxl_dump::jobs(&dump, arguments.zone.as_deref());
+    let jobs = jobs.map_err(|error| format!("{file}: {error}"))?;
+    if arguments.zone.is_none() {
+        eprintln!("cron expressions are taken to be in UTC; --zone says otherwise");
+    }
+    if arguments.dry_run {
+        println!("{:#}", Value::Array(jobs));
+        return Ok(Vec::new());
+    }
+    Ok(jobs)
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_external_runtime::{Client, Copied, CopyError};
+use diwan_external::{Client, Copied, CopyError};
 use diwan_raft::PeerId;
 use diwan_runtime::Stopped;
 use hyper::Method;
@@ -91,7 +91,7 @@ pub(crate) fn run(arguments: &LogArguments) -> Result<ExitCode, Box<dyn std::err
 
 /// The logs that a node may have, unless its configuration names the first one otherwise.
 fn known() -> impl Iterator<Item = &'static str> {
-    std::iter::once("system").chain(crate::server::logs())
+    std::iter::once("system").chain(diwan_node::logs())
 }
 
 async fn copy(
@@ -120,7 +120,7 @@ async fn copy(
         (true, true) => {
             let (from, to) = (engine(from).await?, engine(to).await?);
             for log in &in_engine(&from).await? {
-                let copied = diwan_external_runtime::copy(&from, &to, log).await;
+                let copied = diwan_external::copy(&from, &to, log).await;
                 say(log, &copied.map_err(|error| of(log, error))?);
             }
         }
@@ -132,7 +132,7 @@ async fn copy(
                 return Err("there are logs of other names than Diwan's own: name all that are to be copied".into());
             }
             for log in if logs.is_empty() { &all } else { logs } {
-                let copied = diwan_external_runtime::copy_to_engine(&nodes, &to, log).await;
+                let copied = diwan_external::copy_to_engine(&nodes, &to, log).await;
                 match copied.map_err(|error| of(log, error))? {
                     Some(copied) => say(log, &copied),
                     None if logs.is_empty() => {}
@@ -144,8 +144,7 @@ async fn copy(
             let node = node.ok_or("whose data directory is it to be? --as IP:PORT")?;
             let from = engine(from).await?;
             let logs = in_engine(&from).await?;
-            let copied =
-                diwan_external_runtime::copy_to_node(&from, to.as_ref(), node, &logs).await?;
+            let copied = diwan_external::copy_to_node(&from, to.as_ref(), node, &logs).await?;
             for (log, copied) in logs.iter().zip(&copied) {
                 say(log, copied);
             }

@@ -1,10 +1,50 @@
-//! `diwan NAME ...`: what an operator asks a role of a node.
+//! One module per command.
+
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod call;
+pub(crate) mod cert;
+pub(crate) mod clock;
+pub(crate) mod cluster;
+mod config;
+mod db;
+pub(crate) mod guard;
+mod job;
+pub(crate) mod log;
+pub(crate) mod mesh;
+mod mq;
+pub(crate) mod new;
+mod observe;
+mod quota;
+pub(crate) mod raft;
+mod registry;
+mod saga;
+pub(crate) mod security;
+pub(crate) mod server;
+pub(crate) mod sim;
+pub(crate) mod top;
+pub(crate) mod trace;
+mod tx;
+pub(crate) mod user;
 
 use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args};
+
+/// The commands that operate the roles of a node.
+pub(crate) static OPERATORS: [Operator; 9] = [
+    Operator::new::<registry::RegistryArguments>("registry"),
+    Operator::new::<tx::TxArguments>("tx"),
+    Operator::new::<saga::SagaArguments>("saga"),
+    Operator::new::<config::ConfigArguments>("config"),
+    Operator::new::<job::JobArguments>("job"),
+    Operator::new::<quota::QuotaArguments>("quota"),
+    Operator::new::<observe::ObserveArguments>("observe"),
+    Operator::new::<mq::MqArguments>("mq"),
+    Operator::new::<db::DbArguments>("db"),
+];
 
 /// The arguments of a role's commands.
 pub(crate) trait Operate: Args {

@@ -8,8 +8,8 @@ use hyper::Method;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -26,7 +26,7 @@ Examples:
 Exit codes: 0 done, 1 refused or not answered, 2 command line.";
 
 #[derive(Args)]
-pub(super) struct MqArguments {
+pub(crate) struct MqArguments {
     #[command(flatten)]
     node: Node,
     /// Wait for the answer for so long

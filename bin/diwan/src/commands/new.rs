@@ -32,16 +32,22 @@ pub(crate) struct NewArguments {
 
 /// Each with its path.
 const FILES: [(&str, &str); 7] = [
-    ("Cargo.toml", include_str!("../template/manifest.toml")),
-    ("settings.toml", include_str!("../template/settings.toml")),
-    ("src/lib.rs", include_str!("../template/src/lib.rs")),
-    ("src/main.rs", include_str!("../template/src/main.rs")),
+    ("Cargo.toml", include_str!("../../template/manifest.toml")),
+    (
+        "settings.toml",
+        include_str!("../../template/settings.toml"),
+    ),
+    ("src/lib.rs", include_str!("../../template/src/lib.rs")),
+    ("src/main.rs", include_str!("../../template/src/main.rs")),
     (
         "examples/call.rs",
-        include_str!("../template/examples/call.rs"),
+        include_str!("../../template/examples/call.rs"),
     ),
-    ("tests/hello.rs", include_str!("../template/tests/hello.rs")),
-    (".gitignore", include_str!("../template/gitignore")),
+    (
+        "tests/hello.rs",
+        include_str!("../../template/tests/hello.rs"),
+    ),
+    (".gitignore", include_str!("../../template/gitignore")),
 ];
 
 /// Names that a crate cannot have, or that would hide others.

@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::Value;
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, printable};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -21,7 +21,7 @@ Examples:
 Exit codes: 0 done, 1 refused or not answered, 2 command line.";
 
 #[derive(Args)]
-pub(super) struct ObserveArguments {
+pub(crate) struct ObserveArguments {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]

@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, encoded, list};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ Examples:
 Exit codes: 0 done, 1 refused or not answered, 2 command line.";
 
 #[derive(Args)]
-pub(super) struct QuotaArguments {
+pub(crate) struct QuotaArguments {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]

@@ -9,8 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use hyper::Method;
 use serde_json::{Value, json};
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -33,7 +33,7 @@ SERVICE is dataId#@#instanceId#@#group, or the dataId alone where that is clear;
 Exit codes: 0 done, 1 refused or not answered, 2 command line; of `diff`: 1 if the nodes differ.";
 
 #[derive(Args)]
-pub(super) struct RegistryArguments {
+pub(crate) struct RegistryArguments {
     #[command(flatten)]
     node: Node,
     /// Wait for the answer for so long

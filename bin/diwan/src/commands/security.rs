@@ -9,8 +9,8 @@ use hyper::Method;
 use serde::Deserialize as _;
 
 use crate::operator::{self, Node};
-use crate::server::transport::{PortReport, Report, Tls};
 use crate::table::table;
+use diwan_node::transport::{PortReport, Report, Tls};
 
 pub(crate) const HELP: &str = "\
 Examples:

@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::Value;
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, cells, encoded, list, span};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -32,7 +32,7 @@ XID may be its number alone.
 Exit codes: 0 done, 1 refused or not answered, 2 command line.";
 
 #[derive(Args)]
-pub(super) struct TxArguments {
+pub(crate) struct TxArguments {
     #[command(flatten)]
     node: Node,
     /// Wait for the answer for so long

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::support::http;
-use crate::whole_node::{PATIENCE, Server, free_host};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
 const CLIENT_PORTS: [u16; 19] = [
     9600, 9603, 9615, 8091, 7091, 8792, 8848, 9848, 8080, 9876, 10911, 8081, 18730, 8719, 4317,
@@ -29,7 +29,7 @@ fn start_limited(root: &Path, shell_setup: &str) -> Server {
     let started = Instant::now();
     for port in CLIENT_PORTS {
         while TcpStream::connect((&*host, port)).is_err() {
-            assert!(started.elapsed() < PATIENCE, "port {port}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "port {port}");
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     }
@@ -38,7 +38,7 @@ fn start_limited(root: &Path, shell_setup: &str) -> Server {
 
 fn connect(server: &Server, port: u16) -> TcpStream {
     let stream = TcpStream::connect((&*server.host, port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
@@ -87,7 +87,7 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     let (nacos, started) = (format!("{}:8848", server.host), Instant::now());
     let read = "GET /nacos/v1/cs/configs?dataId=a&group=g";
     while http(&nacos, read, "Host: node\r\n", "").is_none() {
-        assert!(started.elapsed() < PATIENCE);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Long enough for anything that happens at all.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn diwan() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_diwan"));
@@ -54,7 +54,7 @@ pub fn said(output: Output) -> (i32, String, String) {
 /// Status code and body of a request.
 pub fn http(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(addr).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     write!(
         stream,
         "{request} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -161,7 +161,7 @@ impl Node {
             match answer {
                 Some(answer) if wanted(&answer) => return answer.1,
                 other => assert!(
-                    began.elapsed() < PATIENCE,
+                    began.elapsed() < WAIT_TIMEOUT,
                     "{} {request}: {other:?}",
                     self.id
                 ),

@@ -21,7 +21,7 @@ use diwan_seata::frame::Kind;
 use diwan_seata::{BranchType, Message};
 
 use super::{
-    Part, Participant, ParticipantServer, Problem, World, calling, list, participant, start,
+    Part, Participant, ParticipantServer, WorkError, World, calling, list, participant, start,
     start_many, until,
 };
 
@@ -158,7 +158,7 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
             let client = world.client("shop");
             let (one, other, ends) = (one.clone(), other.clone(), ends.clone());
             tokio::spawn(async move {
-                let mut told: Vec<(String, i64, Result<(), Problem>)> = Vec::new();
+                let mut told: Vec<(String, i64, Result<(), WorkError>)> = Vec::new();
                 for number in 0.. {
                     // A slow host needs longer to complete enough transfers for the checks below.
                     let done = told.iter().filter(|(.., result)| result.is_ok());
@@ -216,8 +216,8 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
                 assert_eq!(committed, [true, true], "{context}");
             }
             Err(
-                Problem::Other(_)
-                | Problem::Transaction(
+                WorkError::Other(_)
+                | WorkError::Transaction(
                     TransactionError::RolledBack { .. }
                     | TransactionError::TimedOut { .. }
                     | TransactionError::Begin(_),
@@ -226,7 +226,7 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
                 undone += 1;
                 assert_eq!(committed, [false, false], "{context}");
             }
-            Err(Problem::Transaction(_)) => unknown += 1,
+            Err(WorkError::Transaction(_)) => unknown += 1,
         }
     }
     println!("{done} done, {undone} undone, of {unknown} nobody was told");
@@ -239,7 +239,7 @@ async fn transfer_of(
     [one, other]: [&Part; 2],
     key: &str,
     cents: i64,
-) -> Result<(), Problem> {
+) -> Result<(), WorkError> {
     one.change(key, 1).await?;
     other.change(key, cents).await
 }

@@ -1,6 +1,6 @@
 //! The application's side of distributed transactions, `diwan::tx`, with real nodes: what a transaction does to its participants, also
 //! when one of them or the coordinator is killed between the phases.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod killed;
 
@@ -18,22 +18,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::support::{Node, diwan, free_address, said};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the work of a test fails.
 #[derive(Debug)]
-enum Problem {
+enum WorkError {
     Transaction(TransactionError),
     Other(String),
 }
 
-impl From<TransactionError> for Problem {
+impl From<TransactionError> for WorkError {
     fn from(error: TransactionError) -> Self {
         Self::Transaction(error)
     }
 }
 
-impl From<RpcError<NoException>> for Problem {
+impl From<RpcError<NoException>> for WorkError {
     fn from(error: RpcError<NoException>) -> Self {
         Self::Other(error.to_string())
     }
@@ -103,7 +103,7 @@ impl World {
             if let Some(place) = self.others.iter().position(leads) {
                 return &mut self.others[place];
             }
-            assert!(began.elapsed() < PATIENCE, "nobody leads");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "nobody leads");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -137,7 +137,7 @@ fn list(node: &Node) -> (i32, String, String) {
 async fn until(mut holds: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > WAIT_TIMEOUT {
             return false;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -274,18 +274,18 @@ fn participant(world: &World, name: &str) -> Part {
 fn calling(url: &str) -> ParticipantClient {
     let options = ConsumerOptions {
         filters: vec![Arc::new(XidFilter)],
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         ..ConsumerOptions::default()
     };
     ParticipantClient::direct(url, options).unwrap()
 }
 
 impl Part {
-    async fn change(&self, account: &str, cents: i64) -> Result<(), Problem> {
+    async fn change(&self, account: &str, cents: i64) -> Result<(), WorkError> {
         let problem = self.client.change(account.into(), cents).await?;
         match problem.is_empty() {
             true => Ok(()),
-            false => Err(Problem::Other(problem)),
+            false => Err(WorkError::Other(problem)),
         }
     }
 }
@@ -296,7 +296,7 @@ async fn transfer(
     from: &Part,
     to: &Part,
     cents: [i64; 2],
-) -> Result<String, Problem> {
+) -> Result<String, WorkError> {
     from.change("a", cents[0]).await?;
     to.change("b", cents[1]).await?;
     let xid = current_xid().unwrap();
@@ -318,7 +318,7 @@ async fn two_participants_do_all_or_nothing() {
     // The second one refuses.
     let refused = transfer(&client, &one, &other, [7, -7]).await;
     assert!(
-        matches!(&refused, Err(Problem::Other(why)) if why == "a negative amount"),
+        matches!(&refused, Err(WorkError::Other(why)) if why == "a negative amount"),
         "{refused:?}"
     );
     assert_eq!(one.account.steps()[2..], ["try a 7", "rollback a 7"]);
@@ -342,7 +342,9 @@ async fn two_participants_do_all_or_nothing() {
     let line = "\ndiwan_tx_client_branches_committed_total 1\n";
     assert!(counters.to_string().contains(line), "{counters}");
     let alone = one.change("a", 1).await;
-    assert!(matches!(&alone, Err(Problem::Other(why)) if why == "one is tried in no transaction"));
+    assert!(
+        matches!(&alone, Err(WorkError::Other(why)) if why == "one is tried in no transaction")
+    );
     assert_eq!(one.client.xid().await.unwrap(), "");
 }
 
@@ -359,13 +361,13 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
     let late = short.run(&client, async {
         one.change("a", 1).await?;
         assert!(until(|| one.account.steps().len() == 2).await);
-        Ok::<_, Problem>(())
+        Ok::<_, WorkError>(())
     });
     let late = late.await;
     assert!(
         matches!(
             &late,
-            Err(Problem::Transaction(TransactionError::TimedOut { .. }))
+            Err(WorkError::Transaction(TransactionError::TimedOut { .. }))
         ),
         "{late:?}"
     );
@@ -392,7 +394,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
             long.run(&client, async {
                 call.change("p".into(), 2).await?;
                 assert!(call.xid().await?.is_empty(), "as it was to");
-                Ok::<_, Problem>(())
+                Ok::<_, WorkError>(())
             })
             .await
         }
@@ -402,7 +404,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
 
     let work = long.run(&client, async {
         one.change("d", 3).await?;
-        std::future::pending::<Result<(), Problem>>().await
+        std::future::pending::<Result<(), WorkError>>().await
     });
     let dropped = tokio::time::timeout(Duration::from_millis(500), work).await;
     assert!(dropped.is_err());
@@ -412,7 +414,11 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
 }
 
 #[diwan::transactional(client = client)]
-async fn outer(client: &TxClient, inner: Propagation, fail: bool) -> Result<[String; 3], Problem> {
+async fn outer(
+    client: &TxClient,
+    inner: Propagation,
+    fail: bool,
+) -> Result<[String; 3], WorkError> {
     let before = current_xid().unwrap_or_default();
     let nested = Transactional {
         propagation: inner,
@@ -421,13 +427,13 @@ async fn outer(client: &TxClient, inner: Propagation, fail: bool) -> Result<[Str
     let inside = nested.run(client, async {
         let inside = current_xid().unwrap_or_default();
         match fail {
-            true => Err(Problem::Other(inside)),
+            true => Err(WorkError::Other(inside)),
             false => Ok(inside),
         }
     });
     let inside = match inside.await {
-        Ok(inside) | Err(Problem::Other(inside)) => inside,
-        Err(Problem::Transaction(error)) => error.to_string(),
+        Ok(inside) | Err(WorkError::Other(inside)) => inside,
+        Err(WorkError::Transaction(error)) => error.to_string(),
     };
     // Whatever the inner one did, the outer one is open.
     assert_eq!(client.status(&before).await.unwrap(), GlobalStatus::Begin);
@@ -463,7 +469,7 @@ async fn nested_work_takes_part_as_it_says() {
         propagation,
         ..Transactional::new("alone")
     };
-    let xid = async || Ok::<_, Problem>(current_xid());
+    let xid = async || Ok::<_, WorkError>(current_xid());
     for propagation in [
         Propagation::Supports,
         Propagation::NotSupported,
@@ -475,7 +481,7 @@ async fn nested_work_takes_part_as_it_says() {
     let mandatory = alone(Propagation::Mandatory).run(&client, xid()).await;
     assert!(matches!(
         mandatory,
-        Err(Problem::Transaction(TransactionError::NotInTransaction(name))) if name == "alone"
+        Err(WorkError::Transaction(TransactionError::NotInTransaction(name))) if name == "alone"
     ));
     world.until_empty().await;
 }
@@ -486,7 +492,7 @@ struct Shop {
 
 impl Shop {
     #[diwan::transactional(client = self.tx)]
-    async fn order(&self, mut names: Vec<String>) -> Result<(String, Vec<String>), Problem> {
+    async fn order(&self, mut names: Vec<String>) -> Result<(String, Vec<String>), WorkError> {
         names.push(current_xid().unwrap());
         let inner = installed(names.len()).await?;
         Ok((inner, names))
@@ -494,9 +500,9 @@ impl Shop {
 }
 
 #[diwan::transactional(propagation = "requires_new")]
-async fn installed(count: usize) -> Result<String, Problem> {
+async fn installed(count: usize) -> Result<String, WorkError> {
     if count > 1 {
-        return Err(Problem::Other("as it was to".into()));
+        return Err(WorkError::Other("as it was to".into()));
     }
     Ok(current_xid().unwrap())
 }
@@ -508,7 +514,7 @@ async fn methods_are_transactions_and_the_process_has_a_client() {
     let nobody = installed(0).await;
     assert!(matches!(
         nobody,
-        Err(Problem::Transaction(TransactionError::NoClient))
+        Err(WorkError::Transaction(TransactionError::NoClient))
     ));
     tx.install().unwrap();
     assert!(tx.install().is_err());
@@ -516,7 +522,7 @@ async fn methods_are_transactions_and_the_process_has_a_client() {
     let (inner, names) = shop.order(Vec::new()).await.unwrap();
     assert_ne!([inner], *names);
     let failed = shop.order(vec!["x".into()]).await;
-    assert!(matches!(failed, Err(Problem::Other(why)) if why == "as it was to"));
+    assert!(matches!(failed, Err(WorkError::Other(why)) if why == "as it was to"));
     world.until_empty().await;
 }
 

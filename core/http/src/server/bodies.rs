@@ -19,14 +19,14 @@ use http_body_util::BodyExt as _;
 use serde_json::json;
 
 /// The limit of most routes, which is also axum's default.
-pub(crate) const DEFAULT_BYTES_MAX: usize = 2 << 20;
+pub const DEFAULT_BYTES_MAX: usize = 2 << 20;
 /// A rejected body is discarded for this long. Many clients send the whole body before they read
 /// the response, and would otherwise see only a connection reset.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The check that keeps a route's decoded body in proportion to its size.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     /// JSON or a form, depending on the request.
     Detect,
     /// JSON, whatever the content type is.
@@ -38,10 +38,10 @@ pub(crate) enum Syntax {
 }
 
 /// Returns the size limit and the syntax of a request's body.
-pub(crate) type BodyRules = fn(&Parts) -> (usize, Syntax);
+pub type BodyRules = fn(&Parts) -> (usize, Syntax);
 
 /// The rules of a port without special routes.
-pub(crate) fn default_rules(_: &Parts) -> (usize, Syntax) {
+pub fn default_rules(_: &Parts) -> (usize, Syntax) {
     (DEFAULT_BYTES_MAX, Syntax::Detect)
 }
 

@@ -19,7 +19,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-pub(crate) use bodies::{BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules};
+pub use bodies::{BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules};
 
 /// Until the next request's head has come. Longer than most clients keep a connection that they do not use, such as Go's 90 s.
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -27,19 +27,19 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 const HEAD_BYTES_MAX: usize = 96 << 10;
 
 /// Serves a port with the default limits until the process ends.
-pub(crate) async fn serve(listener: TcpListener, router: Router) {
+pub async fn serve(listener: TcpListener, router: Router) {
     let router = with_body_rules(router, default_rules);
     serve_in(&CLIENT_CONNECTIONS, listener, router).await;
 }
 
 /// Returns a router that reads and checks each body before `router` gets the request.
-pub(crate) fn with_body_rules(router: Router, rules: BodyRules) -> Router {
+pub fn with_body_rules(router: Router, rules: BodyRules) -> Router {
     router.layer(from_fn_with_state(rules, bodies::read))
 }
 
 /// Serves the connections that fit into `pool` until the process ends. `router` must come from
 /// [`with_body_rules`] or read its bodies within the memory budget itself.
-pub(crate) async fn serve_in(
+pub async fn serve_in(
     pool: &'static ConnectionPool,
     listener: impl Into<Listener>,
     router: Router,
@@ -57,7 +57,7 @@ pub(crate) async fn serve_in(
 }
 
 /// Serves one connection. Handlers find the client's address as `ConnectInfo<SocketAddr>`.
-pub(crate) async fn serve_connection(
+pub async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     from: SocketAddr,
     router: Router,

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::overload::Overload;
 use super::processes::Bank;
 use super::progress::Progress;
-use super::{Mode, PATIENCE, limit};
+use super::{Mode, WAIT_TIMEOUT, limit};
 use crate::gateway::{TransferAnswer, TransferRequest};
 use crate::http::Http;
 use crate::transfers_file::{Line, Transfer};
@@ -242,7 +242,7 @@ async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
             },
             Err(error) => error.to_string(),
         };
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > WAIT_TIMEOUT {
             return Outcome::Unknown(problem);
         }
         sleep(Duration::from_millis(50)).await;

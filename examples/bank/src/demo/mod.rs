@@ -209,7 +209,7 @@ async fn demonstrate(
 }
 
 /// How long the driver asks about one transfer before it reports it as unknown.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Outcome {
     /// The word in the result file.

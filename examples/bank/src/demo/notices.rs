@@ -12,7 +12,7 @@ use super::drive::{LineOutcome, Outcome};
 use crate::notices::TOPIC;
 
 /// A notice that the node has to ask about comes within seconds; so does one that its reader was given while the node was killed.
-const PATIENCE: Duration = Duration::from_secs(45);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Somebody who wants to know of each transfer.
 pub(super) struct Reader {
@@ -59,7 +59,7 @@ impl Reader {
         let done: BTreeSet<String> = done.collect();
         let seen = || self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let began = Instant::now();
-        while !seen().is_superset(&done) && began.elapsed() < PATIENCE {
+        while !seen().is_superset(&done) && began.elapsed() < WAIT_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
         }
         let noticed = seen().clone();

@@ -13,7 +13,7 @@ use crate::account::{AccountException, AccountsClient, VIEWS_A_SECOND};
 const READS: usize = 3_000;
 const IN_FLIGHT: usize = 50;
 /// How long the breaker is waited for, on machines that are busy with other things.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 /// The service has it, and does not have it.
 const ACCOUNT: &str = "A0000";
@@ -105,7 +105,7 @@ async fn open_and_close(client: &AccountsClient) -> Option<(usize, Duration)> {
     loop {
         match client.view(MISSING.into()).await {
             Err(error) if is_open(&error) => break,
-            _ if began.elapsed() > PATIENCE => return None,
+            _ if began.elapsed() > WAIT_TIMEOUT => return None,
             // The limit for all reads.
             Err(error) if error.retry_after().is_some() => sleep(PAUSE).await,
             _ => failed += 1,
@@ -113,7 +113,7 @@ async fn open_and_close(client: &AccountsClient) -> Option<(usize, Duration)> {
     }
     let opened = Instant::now();
     while client.view(ACCOUNT.into()).await.is_err() {
-        if opened.elapsed() > PATIENCE {
+        if opened.elapsed() > WAIT_TIMEOUT {
             return None;
         }
         sleep(PAUSE).await;

@@ -37,7 +37,7 @@ struct Arguments {
 }
 
 /// By then a new leader sends runs, on a slow machine, too.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the executor was given: by job and due time the runs, and how often each came.
 #[derive(Default)]
@@ -118,10 +118,10 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         given.add(executor.take());
         let before = given.count;
         while given.count == before {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 let words = nodes.iter().map(|node| node.process.last_words());
                 let words: Vec<String> = words.collect();
-                return Err(format!("no run for {PATIENCE:?}\n{}", words.join("\n")));
+                return Err(format!("no run for {WAIT_TIMEOUT:?}\n{}", words.join("\n")));
             }
             thread::sleep(Duration::from_millis(5));
             given.add(executor.take());
@@ -138,7 +138,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         given.add(executor.take());
         given.count == before
     };
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     while !quiet(&mut given) && Instant::now() < until {}
     let twice = given.check(arguments.every_ms)?;
     Ok(format!(
@@ -149,7 +149,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
 
 /// Asks one node after the other until one has done it.
 fn ask(nodes: &[Node], what: &str, body: &str) -> Result<String, String> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     for node in nodes.iter().cycle() {
         let asked = Connection::open(&node.admin);
         match asked.and_then(|mut admin| admin.ask(what, "", body)) {

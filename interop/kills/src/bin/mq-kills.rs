@@ -42,7 +42,7 @@ struct Arguments {
 
 const TOPIC: &str = "kills";
 /// By then a new leader takes messages, on a slow machine, too.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Now and then all nodes lose their power at once.
 const POWER_FAILS_EVERY: u32 = 10;
 
@@ -109,7 +109,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let seen = Arc::new(MessageRecord::default());
     let options = MqOptions {
         request_timeout: Duration::from_secs(1),
-        send_timeout: PATIENCE,
+        send_timeout: WAIT_TIMEOUT,
         ..MqOptions::new(names)
     };
     let consumer = runtime.block_on(async {
@@ -158,7 +158,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     }
     seen.stops.store(true, Relaxed);
     let began = Instant::now();
-    while !seen.lost().is_empty() && began.elapsed() < 2 * PATIENCE {
+    while !seen.lost().is_empty() && began.elapsed() < 2 * WAIT_TIMEOUT {
         thread::sleep(Duration::from_millis(50));
     }
     let lost = seen.lost();
@@ -189,9 +189,9 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
 fn until_accepted(nodes: &[Node], seen: &MessageRecord) -> Result<(), String> {
     let (before, began) = (lock(&seen.acknowledged).len(), Instant::now());
     while lock(&seen.acknowledged).len() == before {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > WAIT_TIMEOUT {
             return Err(format!(
-                "no message is accepted for {PATIENCE:?}\n{}",
+                "no message is accepted for {WAIT_TIMEOUT:?}\n{}",
                 last_words(nodes)
             ));
         }

@@ -267,12 +267,8 @@ fn wrong(truth: &Truth, (of, view): (&(usize, usize), &BTreeSet<String>)) -> Opt
     })
 }
 
-fn wait(
-    shared: &Shared,
-    patience: Duration,
-    enough: impl Fn(&Truth) -> bool,
-) -> Result<(), String> {
-    let until = Instant::now() + patience;
+fn wait(shared: &Shared, timeout: Duration, enough: impl Fn(&Truth) -> bool) -> Result<(), String> {
+    let until = Instant::now() + timeout;
     loop {
         {
             let truth = shared.truth();
@@ -286,7 +282,7 @@ fn wait(
                 let views = truth.views.iter();
                 let wrong: Vec<String> = views.filter_map(|view| wrong(&truth, view)).collect();
                 return Err(format!(
-                    "not everybody knows the truth after {patience:?}: {wrong:#?}"
+                    "not everybody knows the truth after {timeout:?}: {wrong:#?}"
                 ));
             }
         }

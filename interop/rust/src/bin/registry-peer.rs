@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 /// Until everything has come or gone.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Publishes a service, or calls it.
 #[derive(Parser)]
@@ -100,7 +100,7 @@ async fn provide(
 async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box<dyn Error>> {
     let mut list = registry.subscribe(&format!("harness.SofaRpcPeer$Echo:1.0:{unique_id}"));
     let listed = list.wait_for(|providers| !providers.is_empty());
-    let provider = timeout(PATIENCE, listed).await??[0].clone();
+    let provider = timeout(WAIT_TIMEOUT, listed).await??[0].clone();
     if provider.weight != 70
         || provider.attributes.get("timeout").map(String::as_str) != Some("2000")
     {
@@ -109,7 +109,7 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
     let options = ConsumerOptions {
         unique_id,
         // On a busy machine a JVM takes longer for its first answer than the 2 s that it publishes.
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         ..ConsumerOptions::default()
     };
     let echo = EchoClient::discovered(registry, options)?;
@@ -121,7 +121,7 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
     }
     println!("ready");
     let gone = list.wait_for(|providers| providers.is_empty());
-    timeout(PATIENCE, gone).await??;
+    timeout(WAIT_TIMEOUT, gone).await??;
     println!("ok 1000 calls");
     Ok(())
 }
@@ -135,7 +135,7 @@ async fn follow(registry: &RegistryClient, unique_id: String) -> Result<(), Box<
     };
     let echo = EchoClient::discovered(registry, options)?;
     let listed = list.wait_for(|providers| !providers.is_empty());
-    timeout(PATIENCE, listed).await??;
+    timeout(WAIT_TIMEOUT, listed).await??;
     let mut terminated = signal(SignalKind::terminate())?;
     let (mut calls, mut failed, mut listed) = (0, 0, 0);
     loop {

@@ -15,24 +15,24 @@ use diwan::tx::{
     in_transaction,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Error = Box<dyn std::error::Error>;
 
 /// Why the work of a transaction fails.
 #[derive(Debug)]
-enum Problem {
+enum WorkError {
     Transaction(TransactionError),
     Other(String),
 }
 
-impl From<TransactionError> for Problem {
+impl From<TransactionError> for WorkError {
     fn from(error: TransactionError) -> Self {
         Self::Transaction(error)
     }
 }
 
-impl From<RpcError<NoException>> for Problem {
+impl From<RpcError<NoException>> for WorkError {
     fn from(error: RpcError<NoException>) -> Self {
         Self::Other(error.to_string())
     }
@@ -144,28 +144,28 @@ impl Participant for Participating {
         let work = async {
             no_problem(self.change(cents).await)?;
             let there = ParticipantClient::direct(&url, consumer());
-            let there = there.map_err(|error| Problem::Other(error.to_string()))?;
+            let there = there.map_err(|error| WorkError::Other(error.to_string()))?;
             no_problem(there.change(cents_there).await?)
         };
         match Transactional::new("mixed").run(&self.client, work).await {
             Ok(()) => String::new(),
-            Err(Problem::Other(why)) => why,
-            Err(Problem::Transaction(error)) => error.to_string(),
+            Err(WorkError::Other(why)) => why,
+            Err(WorkError::Transaction(error)) => error.to_string(),
         }
     }
 }
 
-fn no_problem(said: String) -> Result<(), Problem> {
+fn no_problem(said: String) -> Result<(), WorkError> {
     match said.is_empty() {
         true => Ok(()),
-        false => Err(Problem::Other(said)),
+        false => Err(WorkError::Other(said)),
     }
 }
 
 fn consumer() -> ConsumerOptions {
     ConsumerOptions {
         filters: vec![Arc::new(XidFilter)],
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         ..ConsumerOptions::default()
     }
 }
@@ -207,7 +207,7 @@ impl Part {
         })
     }
 
-    async fn change(&self, cents: i64) -> Result<(), Problem> {
+    async fn change(&self, cents: i64) -> Result<(), WorkError> {
         no_problem(self.client.change(cents).await?)
     }
 
@@ -224,7 +224,7 @@ impl Part {
     async fn until(&self, count: usize) -> Result<Vec<String>, Error> {
         let began = Instant::now();
         while lock(&self.account.steps).len() < count {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 return Err(format!("only {:?} was done", self.steps()).into());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -247,7 +247,7 @@ fn check<T: PartialEq<U> + Debug, U: Debug>(what: &str, seen: T, should: U) -> R
 }
 
 impl World {
-    async fn transfer(&self, cents: [i64; 2]) -> Result<String, Problem> {
+    async fn transfer(&self, cents: [i64; 2]) -> Result<String, WorkError> {
         let work = async {
             self.one.change(cents[0]).await?;
             self.other.change(cents[1]).await?;
@@ -257,7 +257,7 @@ impl World {
     }
 
     async fn without_branches(&self) -> Result<(), Error> {
-        let xid = self.client.begin("empty", PATIENCE).await?;
+        let xid = self.client.begin("empty", WAIT_TIMEOUT).await?;
         check(
             "status",
             self.client.status(&xid).await?,
@@ -268,7 +268,7 @@ impl World {
             self.client.commit(&xid).await?,
             GlobalStatus::Committed,
         )?;
-        let xid = self.client.begin("empty", PATIENCE).await?;
+        let xid = self.client.begin("empty", WAIT_TIMEOUT).await?;
         check(
             "rollback",
             self.client.rollback(&xid).await?,
@@ -300,7 +300,7 @@ impl World {
 
     async fn rolls_back(&self) -> Result<(), Error> {
         match self.transfer([3, -4]).await {
-            Err(Problem::Other(why)) => check("reason", &*why, "a negative amount")?,
+            Err(WorkError::Other(why)) => check("reason", &*why, "a negative amount")?,
             other => return Err(format!("{other:?}").into()),
         }
         check("one", self.one.steps(), ["try 3", "rollback 3"])?;
@@ -328,16 +328,16 @@ impl World {
         let work = async {
             self.one.change(9).await?;
             let steps = self.one.until(2).await;
-            steps.map_err(|error| Problem::Other(error.to_string()))
+            steps.map_err(|error| WorkError::Other(error.to_string()))
         };
         match short.run(&self.client, work).await {
-            Err(Problem::Transaction(TransactionError::TimedOut { .. })) => Ok(()),
+            Err(WorkError::Transaction(TransactionError::TimedOut { .. })) => Ok(()),
             other => Err(format!("{other:?}").into()),
         }
     }
 
     async fn refuses_a_late_branch(&self) -> Result<(), Error> {
-        let xid = self.client.begin("late", PATIENCE).await?;
+        let xid = self.client.begin("late", WAIT_TIMEOUT).await?;
         self.client.rollback(&xid).await?;
         let arguments = [("cents".to_owned(), 1)].into();
         let late = in_transaction(&*xid, self.one.tcc.prepare(&arguments)).await;
@@ -367,10 +367,10 @@ impl World {
                 // The inner one fails, and the outer one does not mind.
                 let inner = inner.run(&self.client, async {
                     self.other.change(2).await?;
-                    Err::<(), _>(Problem::Other("as it was to".into()))
+                    Err::<(), _>(WorkError::Other("as it was to".into()))
                 });
                 let _ = inner.await;
-                Ok::<_, Problem>(())
+                Ok::<_, WorkError>(())
             };
             let done = Transactional::new("outer").run(&self.client, work).await;
             done.map_err(|problem| format!("{problem:?}"))?;

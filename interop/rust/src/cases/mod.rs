@@ -145,16 +145,16 @@ impl Remote {
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Heartbeats that are soon enough to be seen, values as deep as the cases want, and the time that Node takes for ten megabytes on a busy
 /// machine, where it answers nothing else.
 fn options() -> ConsumerOptions {
     ConsumerOptions {
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         connection: ClientOptions {
             heartbeat_interval: Duration::from_millis(300),
-            heartbeat_timeout: PATIENCE,
+            heartbeat_timeout: WAIT_TIMEOUT,
             ..ClientOptions::default()
         },
         hessian: Limits {

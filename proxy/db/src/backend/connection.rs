@@ -90,7 +90,7 @@ impl Kind {
 }
 
 /// The beginning of an answer.
-pub(crate) enum Answer {
+pub(crate) enum ResponseStart {
     /// There are no rows.
     Done(Done),
     /// The server wants a file of the client: the packet that says so.
@@ -332,15 +332,15 @@ impl Backend {
     }
 
     /// The beginning of the next answer.
-    pub(crate) async fn answer(&mut self) -> Result<Answer, BackendError> {
+    pub(crate) async fn answer(&mut self) -> Result<ResponseStart, BackendError> {
         let payload = self.next().await?;
         match payload.first() {
-            Some(0x00) => Ok(Answer::Done(self.done(&payload)?)),
-            Some(0xfb) => Ok(Answer::File(payload)),
+            Some(0x00) => Ok(ResponseStart::Done(self.done(&payload)?)),
+            Some(0xfb) => Ok(ResponseStart::File(payload)),
             _ => {
                 let count = read_column_count(&payload);
                 let count = count.map_err(|malformed| self.malformed(&malformed))?;
-                Ok(Answer::Columns(self.definitions(count).await?))
+                Ok(ResponseStart::Columns(self.definitions(count).await?))
             }
         }
     }
@@ -366,13 +366,13 @@ impl Backend {
     pub(crate) async fn finish(&mut self) -> Result<Done, BackendError> {
         loop {
             let done = match self.answer().await? {
-                Answer::Done(done) => done,
+                ResponseStart::Done(done) => done,
                 // Nobody has a file for it.
-                Answer::File(_) => {
+                ResponseStart::File(_) => {
                     self.send_on(&[]).await?;
                     continue;
                 }
-                Answer::Columns(_) => loop {
+                ResponseStart::Columns(_) => loop {
                     if let Row::End(done) = self.row().await? {
                         break done;
                     }
@@ -440,7 +440,7 @@ impl Backend {
     ) -> Result<Vec<Vec<Option<Vec<u8>>>>, BackendError> {
         self.send_query(sql).await?;
         let mut rows = Vec::new();
-        if let Answer::Columns(_) = self.answer().await? {
+        if let ResponseStart::Columns(_) = self.answer().await? {
             while let Row::Row(row) = self.row().await? {
                 let values = read_text_row(&row).map_err(|malformed| self.malformed(&malformed))?;
                 rows.push(
@@ -462,7 +462,7 @@ impl Backend {
     ) -> Result<Option<Option<Vec<u8>>>, BackendError> {
         self.send_query(sql).await?;
         let mut found = None;
-        if let Answer::Columns(definitions) = self.answer().await? {
+        if let ResponseStart::Columns(definitions) = self.answer().await? {
             let named = |payload: &Bytes| Column::read(payload, false).map(|column| column.name);
             let at = definitions
                 .iter()

@@ -6,7 +6,7 @@ mod pool;
 mod statements;
 mod variables;
 
-pub(crate) use connection::{Answer, Backend, BackendError, Kind, Row};
+pub(crate) use connection::{Backend, BackendError, Kind, ResponseStart, Row};
 pub(crate) use pool::Pool;
 pub use pool::PoolCounts;
 pub(crate) use variables::{Variables, joined, quoted};

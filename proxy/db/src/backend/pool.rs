@@ -20,7 +20,7 @@ const TAKE_WITHIN: Duration = Duration::from_secs(30);
 /// A connection that nobody wants for so long is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-struct Place {
+struct SourcePool {
     source: DataSource,
     /// How many more sessions may have a connection.
     free: Arc<Semaphore>,
@@ -39,7 +39,7 @@ pub(super) struct Slot {
 
 /// Connections to all data sources.
 pub(crate) struct Pool {
-    places: Vec<Place>,
+    places: Vec<SourcePool>,
 }
 
 /// How many connections there are to a data source.
@@ -54,7 +54,7 @@ pub struct PoolCounts {
 impl Pool {
     pub(crate) fn new(sources: &[DataSource]) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let place = |source: &DataSource| Place {
+        let place = |source: &DataSource| SourcePool {
             source: source.clone(),
             free: Arc::new(Semaphore::new(source.connections_max)),
             unopened: Arc::new(Semaphore::new(source.connections_max)),
@@ -142,7 +142,7 @@ impl Pool {
 
     /// Closes connections that nobody has wanted for long.
     pub(crate) fn tidy(&self) {
-        for mut idle in self.places.iter().flat_map(Place::all_idle) {
+        for mut idle in self.places.iter().flat_map(SourcePool::all_idle) {
             idle.retain(|backend| backend.idle_since.elapsed() < IDLE_MAX);
         }
     }
@@ -155,7 +155,7 @@ impl Pool {
     }
 }
 
-impl Place {
+impl SourcePool {
     fn idle(&self, core: usize) -> MutexGuard<'_, Vec<Backend>> {
         let idle = &self.idle[core % self.idle.len()];
         idle.lock().unwrap_or_else(PoisonError::into_inner)

@@ -25,7 +25,7 @@ use crate::session::{Dialect, Registry};
 use crate::xa::{Logs, OpenError, SharedLogs};
 use crate::{Settings, TransactionKind};
 
-pub(crate) use replicas::{Replicas, Wish};
+pub(crate) use replicas::{ReadPreference, Replicas};
 
 /// UTF-8 with all characters: what the proxy speaks when it has something to ask itself.
 const UTF8MB4: u8 = 45;
@@ -228,7 +228,7 @@ impl Cluster {
     }
 
     /// The data source that answers for a name of the planner.
-    pub(crate) fn source(&self, name: &str, wish: &Wish) -> Option<usize> {
+    pub(crate) fn source(&self, name: &str, wish: &ReadPreference) -> Option<usize> {
         match self.routes.get(name)? {
             Route::Source(source) => Some(*source),
             Route::Group(replicas) => {

@@ -9,7 +9,7 @@ use crate::config::{Group, InTransaction, LoadBalancer};
 
 /// Who asks for an answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct ReadPreference {
     pub(crate) access: Access,
     pub(crate) is_in_transaction: bool,
     /// It must see what the transaction has written, or what else only the primary knows.
@@ -38,7 +38,11 @@ impl Replicas {
     }
 
     /// The server for a statement. Replicas that cannot answer are passed over; if none can, the primary does.
-    pub(crate) fn choose(&self, wish: &Wish, can_answer: impl Fn(usize) -> bool) -> usize {
+    pub(crate) fn choose(
+        &self,
+        wish: &ReadPreference,
+        can_answer: impl Fn(usize) -> bool,
+    ) -> usize {
         let is_for_primary = wish.access != Access::Read
             || wish.needs_primary
             || wish.is_in_transaction && self.in_transaction == InTransaction::Primary;
@@ -89,7 +93,7 @@ mod tests {
         };
         let number = |name: &str| name.parse().unwrap();
         let replicas = Replicas::new(&group, number);
-        let read = Wish {
+        let read = ReadPreference {
             access: Access::Read,
             is_in_transaction: false,
             needs_primary: false,
@@ -104,15 +108,15 @@ mod tests {
         );
         assert_eq!(replicas.choose(&read, |_| false), 0);
         for wish in [
-            Wish {
+            ReadPreference {
                 access: Access::Lock,
                 ..read
             },
-            Wish {
+            ReadPreference {
                 needs_primary: true,
                 ..read
             },
-            Wish {
+            ReadPreference {
                 is_in_transaction: true,
                 ..read
             },

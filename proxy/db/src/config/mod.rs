@@ -16,7 +16,7 @@ use diwan_sharding::Rules;
 
 /// Something in a configuration that its author should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct Diagnostic {
     /// The file.
     pub file: String,
     /// The line in it.
@@ -27,7 +27,7 @@ pub struct Problem {
     pub is_fatal: bool,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.file, self.line, self.text)
     }

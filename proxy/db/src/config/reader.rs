@@ -7,7 +7,7 @@ use diwan_sharding::Rules;
 
 use super::groups::{Group, read_groups};
 use super::url::{place, server_key_of, tls_of};
-use super::{DataSource, Problem, ServerKey, Settings, TransactionKind, User};
+use super::{DataSource, Diagnostic, ServerKey, Settings, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Say nothing about answers here.
@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: usize = 50;
 
 #[derive(Default)]
 struct Reader {
-    problems: Vec<Problem>,
+    problems: Vec<Diagnostic>,
     database: Option<String>,
     sources: Vec<DataSource>,
     groups: Vec<Group>,
@@ -32,7 +32,7 @@ struct Reader {
 /// Reads a file, or a folder with `global.yaml` and one `database-*.yaml`.
 /// # Errors
 /// With everything that is wrong, if nothing runs with it.
-pub fn load(path: &Path) -> Result<(Settings, Vec<Problem>), Vec<Problem>> {
+pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     let mut reader = Reader::default();
     for file in reader.files(path) {
         reader.file(&file);
@@ -64,7 +64,7 @@ pub fn load(path: &Path) -> Result<(Settings, Vec<Problem>), Vec<Problem>> {
 
 impl Reader {
     fn problem(&mut self, file: &Path, line: u32, text: impl Into<String>, is_fatal: bool) {
-        self.problems.push(Problem {
+        self.problems.push(Diagnostic {
             file: file.display().to_string(),
             line,
             text: text.into(),

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{LOGIN_WITHIN, Line, LoginError, Side};
+use super::{Connection, LOGIN_WITHIN, LoginError, Side};
 use crate::{Settings, User};
 
 /// Tells a client of [`CACHING_SHA2`] that its first answer was enough.
@@ -39,7 +39,7 @@ pub(crate) fn own_greeting(like: &Greeting, capabilities: u32) -> Greeting {
 
 /// A client has answered the greeting.
 pub(crate) struct Arrival {
-    pub(crate) line: Line,
+    pub(crate) line: Connection,
     pub(crate) login: Login,
     /// Of the next packet.
     pub(crate) sequence: u8,
@@ -61,14 +61,14 @@ pub(crate) async fn greet(
     let mut answer = side.read().await?;
     let mut sequence = side.sequence;
     let line = match tls.filter(|_| Login::is_tls_wish(&answer)) {
-        None => Line::Plain(client),
+        None => Connection::Plain(client),
         Some(tls) => {
             let secured = timeout(LOGIN_WITHIN, tls.accept(client)).await;
             let mut secured = secured.map_err(|_| LoginError::Late)??;
             let mut side = Side::new(&mut secured, sequence);
             answer = side.read().await?;
             sequence = side.sequence;
-            Line::Tls(Box::new(secured))
+            Connection::Tls(Box::new(secured))
         }
     };
     let mut login = Login::read(&answer)?;

@@ -28,12 +28,12 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// A plain connection, which others can take apart, or one with TLS.
-pub(crate) enum Line {
+pub(crate) enum Connection {
     Plain(TcpStream),
     Tls(Box<dyn Duplex>),
 }
 
-impl Line {
+impl Connection {
     pub(crate) fn into_duplex(self) -> Box<dyn Duplex> {
         match self {
             Self::Plain(stream) => Box::new(stream),
@@ -42,7 +42,7 @@ impl Line {
     }
 }
 
-impl AsyncRead for Line {
+impl AsyncRead for Connection {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -55,7 +55,7 @@ impl AsyncRead for Line {
     }
 }
 
-impl AsyncWrite for Line {
+impl AsyncWrite for Connection {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

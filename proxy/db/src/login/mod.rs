@@ -1,7 +1,7 @@
 //! A client logs in at the proxy, and the proxy at databases.
 
 mod client;
-mod line;
+mod connection;
 mod server;
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 pub(crate) use client::{Arrival, admit, change_user, greet, own_greeting};
-pub(crate) use line::{Line, prepare};
+pub(crate) use connection::{Connection, prepare};
 pub(crate) use server::{enter, enter_again, greeted};
 
 /// Nothing that is said before a login is longer.

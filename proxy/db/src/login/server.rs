@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Line, LoginError, Side, prepare};
+use super::{Connection, LoginError, Side, prepare};
 use crate::{DataSource, ServerKey};
 
 /// What a server says in the course of `caching_sha2_password`: the proof was enough, or it wants the password itself.
@@ -37,11 +37,11 @@ pub(crate) async fn enter(
     mut stream: TcpStream,
     greeting: &Greeting,
     mut login: Login,
-) -> Result<(Line, Vec<u8>), LoginError> {
+) -> Result<(Connection, Vec<u8>), LoginError> {
     let Some(tls) = &source.tls else {
         let mut side = Side::new(&mut stream, 1);
         let done = prove_oneself(source, &mut side, greeting, login).await?;
-        return Ok((Line::Plain(stream), done));
+        return Ok((Connection::Plain(stream), done));
     };
     if greeting.capabilities & Capabilities::TLS == 0 {
         return Err(LoginError::Refused(format!("{} has no TLS", source.name)));
@@ -53,7 +53,7 @@ pub(crate) async fn enter(
     let mut secured = secured.map_err(|_| LoginError::Late)??;
     let mut side = Side::new(&mut secured, 2);
     let done = prove_oneself(source, &mut side, greeting, login).await?;
-    Ok((Line::Tls(Box::new(secured)), done))
+    Ok((Connection::Tls(Box::new(secured)), done))
 }
 
 async fn prove_oneself<S: AsyncRead + AsyncWrite + Unpin>(

@@ -9,7 +9,7 @@ use super::client::Ending;
 use super::cursor::Cursor;
 use super::merge::sum;
 use super::prepared::wrong_arguments;
-use super::{Session, Trouble};
+use super::{CommandError, Session};
 
 const SAVEPOINT: &[u8] = b"diwan_bulk";
 /// As MariaDB's `max_error_count`.
@@ -17,7 +17,7 @@ const NOTES_MAX: usize = 64;
 
 impl Session {
     /// COM_STMT_BULK_EXECUTE
-    pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), Trouble> {
+    pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let statement = self.prepared.get(read_statement(payload)?)?;
         let bulk = Bulk::read(payload, statement.long.len(), &statement.types);
         let bulk = bulk.map_err(wrong_arguments)?;
@@ -53,7 +53,7 @@ impl Session {
     }
 
     /// Connections are taken in the order of their data sources: in that of the rows, two sessions could each have the last one that the other needs.
-    async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), Trouble> {
+    async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
         let (mut sources, all) = (BTreeSet::new(), self.cluster.primaries().len());
         while sources.len() < all
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
@@ -71,7 +71,7 @@ impl Session {
         Ok(())
     }
 
-    async fn run_rows(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<Done, Trouble> {
+    async fn run_rows(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<Done, CommandError> {
         self.take_all(sql, bulk.clone()).await?;
         let mut total = None;
         while let Some(row) = bulk.row().map_err(wrong_arguments)? {
@@ -84,7 +84,11 @@ impl Session {
     }
 
     /// `returned`: the rows of RETURNING.
-    async fn finish_bulk(&mut self, done: Done, mut returned: Box<Cursor>) -> Result<(), Trouble> {
+    async fn finish_bulk(
+        &mut self,
+        done: Done,
+        mut returned: Box<Cursor>,
+    ) -> Result<(), CommandError> {
         if done.insert_id != 0 {
             self.last_insert_id = done.insert_id;
         }

@@ -9,13 +9,13 @@ use diwan_sharding::Command;
 
 use super::client::Ending;
 use super::split::split;
-use super::{Next, Session, Trouble};
-use crate::backend::{Answer, BackendError, Kind, Row, joined};
+use super::{CommandError, Next, Session};
+use crate::backend::{BackendError, Kind, ResponseStart, Row, joined};
 use crate::login::{LoginError, Side, change_user};
 
 impl Session {
     /// One packet of the client.
-    pub(super) async fn dispatch(&mut self, payload: &Bytes) -> Result<Next, Trouble> {
+    pub(super) async fn dispatch(&mut self, payload: &Bytes) -> Result<Next, CommandError> {
         let Some((code, argument)) = payload.split_first() else {
             return Err(unknown());
         };
@@ -85,7 +85,7 @@ impl Session {
         self.finish(Ending::Ok, Done::default());
     }
 
-    async fn query(&mut self, sql: &Bytes) -> Result<Next, Trouble> {
+    async fn query(&mut self, sql: &Bytes) -> Result<Next, CommandError> {
         let statements = match self.takes_several() && sql.contains(&b';') {
             true => split(sql, &self.context),
             false => vec![&sql[..]],
@@ -110,7 +110,7 @@ impl Session {
         Ok(Next::Command)
     }
 
-    fn use_database(&mut self, name: &[u8]) -> Result<(), Trouble> {
+    fn use_database(&mut self, name: &[u8]) -> Result<(), CommandError> {
         if !name.eq_ignore_ascii_case(self.cluster.settings.database.as_bytes()) {
             let name = String::from_utf8_lossy(name);
             let text = format!("Unknown database '{name}'");
@@ -120,7 +120,11 @@ impl Session {
     }
 
     /// A statement that the planner leaves to the session.
-    pub(super) async fn command(&mut self, command: Command, sql: &[u8]) -> Result<(), Trouble> {
+    pub(super) async fn command(
+        &mut self,
+        command: Command,
+        sql: &[u8],
+    ) -> Result<(), CommandError> {
         match command {
             Command::Begin {
                 read_only,
@@ -213,7 +217,7 @@ impl Session {
         self.show_status();
     }
 
-    async fn change_user(&mut self, payload: &[u8]) -> Result<Next, Trouble> {
+    async fn change_user(&mut self, payload: &[u8]) -> Result<Next, CommandError> {
         let wish = ChangeUser::read(payload)?;
         self.reset().await;
         let sequence = self.client.packets.sequence;
@@ -250,7 +254,7 @@ impl Session {
     }
 
     /// KILL: also of the session that says so.
-    fn kill(&mut self, id: u64, only_query: bool) -> Result<(), Trouble> {
+    fn kill(&mut self, id: u64, only_query: bool) -> Result<(), CommandError> {
         let Some(session) = self.cluster.sessions.get(id) else {
             let text = format!("Unknown thread id: {id}");
             return Err(ServerError::new(1094, b"HY000", text).into());
@@ -268,7 +272,7 @@ impl Session {
     }
 
     /// COM_FIELD_LIST: a table's name, a zero, a pattern that only old clients have.
-    async fn fields(&mut self, argument: &[u8]) -> Result<(), Trouble> {
+    async fn fields(&mut self, argument: &[u8]) -> Result<(), CommandError> {
         let table = argument.split(|byte| *byte == 0).next().unwrap_or_default();
         let name = super::transaction::identifier(table);
         let sql = joined(&[b"SELECT * FROM ", &name[..], b" LIMIT 0"]);
@@ -276,7 +280,7 @@ impl Session {
         let Some((source, describing)) = planned.describe else {
             return Err(unknown());
         };
-        let wish = crate::cluster::Wish {
+        let wish = crate::cluster::ReadPreference {
             access: diwan_sharding::Access::Write,
             is_in_transaction: false,
             needs_primary: true,
@@ -307,7 +311,7 @@ async fn describe(
 ) -> Result<Vec<Bytes>, BackendError> {
     backend.send_query(sql).await?;
     match backend.answer().await? {
-        Answer::Columns(columns) => {
+        ResponseStart::Columns(columns) => {
             while let Row::Row(_) = backend.row().await? {}
             Ok(columns)
         }
@@ -315,6 +319,6 @@ async fn describe(
     }
 }
 
-fn unknown() -> Trouble {
+fn unknown() -> CommandError {
     ServerError::new(1047, b"08S01", "Unknown command").into()
 }

@@ -14,7 +14,7 @@ use diwan_mysql::{Done, Fetch, Parameter, ServerError, Status, write_column_coun
 use diwan_sharding::Plan;
 
 use super::client::Ending;
-use super::{Session, Trouble};
+use super::{CommandError, Session};
 use crate::packets::Packets;
 
 /// Further rows go to a file.
@@ -109,7 +109,7 @@ impl Session {
         plan: Plan,
         sql: &[u8],
         parameters: &[Parameter],
-    ) -> Result<Option<Box<Cursor>>, Trouble> {
+    ) -> Result<Option<Box<Cursor>>, CommandError> {
         self.forget_notes();
         self.collect();
         let answered = self.run_plan(plan, sql, Some(parameters)).await;
@@ -126,7 +126,7 @@ impl Session {
     }
 
     /// COM_STMT_FETCH. As MariaDB's, a cursor ends with the first fetch that gets fewer rows than it wants.
-    pub(super) async fn fetch(&mut self, payload: &[u8]) -> Result<(), Trouble> {
+    pub(super) async fn fetch(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let fetch = Fetch::read(payload)?;
         let number = self.prepared.number(fetch.statement);
         self.prepared.get(number)?;

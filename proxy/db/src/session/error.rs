@@ -1,11 +1,11 @@
 use std::io;
 
 use diwan_mysql::{Malformed, ServerError};
-use diwan_sharding::Refusal;
+use diwan_sharding::Rejection;
 
 /// Why a command has no answer yet.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum CommandError {
     /// The client has gone, or says what means nothing.
     Client(io::Error),
     /// The client is told, and goes on.
@@ -14,20 +14,20 @@ pub(crate) enum Trouble {
     Ended(ServerError),
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         Self::Client(error)
     }
 }
 
-impl From<ServerError> for Trouble {
+impl From<ServerError> for CommandError {
     fn from(error: ServerError) -> Self {
         Self::Told(error)
     }
 }
 
-impl From<Refusal> for Trouble {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for CommandError {
+    fn from(refusal: Rejection) -> Self {
         Self::Told(ServerError::new(
             refusal.number,
             &refusal.state,
@@ -36,7 +36,7 @@ impl From<Refusal> for Trouble {
     }
 }
 
-impl From<Malformed> for Trouble {
+impl From<Malformed> for CommandError {
     fn from(malformed: Malformed) -> Self {
         Self::Told(ServerError::new(1835, b"HY000", malformed.to_string()))
     }

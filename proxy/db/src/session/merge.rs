@@ -5,12 +5,12 @@ use std::io;
 
 use bytes::Bytes;
 use diwan_mysql::{Done, Parameter, ServerError};
-use diwan_sharding::{Column, Format, Merge, Merger, Part, Refusal, RowMerge, Step};
+use diwan_sharding::{Column, Format, Merge, Merger, Part, Rejection, RowMerge, Step};
 
 use super::client::Ending;
 use super::statement::send;
-use super::{Held, Session, Trouble};
-use crate::backend::{Answer, BackendError, Row};
+use super::{CommandError, Held, Session};
+use crate::backend::{BackendError, ResponseStart, Row};
 use crate::packets::MESSAGE_BYTES_MAX;
 
 /// Rows that one merge may hold in memory.
@@ -37,7 +37,7 @@ enum Rows {
 
 impl Session {
     /// A connection for each data source, with its parts. What cannot be had gives back what was taken.
-    pub(super) async fn lanes(&mut self, sources: &[usize]) -> Result<Vec<Lane>, Trouble> {
+    pub(super) async fn lanes(&mut self, sources: &[usize]) -> Result<Vec<Lane>, CommandError> {
         let mut parts: BTreeMap<usize, VecDeque<usize>> = BTreeMap::new();
         for (part, source) in sources.iter().enumerate() {
             parts.entry(*source).or_default().push_back(part);
@@ -68,7 +68,7 @@ impl Session {
         sources: &[usize],
         merge: &Merge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), Trouble> {
+    ) -> Result<(Ending, Done), CommandError> {
         let mut lanes = self.lanes(sources).await?;
         // One database would undo the whole statement if a part of it failed.
         let needs_savepoint =
@@ -126,7 +126,7 @@ impl Session {
         sources: &[usize],
         merge: &RowMerge,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), Trouble> {
+    ) -> Result<(Ending, Done), CommandError> {
         let mut lanes = self.lanes(sources).await?;
         let outcome = self.merge(&mut lanes, parts, merge, parameters).await;
         for mut lane in lanes {
@@ -165,7 +165,7 @@ impl Session {
             }
             for (at, part) in asked {
                 let lane = &mut lanes[at];
-                let Answer::Columns(definitions) = lane.held.backend.answer().await? else {
+                let ResponseStart::Columns(definitions) = lane.held.backend.answer().await? else {
                     return Err(unexpected("a part of the answer has no rows"));
                 };
                 let read = definitions.iter().map(|it| Column::read(it, false));
@@ -233,7 +233,7 @@ impl Session {
 
 enum MergeError {
     Backend(BackendError),
-    Trouble(Trouble),
+    Trouble(CommandError),
 }
 
 impl From<BackendError> for MergeError {
@@ -248,8 +248,8 @@ impl From<io::Error> for MergeError {
     }
 }
 
-impl From<Refusal> for MergeError {
-    fn from(refusal: Refusal) -> Self {
+impl From<Rejection> for MergeError {
+    fn from(refusal: Rejection) -> Self {
         Self::Trouble(refusal.into())
     }
 }

@@ -11,6 +11,7 @@ mod client;
 mod command;
 mod comments;
 mod cursor;
+mod error;
 mod merge;
 mod parameters;
 mod prepared;
@@ -21,7 +22,6 @@ mod show;
 mod split;
 mod statement;
 mod transaction;
-mod trouble;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -43,9 +43,9 @@ use crate::xa::Branch;
 
 use client::Client;
 pub(crate) use comments::Dialect;
+pub(crate) use error::CommandError;
 pub(crate) use registry::{Registry, Visible};
 use transaction::Transaction;
-pub(crate) use trouble::Trouble;
 
 /// As MariaDB's `wait_timeout`.
 const IDLE_SECONDS: u64 = 28_800;
@@ -194,12 +194,12 @@ impl Session {
         let outcome = self.dispatch(&payload).await;
         let next = match outcome {
             Ok(next) => next,
-            Err(Trouble::Client(error)) => return Err(error),
-            Err(Trouble::Told(error)) => {
+            Err(CommandError::Client(error)) => return Err(error),
+            Err(CommandError::Told(error)) => {
                 self.tell(error);
                 Next::Command
             }
-            Err(Trouble::Ended(error)) => {
+            Err(CommandError::Ended(error)) => {
                 self.tell(error);
                 Next::End
             }
@@ -297,7 +297,7 @@ impl Session {
     }
 
     /// From now on the session needs these connections, and no others.
-    async fn pin(&mut self, sources: &[usize], sql: &[u8]) -> Result<(), Trouble> {
+    async fn pin(&mut self, sources: &[usize], sql: &[u8]) -> Result<(), CommandError> {
         let shown = String::from_utf8_lossy(&sql[..sql.len().min(60)]).into_owned();
         for source in sources {
             if let Some(held) = self.held.get_mut(source) {

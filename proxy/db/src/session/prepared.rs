@@ -9,7 +9,7 @@ use diwan_sharding::{Access, Action, Column};
 
 use super::comments::resolved;
 use super::cursor::Cursor;
-use super::{Session, Trouble};
+use super::{CommandError, Session};
 use crate::packets::MESSAGE_BYTES_MAX;
 
 /// As MariaDB's `max_prepared_stmt_count`, which is for all connections there.
@@ -61,7 +61,7 @@ pub(super) fn wrong_arguments(malformed: Malformed) -> ServerError {
 
 impl Session {
     /// COM_STMT_PREPARE
-    pub(crate) async fn prepare(&mut self, sql: Bytes) -> Result<(), Trouble> {
+    pub(crate) async fn prepare(&mut self, sql: Bytes) -> Result<(), CommandError> {
         // Also one that is refused has a number: else LAST would run the one before, with parameters that were meant for this one.
         let all = &mut self.prepared;
         all.last = all.last.wrapping_add(1);
@@ -79,7 +79,7 @@ impl Session {
         let planned = self.cluster.planner.prepare(&sql, &self.context)?;
         let mut columns = Vec::new();
         if let Some((source, describing)) = &planned.describe {
-            let wish = crate::cluster::Wish {
+            let wish = crate::cluster::ReadPreference {
                 access: diwan_sharding::Access::Write,
                 is_in_transaction: self.transaction.is_some(),
                 needs_primary: true,
@@ -137,7 +137,7 @@ impl Session {
     }
 
     /// COM_STMT_EXECUTE
-    pub(crate) async fn execute(&mut self, payload: &[u8]) -> Result<(), Trouble> {
+    pub(crate) async fn execute(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let number = self.prepared.number(read_statement(payload)?);
         self.prepared.cursors.remove(&number);
         let statement = self.prepared.get(number)?;
@@ -192,7 +192,7 @@ impl Session {
     }
 
     /// COM_STMT_RESET
-    pub(crate) fn reset_statement(&mut self, payload: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn reset_statement(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let number = self.prepared.number(read_statement(payload)?);
         self.prepared.cursors.remove(&number);
         let statement = self.prepared.get(number)?;

@@ -3,12 +3,12 @@
 use diwan_mysql::ServerError;
 
 use super::transaction::identifier;
-use super::{Session, Trouble};
+use super::{CommandError, Session};
 use crate::backend::joined;
 
 impl Session {
     /// SAVEPOINT, which databases that join later have, too.
-    pub(crate) async fn save(&mut self, name: &[u8]) -> Result<(), Trouble> {
+    pub(crate) async fn save(&mut self, name: &[u8]) -> Result<(), CommandError> {
         if self.transaction.is_none() && !self.commits_itself {
             self.begin(false, false);
         }
@@ -23,7 +23,11 @@ impl Session {
     }
 
     /// ROLLBACK TO, and RELEASE SAVEPOINT.
-    pub(crate) async fn back_to(&mut self, name: &[u8], releases: bool) -> Result<(), Trouble> {
+    pub(crate) async fn back_to(
+        &mut self,
+        name: &[u8],
+        releases: bool,
+    ) -> Result<(), CommandError> {
         let savepoints = self.transaction.as_ref().map(|open| &open.savepoints[..]);
         let mut savepoints = savepoints.unwrap_or_default().iter();
         let Some(at) = savepoints.position(|known| known.eq_ignore_ascii_case(name)) else {
@@ -44,7 +48,7 @@ impl Session {
         Ok(())
     }
 
-    async fn in_all_branches(&mut self, sql: &[u8]) -> Result<(), Trouble> {
+    async fn in_all_branches(&mut self, sql: &[u8]) -> Result<(), CommandError> {
         let mut failed = None;
         for held in self.held.values_mut().filter(|held| held.branch.is_some()) {
             if let Err(error) = held.backend.control(&[sql]).await {

@@ -7,8 +7,8 @@ use diwan_mysql::{Done, Kind, ServerError, Status, read_text_row};
 use diwan_sharding::{Assignment, Column, Target};
 
 use super::transaction::identifier;
-use super::{Session, Trouble};
-use crate::backend::{Answer, Backend, BackendError, Row, joined, quoted};
+use super::{CommandError, Session};
+use crate::backend::{Backend, BackendError, ResponseStart, Row, joined, quoted};
 
 const UNSIGNED: u16 = 32;
 /// Count for the next statement only, on whichever connection that runs.
@@ -22,14 +22,14 @@ const CHARACTERISTICS: [&str; 6] = [
     "READ WRITE",
 ];
 
-fn wrong_value(name: &str, value: &[u8]) -> Trouble {
+fn wrong_value(name: &str, value: &[u8]) -> CommandError {
     let value = String::from_utf8_lossy(value);
     let text = format!("Variable '{name}' can't be set to the value of '{value}'");
     ServerError::new(1231, b"42000", text).into()
 }
 
 impl Session {
-    pub(crate) async fn set(&mut self, assignments: &[Assignment]) -> Result<(), Trouble> {
+    pub(crate) async fn set(&mut self, assignments: &[Assignment]) -> Result<(), CommandError> {
         let mut commits_itself = None;
         let mut for_server = Vec::new();
         for Assignment { target, value, sql } in assignments {
@@ -95,7 +95,7 @@ impl Session {
     }
 
     /// SET TRANSACTION: for the next one.
-    fn characteristics(&mut self, value: &[u8]) -> Result<(), Trouble> {
+    fn characteristics(&mut self, value: &[u8]) -> Result<(), CommandError> {
         if self.transaction.is_some() {
             let text =
                 "Transaction characteristics can't be changed while a transaction is in progress";
@@ -114,7 +114,7 @@ impl Session {
     }
 
     /// Runs a statement whose answer is no rows on one data source.
-    async fn tell_server(&mut self, source: usize, sql: &[u8]) -> Result<Done, Trouble> {
+    async fn tell_server(&mut self, source: usize, sql: &[u8]) -> Result<Done, CommandError> {
         let mut held = match self.take(source).await {
             Ok(held) => held,
             Err(error) => return Err(self.fail(error).await),
@@ -137,7 +137,7 @@ impl Session {
         self.held.keys().next().copied().unwrap_or(first)
     }
 
-    async fn set_on_server(&mut self, sql: &[u8], users: &[Vec<u8>]) -> Result<(), Trouble> {
+    async fn set_on_server(&mut self, sql: &[u8], users: &[Vec<u8>]) -> Result<(), CommandError> {
         let source = self.any_source();
         let done = self.tell_server(source, sql).await?;
         self.context.ansi_quotes = done.status & Status::ANSI_QUOTES != 0;
@@ -204,7 +204,7 @@ impl Session {
         &mut self,
         sources: &[usize],
         sql: &[u8],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let names = user_variables(sql);
         let Some(mut held) = sources.first().and_then(|source| self.held.remove(source)) else {
             return Ok(());
@@ -264,7 +264,7 @@ async fn user_variable(backend: &mut Backend, name: &[u8]) -> Result<Vec<u8>, Ba
     ]);
     backend.send_query(&sql).await?;
     let mut literal = b"NULL".to_vec();
-    if let Answer::Columns(columns) = backend.answer().await? {
+    if let ResponseStart::Columns(columns) = backend.answer().await? {
         let column = columns.first().and_then(|it| Column::read(it, false));
         while let Row::Row(row) = backend.row().await? {
             if let (Some(column), Ok([Some(value), Some(charset), Some(collation)])) =

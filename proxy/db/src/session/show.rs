@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Session, Trouble, Visible};
+use super::{CommandError, Session, Visible};
 
 fn text(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
     Some(text.into())
@@ -21,7 +21,7 @@ impl Session {
             .collect()
     }
 
-    pub(super) async fn show_databases(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn show_databases(&mut self) -> Result<(), CommandError> {
         let mut names = vec![
             "information_schema".to_owned(),
             self.cluster.settings.database.clone(),
@@ -32,7 +32,7 @@ impl Session {
     }
 
     /// MariaDB's columns, and why a session has connections of its own.
-    pub(super) async fn show_processes(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn show_processes(&mut self) -> Result<(), CommandError> {
         let mut rows = Vec::new();
         for (session, user) in self.seen() {
             let activity = session.activity();
@@ -76,7 +76,7 @@ impl Session {
     }
 
     /// Sessions with their connections, and why they keep them.
-    pub(super) async fn show_sessions(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn show_sessions(&mut self) -> Result<(), CommandError> {
         let sources = &self.cluster.settings.sources;
         let mut rows = Vec::new();
         for (session, user) in self.seen() {
@@ -125,7 +125,7 @@ impl Session {
     }
 
     /// SHOW WARNINGS and SHOW ERRORS
-    pub(super) async fn show_diagnostics(&mut self, sql: &[u8]) -> Result<(), Trouble> {
+    pub(super) async fn show_diagnostics(&mut self, sql: &[u8]) -> Result<(), CommandError> {
         let words = String::from_utf8_lossy(sql).to_ascii_uppercase();
         let only_errors = words.contains("ERRORS");
         let is_wanted =

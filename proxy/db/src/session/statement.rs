@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_mysql::{Done, Execute, Parameter, ServerError, Status};
-use diwan_sharding::{Access, Action, Argument, Merge, Part, Plan, Refusal};
+use diwan_sharding::{Access, Action, Argument, Merge, Part, Plan, Rejection};
 
 use super::client::{Client, Ending};
 use super::comments::resolved;
 use super::parameters::{parameter_of, value_of};
-use super::transaction::Manner;
-use super::{Session, Trouble};
-use crate::backend::{Answer, Backend, BackendError, Row};
-use crate::cluster::{Wish, now_ms};
+use super::transaction::TransactionMode;
+use super::{CommandError, Session};
+use crate::backend::{Backend, BackendError, ResponseStart, Row};
+use crate::cluster::{ReadPreference, now_ms};
 
 /// Sends a part to a server; with parameters, as a prepared statement.
 pub(crate) async fn send(
@@ -72,8 +72,8 @@ async fn relay(client: &mut Client, backend: &mut Backend) -> Result<(Ending, Do
     let mut first = backend.answer().await.map_err(Interruption::Silence)?;
     loop {
         let (ending, done) = match first {
-            Answer::Done(done) => (Ending::Ok, done),
-            Answer::File(request) => {
+            ResponseStart::Done(done) => (Ending::Ok, done),
+            ResponseStart::File(request) => {
                 client.packets.write(&request);
                 client.packets.flush().await?;
                 loop {
@@ -86,7 +86,7 @@ async fn relay(client: &mut Client, backend: &mut Backend) -> Result<(Ending, Do
                 first = backend.answer().await?;
                 continue;
             }
-            Answer::Columns(definitions) => {
+            ResponseStart::Columns(definitions) => {
                 client.columns(&definitions).await?;
                 loop {
                     match backend.row().await? {
@@ -113,7 +113,7 @@ impl Session {
         &mut self,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         self.cluster.counters.statements.fetch_add(1, Relaxed);
         // No planner needs to know these.
         if is_just(sql, ["SHOW", "SESSIONS"]) {
@@ -149,7 +149,7 @@ impl Session {
         }
     }
 
-    pub(super) fn plan(&mut self, sql: &[u8], parameters: &[Parameter]) -> Result<Plan, Refusal> {
+    pub(super) fn plan(&mut self, sql: &[u8], parameters: &[Parameter]) -> Result<Plan, Rejection> {
         let names_autocommit = sql
             .windows(10)
             .any(|it| it.eq_ignore_ascii_case(b"autocommit"));
@@ -166,7 +166,7 @@ impl Session {
         plan: Plan,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), Trouble> {
+    ) -> Result<(Ending, Done), CommandError> {
         let Action::Run { parts, merge } = plan.action else {
             return Ok((Ending::Ok, Done::default()));
         };
@@ -238,8 +238,12 @@ impl Session {
         self.client.end(ending, done);
     }
 
-    pub(super) fn sources(&self, parts: &[Part], access: Access) -> Result<Vec<usize>, Trouble> {
-        let wish = Wish {
+    pub(super) fn sources(
+        &self,
+        parts: &[Part],
+        access: Access,
+    ) -> Result<Vec<usize>, CommandError> {
+        let wish = ReadPreference {
             access,
             is_in_transaction: self.transaction.is_some(),
             needs_primary: self.held.values().any(|held| held.has_changed),
@@ -258,9 +262,9 @@ impl Session {
     }
 
     /// A transaction that is no XA transaction may write on one database only, unless the configuration says otherwise.
-    fn refuse_torn_write(&self, sources: &[usize], access: Access) -> Result<(), Trouble> {
+    fn refuse_torn_write(&self, sources: &[usize], access: Access) -> Result<(), CommandError> {
         let is_plain = self.transaction.as_ref().is_some_and(|open| {
-            matches!(open.manner, Manner::Plain(_)) && self.cluster.logs.is_some()
+            matches!(open.manner, TransactionMode::Plain(_)) && self.cluster.logs.is_some()
         });
         if !is_plain || !matches!(access, Access::Write) {
             return Ok(());
@@ -292,7 +296,7 @@ impl Session {
         source: usize,
         access: Access,
         parameters: Option<&[Parameter]>,
-    ) -> Result<(Ending, Done), Trouble> {
+    ) -> Result<(Ending, Done), CommandError> {
         let mut is_repeatable = access == Access::Read && self.transaction.is_none();
         loop {
             let mut held = match self.take(source).await {
@@ -323,7 +327,7 @@ impl Session {
     }
 
     /// What a failure of a database means for the session, and for its client.
-    pub(crate) async fn fail(&mut self, error: BackendError) -> Trouble {
+    pub(crate) async fn fail(&mut self, error: BackendError) -> CommandError {
         let was_in_transaction = self.transaction.is_some();
         let error = match error.number() {
             // Interrupted, because no database sees a deadlock over several of them.
@@ -345,18 +349,18 @@ impl Session {
         self.after(error, was_in_transaction)
     }
 
-    pub(crate) fn after(&mut self, error: BackendError, was_in_transaction: bool) -> Trouble {
+    pub(crate) fn after(&mut self, error: BackendError, was_in_transaction: bool) -> CommandError {
         let told = error.to_client();
         match error {
             BackendError::Lost { .. } if was_in_transaction || self.lost_pin.is_some() => {
-                Trouble::Ended(told)
+                CommandError::Ended(told)
             }
-            _ => Trouble::Told(told),
+            _ => CommandError::Told(told),
         }
     }
 
     /// There are locks where a hint has sent LOCK TABLES to one server. Backups say this without having any.
-    async fn unlock_tables(&mut self) -> Result<(), Trouble> {
+    async fn unlock_tables(&mut self) -> Result<(), CommandError> {
         for held in self.held.values_mut() {
             if held.backend.has_locked_tables()
                 && let Err(error) = held.backend.control(&["UNLOCK TABLES"]).await

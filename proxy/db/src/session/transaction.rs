@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_mysql::{ServerError, Status};
 
-use super::{Held, Session, Trouble};
+use super::{CommandError, Held, Session};
 use crate::backend::{Backend, BackendError, joined};
 use crate::xa::{self, Branch, Outcome, Part, Undecided};
 
 /// How a transaction runs on its databases.
-pub(crate) enum Manner {
+pub(crate) enum TransactionMode {
     /// Branches that can be prepared.
     Xa(Undecided),
     /// This begins one on each, which nothing holds together.
@@ -18,7 +18,7 @@ pub(crate) enum Manner {
 }
 
 pub(crate) struct Transaction {
-    pub(crate) manner: Manner,
+    pub(crate) manner: TransactionMode,
     /// What SET TRANSACTION has said for it.
     characteristics: Option<Vec<u8>>,
     pub(super) savepoints: Vec<Vec<u8>>,
@@ -68,7 +68,7 @@ impl Session {
     pub(crate) fn begin(&mut self, is_read_only: bool, is_snapshot: bool) {
         let characteristics = self.next_characteristics.take();
         let manner = match &self.cluster.logs {
-            Some(logs) if !is_read_only && !is_snapshot => Manner::Xa(logs.begin()),
+            Some(logs) if !is_read_only && !is_snapshot => TransactionMode::Xa(logs.begin()),
             _ => {
                 let mut wishes = Vec::new();
                 if is_snapshot {
@@ -77,7 +77,9 @@ impl Session {
                 if is_read_only {
                     wishes.push("READ ONLY");
                 }
-                Manner::Plain(format!("START TRANSACTION {}", wishes.join(", ")).into_bytes())
+                TransactionMode::Plain(
+                    format!("START TRANSACTION {}", wishes.join(", ")).into_bytes(),
+                )
             }
         };
         self.transaction = Some(Transaction {
@@ -127,7 +129,7 @@ impl Session {
             all.push(joined(&[b"SET TRANSACTION ", &characteristics[..]]));
         }
         let branch = match &transaction.manner {
-            Manner::Xa(undecided) => {
+            TransactionMode::Xa(undecided) => {
                 let branch = undecided.branch(held.backend.id);
                 let start = format!("XA START {branch}");
                 match all.is_empty() && transaction.savepoints.is_empty() {
@@ -136,7 +138,7 @@ impl Session {
                 }
                 Some(branch)
             }
-            Manner::Plain(begin) => {
+            TransactionMode::Plain(begin) => {
                 all.push(begin.clone());
                 None
             }
@@ -200,8 +202,8 @@ impl Session {
             return Outcome::Committed;
         };
         let outcome = match transaction.manner {
-            Manner::Xa(undecided) => self.commit_branches(undecided).await,
-            Manner::Plain(_) => self.commit_plain().await,
+            TransactionMode::Xa(undecided) => self.commit_branches(undecided).await,
+            TransactionMode::Plain(_) => self.commit_plain().await,
         };
         let counters = &self.cluster.counters;
         match &outcome {
@@ -219,7 +221,7 @@ impl Session {
     }
 
     /// The same, with what the client is told of it.
-    pub(crate) async fn commit_or_tell(&mut self) -> Result<(), Trouble> {
+    pub(crate) async fn commit_or_tell(&mut self) -> Result<(), CommandError> {
         match self.commit().await {
             Outcome::Committed => Ok(()),
             Outcome::CommittedLate(sources) => {
@@ -231,7 +233,7 @@ impl Session {
                 self.own_warnings += 1;
                 Ok(())
             }
-            Outcome::RolledBack(error) | Outcome::Unknown(error) => Err(Trouble::Told(error)),
+            Outcome::RolledBack(error) | Outcome::Unknown(error) => Err(CommandError::Told(error)),
         }
     }
 

@@ -8,7 +8,7 @@ use diwan_mysql::ServerError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::world::{ACCOUNTS, BALANCE, World};
+use super::simulation::{ACCOUNTS, BALANCE, Simulation};
 use crate::backend::BackendError;
 use crate::xa::{Branch, Server};
 
@@ -217,8 +217,8 @@ impl Database {
 }
 
 /// A proxy's connection to a database.
-pub(super) struct Line {
-    world: Arc<World>,
+pub(super) struct SimConnection {
+    world: Arc<Simulation>,
     proxy: usize,
     database: usize,
     pub(super) connection: u32,
@@ -226,9 +226,9 @@ pub(super) struct Line {
     answers: Option<oneshot::Receiver<Vec<Result<(), ServerError>>>>,
 }
 
-impl Line {
+impl SimConnection {
     pub(super) async fn connect(
-        world: &Arc<World>,
+        world: &Arc<Simulation>,
         proxy: usize,
         database: usize,
     ) -> Result<Self, BackendError> {
@@ -258,7 +258,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for SimConnection {
     fn drop(&mut self) {
         let after = self.world.until_noticed();
         let mut database = self.world.database(self.database);
@@ -266,7 +266,7 @@ impl Drop for Line {
     }
 }
 
-impl Server for Line {
+impl Server for SimConnection {
     fn name(&self) -> &Arc<str> {
         &self.name
     }

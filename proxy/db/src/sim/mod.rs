@@ -4,16 +4,16 @@
 //! What decides is what production runs: `xa/`, whole. `SEEDS=1..100000 cargo test -p diwan-db --lib sim::` lives through more worlds.
 
 mod database;
-mod place;
-mod world;
+mod simulation;
+mod store;
 
-use world::World;
+use simulation::Simulation;
 
 #[test]
 fn money_is_conserved_whatever_dies() {
     let (mut committed, mut late) = (0, 0);
     for seed in diwan_sim::seeds(1..11) {
-        let report = World::live(seed, false)
+        let report = Simulation::live(seed, false)
             .unwrap_or_else(|what| panic!("SEEDS={seed}..{}: {what}", seed + 1));
         committed += report.committed;
         late += report.ended_late;
@@ -27,12 +27,12 @@ fn money_is_conserved_whatever_dies() {
 #[test]
 fn the_same_seed_is_the_same_world() {
     for seed in [3, 4] {
-        assert_eq!(World::live(seed, false), World::live(seed, false));
+        assert_eq!(Simulation::live(seed, false), Simulation::live(seed, false));
     }
 }
 
 /// A world that notices nothing proves nothing.
 #[test]
 fn a_log_that_forgets_is_noticed() {
-    assert!((1..50).any(|seed| World::live(seed, true).is_err()));
+    assert!((1..50).any(|seed| Simulation::live(seed, true).is_err()));
 }

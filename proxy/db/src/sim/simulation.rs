@@ -8,8 +8,8 @@ use diwan_sim::Random;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::database::{Database, Line};
-use super::place::{self, Disk, Place, Way};
+use super::database::{Database, SimConnection};
+use super::store::{self, Disk, Store, Way};
 use crate::cluster::Counters;
 use crate::xa::{Decisions, Logs, Outcome, Part, SharedLogs, commit, say, sweep};
 
@@ -40,13 +40,13 @@ pub(super) struct Report {
     digest: u64,
 }
 
-pub(super) struct World {
+pub(super) struct Simulation {
     random: Mutex<Random>,
     /// Some decisions are acknowledged and not kept, to see that this is noticed.
     pub(super) forgets: bool,
     calm_from: Instant,
     databases: Vec<Mutex<Database>>,
-    place: Mutex<Place>,
+    place: Mutex<Store>,
     disks: Mutex<Vec<Disk>>,
     /// Proxies that stand still until then, and that do not reach the logs.
     paused_until: Mutex<[Option<Instant>; PROXIES]>,
@@ -55,7 +55,7 @@ pub(super) struct World {
     ended_late: Mutex<u64>,
 }
 
-impl World {
+impl Simulation {
     /// Lives through one world.
     pub(super) fn live(seed: u64, forgets: bool) -> Result<Report, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -101,7 +101,7 @@ impl World {
         self.databases[number].lock().unwrap()
     }
 
-    pub(super) fn place(&self) -> MutexGuard<'_, Place> {
+    pub(super) fn place(&self) -> MutexGuard<'_, Store> {
         self.place.lock().unwrap()
     }
 
@@ -224,7 +224,7 @@ impl World {
 }
 
 /// What a proxy does until it is killed.
-async fn proxy_lives(world: Arc<World>, proxy: usize, is_shared: bool) {
+async fn proxy_lives(world: Arc<Simulation>, proxy: usize, is_shared: bool) {
     let names = (0..DATABASES).map(|number| format!("ds_{number}"));
     let logs = match is_shared {
         true => {
@@ -232,7 +232,7 @@ async fn proxy_lives(world: Arc<World>, proxy: usize, is_shared: bool) {
             let shared = SharedLogs::new(Way { world, proxy });
             Logs::shared(shared, names.collect()).await
         }
-        false => Logs::alone(Decisions::new(place::open(&world, proxy))),
+        false => Logs::alone(Decisions::new(store::open(&world, proxy))),
     };
     let logs = Arc::new(logs);
     let mut tasks = JoinSet::new();
@@ -258,12 +258,12 @@ async fn proxy_lives(world: Arc<World>, proxy: usize, is_shared: bool) {
 }
 
 /// Ends what sessions have left on a database.
-async fn finish(world: Arc<World>, proxy: usize, database: usize, logs: Arc<Logs>) {
+async fn finish(world: Arc<Simulation>, proxy: usize, database: usize, logs: Arc<Logs>) {
     let mut line = None;
     loop {
         sleep(Duration::from_secs(2)).await;
         if line.is_none() {
-            line = Line::connect(&world, proxy, database).await.ok();
+            line = SimConnection::connect(&world, proxy, database).await.ok();
         }
         let Some(server) = &mut line else { continue };
         match sweep(&logs, server).await {
@@ -275,7 +275,7 @@ async fn finish(world: Arc<World>, proxy: usize, database: usize, logs: Arc<Logs
 }
 
 /// A client that makes transfers until nothing fails any more.
-async fn move_money(world: Arc<World>, proxy: usize, logs: Arc<Logs>) {
+async fn move_money(world: Arc<Simulation>, proxy: usize, logs: Arc<Logs>) {
     let counters = Counters::default();
     while !world.is_calm() {
         sleep(Duration::from_millis(world.between(1, 60))).await;
@@ -298,7 +298,7 @@ async fn move_money(world: Arc<World>, proxy: usize, logs: Arc<Logs>) {
         let mut undecided = logs.begin();
         let mut lines = Vec::new();
         for database in databases {
-            let Ok(mut line) = Line::connect(&world, proxy, database).await else {
+            let Ok(mut line) = SimConnection::connect(&world, proxy, database).await else {
                 break;
             };
             let branch = undecided.branch(line.connection);

@@ -10,17 +10,17 @@ use diwan_sim::engine::Model;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use super::world::World;
+use super::simulation::Simulation;
 use crate::xa::{LogFuture, LogStore, Opened, Request as DiskRequest, TransactionId, Writer};
 
 /// etcd, say: does what it is asked, or loses it, or does it late.
 #[derive(Default)]
-pub(super) struct Place {
+pub(super) struct Store {
     logs: BTreeMap<String, Model>,
     pub(super) away_until: Option<Instant>,
 }
 
-impl Place {
+impl Store {
     fn is_away(&self) -> bool {
         self.away_until.is_some_and(|until| Instant::now() < until)
     }
@@ -35,7 +35,7 @@ impl Place {
 
 /// A proxy's way there.
 pub(super) struct Way {
-    pub(super) world: Arc<World>,
+    pub(super) world: Arc<Simulation>,
     pub(super) proxy: usize,
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Disk {
 }
 
 /// Opens a proxy's disk.
-pub(super) fn open(world: &Arc<World>, proxy: usize) -> Opened {
+pub(super) fn open(world: &Arc<Simulation>, proxy: usize) -> Opened {
     let disk = {
         let mut disks = world.disks();
         disks[proxy].epoch += 1;

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::disk::{self, OpenError};
-use super::fate::{Fate, Ledger, Participant};
+use super::resolution::{Ledger, Participant, Resolution};
 use super::{Branch, TransactionId};
 
 /// Why a decision is not certain.
@@ -168,7 +168,7 @@ impl Decisions {
     }
 
     /// What becomes of a prepared branch of this log.
-    pub(crate) fn fate(&self, id: TransactionId) -> Fate {
+    pub(crate) fn fate(&self, id: TransactionId) -> Resolution {
         self.ledger().fate(id, self.epoch)
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::decisions::{Decisions, Undecided};
 use super::disk::OpenError;
 use super::shared::{SharedLogs, WORKER_MASK, log_name, open};
-use super::{Branch, Fate, TransactionId};
+use super::{Branch, Resolution, TransactionId};
 
 /// An owner that shows no sign of life for so long is suspected. Whoever wants its log waits for the whole lease then.
 const SUSPICIOUS: Duration = Duration::from_millis(1_500);
@@ -132,7 +132,7 @@ impl Logs {
     }
 
     /// What becomes of a prepared branch. None: another proxy's log decides on it.
-    pub(crate) fn fate(&self, branch: &Branch) -> Option<Fate> {
+    pub(crate) fn fate(&self, branch: &Branch) -> Option<Resolution> {
         let all = self.all();
         let log = all.iter().find(|log| log.name == branch.log)?;
         Some(log.fate(branch.id))

@@ -13,7 +13,7 @@ const REMEMBERED: Duration = Duration::from_secs(10);
 
 /// What to do with a prepared branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Resolution {
     Commit,
     Rollback,
     /// A session ends it.
@@ -91,17 +91,17 @@ impl Ledger {
     }
 
     /// What becomes of a branch in this epoch.
-    pub(crate) fn fate(&self, id: TransactionId, epoch: u64) -> Fate {
+    pub(crate) fn fate(&self, id: TransactionId, epoch: u64) -> Resolution {
         if id.epoch() > epoch {
-            Fate::Unknown
+            Resolution::Unknown
         } else if self.live.contains(&id) {
-            Fate::Live
+            Resolution::Live
         } else if self.decided.contains_key(&id) {
-            Fate::Commit
+            Resolution::Commit
         } else if id.epoch() < self.whole_since {
-            Fate::Unknown
+            Resolution::Unknown
         } else {
-            Fate::Rollback
+            Resolution::Rollback
         }
     }
 
@@ -157,15 +157,15 @@ mod tests {
             TransactionId::new(3, 7),
         );
         let now = Instant::now();
-        assert_eq!(ledger.fate(old, 2), Fate::Rollback);
-        assert_eq!(ledger.fate(next, 2), Fate::Unknown);
+        assert_eq!(ledger.fate(old, 2), Resolution::Rollback);
+        assert_eq!(ledger.fate(next, 2), Resolution::Unknown);
         ledger.decide(old, participants(&["a", "b"]));
-        assert_eq!(ledger.fate(old, 2), Fate::Commit);
+        assert_eq!(ledger.fate(old, 2), Resolution::Commit);
 
         ledger.begin(own);
-        assert_eq!(ledger.fate(own, 2), Fate::Live);
+        assert_eq!(ledger.fate(own, 2), Resolution::Live);
         ledger.decide(own, participants(&["a"]));
-        assert_eq!(ledger.fate(own, 2), Fate::Live);
+        assert_eq!(ledger.fate(own, 2), Resolution::Live);
         assert_eq!(ledger.unfinished("a"), [old]);
         ledger.leave(own);
         assert_eq!(ledger.unfinished("a"), [old, own]);
@@ -181,8 +181,8 @@ mod tests {
         assert!(ledger.forget(now + REMEMBERED).is_empty());
         ledger.finish(old, "b", now);
         assert!(ledger.forget(now).is_empty());
-        assert_eq!(ledger.fate(old, 2), Fate::Commit);
+        assert_eq!(ledger.fate(old, 2), Resolution::Commit);
         assert_eq!(ledger.forget(now + REMEMBERED), [old]);
-        assert_eq!(ledger.fate(old, 2), Fate::Rollback);
+        assert_eq!(ledger.fate(old, 2), Resolution::Rollback);
     }
 }

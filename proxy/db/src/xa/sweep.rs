@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::decisions::Decisions;
 use super::server::{Server, say};
-use super::{Branch, Fate, Logs, TransactionId};
+use super::{Branch, Logs, Resolution, TransactionId};
 use crate::backend::BackendError;
 
 /// No such branch, or its owner is still connected.
@@ -113,9 +113,9 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
         };
         let id = branch.id;
         match log.fate(id) {
-            Fate::Unknown => sweep.foreign += 1,
-            Fate::Live => {}
-            Fate::Commit => {
+            Resolution::Unknown => sweep.foreign += 1,
+            Resolution::Live => {}
+            Resolution::Commit => {
                 let outcome = end(server, branch, true).await?;
                 if outcome == End::Undone && log.has_written(id, &name) {
                     sweep.lost += 1;
@@ -128,7 +128,7 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
                 }
                 log.finish(id, &name);
             }
-            Fate::Rollback => {
+            Resolution::Rollback => {
                 end(server, branch, false).await?;
                 sweep.rolled_back += 1;
                 tracing::info!(transaction = %id, database = %name, "rolled back: there was no decision");
@@ -144,7 +144,7 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
             }
         }
         // An operator can end a branch only where its log is.
-        let waits = |it: &Branch| it.log == log.name && log.fate(it.id) == Fate::Unknown;
+        let waits = |it: &Branch| it.log == log.name && log.fate(it.id) == Resolution::Unknown;
         if !branches.iter().any(waits) {
             logs.swept(log, &name);
         }

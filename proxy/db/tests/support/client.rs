@@ -10,17 +10,17 @@ use diwan_mysql::{
     Reply, ServerError, read_column_count, read_text_row, write_packet,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a statement is answered.
 #[derive(Clone, Debug, Default)]
-pub struct Answer {
+pub struct QueryResult {
     /// With `NULL` for NULL.
     pub rows: Vec<Vec<String>>,
     pub done: Done,
 }
 
-impl Answer {
+impl QueryResult {
     /// Rows as text: values with spaces between them, rows with commas.
     pub fn text(&self) -> String {
         let rows: Vec<String> = self.rows.iter().map(|row| row.join(" ")).collect();
@@ -53,7 +53,7 @@ impl Client {
         database: &str,
     ) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         stream.set_nodelay(true)?;
         let mut client = Self {
             stream,
@@ -163,7 +163,7 @@ impl Client {
         self.read()
     }
 
-    fn answer(&mut self) -> io::Result<Result<Answer, ServerError>> {
+    fn answer(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
         let first = self.read()?;
         if let Ok(error) = ServerError::read(&first) {
             return Ok(Err(error));
@@ -171,7 +171,7 @@ impl Client {
         if first[0] == 0 {
             let done = Done::read(&first).map_err(io::Error::other)?;
             let rows = Vec::new();
-            return Ok(Ok(Answer { rows, done }));
+            return Ok(Ok(QueryResult { rows, done }));
         }
         let columns = read_column_count(&first).map_err(io::Error::other)?;
         for _ in 0..columns {
@@ -180,8 +180,8 @@ impl Client {
         self.rows()
     }
 
-    fn rows(&mut self) -> io::Result<Result<Answer, ServerError>> {
-        let mut answer = Answer::default();
+    fn rows(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
+        let mut answer = QueryResult::default();
         loop {
             let payload = self.read()?;
             if let Ok(error) = ServerError::read(&payload) {
@@ -209,23 +209,23 @@ impl Client {
     }
 
     /// A statement; the outer error is a lost connection.
-    pub fn try_query(&mut self, sql: &str) -> io::Result<Result<Answer, ServerError>> {
+    pub fn try_query(&mut self, sql: &str) -> io::Result<Result<QueryResult, ServerError>> {
         self.write(&[&[Command::QUERY][..], sql.as_bytes()].concat(), 0)?;
         self.answer()
     }
 
     /// The next answer to several statements.
-    pub fn next(&mut self) -> Result<Answer, ServerError> {
+    pub fn next(&mut self) -> Result<QueryResult, ServerError> {
         self.answer().unwrap()
     }
 
-    pub fn query(&mut self, sql: &str) -> Result<Answer, ServerError> {
+    pub fn query(&mut self, sql: &str) -> Result<QueryResult, ServerError> {
         self.try_query(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
     /// A statement that succeeds.
-    pub fn ok(&mut self, sql: &str) -> Answer {
+    pub fn ok(&mut self, sql: &str) -> QueryResult {
         self.query(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
@@ -257,7 +257,7 @@ impl Client {
         Ok(prepared)
     }
 
-    pub fn fetch(&mut self, statement: u32, rows: u32) -> Result<Answer, ServerError> {
+    pub fn fetch(&mut self, statement: u32, rows: u32) -> Result<QueryResult, ServerError> {
         self.write(&Fetch { statement, rows }.write(), 0).unwrap();
         self.rows().unwrap()
     }
@@ -266,7 +266,7 @@ impl Client {
         &mut self,
         statement: u32,
         parameters: &[Parameter],
-    ) -> Result<Answer, ServerError> {
+    ) -> Result<QueryResult, ServerError> {
         let parameters: Vec<&Parameter> = parameters.iter().collect();
         self.write(&Execute::write(statement, &parameters), 0)
             .unwrap();

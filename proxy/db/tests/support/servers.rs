@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::Client;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Server {
     folder: TempDir,
@@ -83,7 +83,7 @@ impl Server {
         let began = Instant::now();
         while let Err(error) = Client::connect(self.address(), "root", "", "") {
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "MariaDB does not start: {error}"
             );
             std::thread::sleep(Duration::from_millis(50));

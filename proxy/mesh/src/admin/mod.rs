@@ -153,7 +153,7 @@ async fn admin(mesh: &Arc<Inner>, request: Request<Incoming>) -> (u16, String) {
     }
 }
 
-fn lines(problems: &[crate::Problem]) -> String {
+fn lines(problems: &[crate::Diagnostic]) -> String {
     problems
         .iter()
         .map(|problem| format!("{problem}\n"))

@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::cluster::Host;
 use crate::mesh::Inner;
-use crate::metrics::{Downstream, Durations, Sheet, Upstream};
+use crate::metrics::{Downstream, Durations, ShardedMetrics, Upstream};
 
 /// The counters of one thing.
 struct Group {
@@ -145,7 +145,7 @@ fn collect(mesh: &Inner) -> Vec<Group> {
     groups
 }
 
-fn add_upstream(group: &mut Group, sheet: &Sheet) {
+fn add_upstream(group: &mut Group, sheet: &ShardedMetrics) {
     for &(counter, name) in Upstream::ALL {
         group.add(name, sheet.sum(counter));
     }

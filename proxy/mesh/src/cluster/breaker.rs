@@ -49,9 +49,9 @@ impl Breaker {
 
 /// One of a limited resource, given back on drop.
 #[derive(Debug)]
-pub(crate) struct Place(Option<(Arc<Cluster>, Resource)>);
+pub(crate) struct Permit(Option<(Arc<Cluster>, Resource)>);
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         if let Some((cluster, resource)) = &self.0 {
             cluster.breaker.limits[*resource as usize]
@@ -63,13 +63,13 @@ impl Drop for Place {
 
 impl Cluster {
     /// Takes one of a resource; None if there is none left.
-    pub(crate) fn take(self: &Arc<Self>, resource: Resource) -> Option<Place> {
+    pub(crate) fn take(self: &Arc<Self>, resource: Resource) -> Option<Permit> {
         let (count, max) = &self.breaker.limits[resource as usize];
         // Counted only where there is a limit: workers would fight over the counter.
         if *max == 0 {
-            return Some(Place(None));
+            return Some(Permit(None));
         }
-        let place = Place(Some((self.clone(), resource)));
+        let place = Permit(Some((self.clone(), resource)));
         (count.fetch_add(1, Relaxed) < *max).then_some(place)
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::health::check_health;
 use super::{Cluster, Found, Members};
-use crate::metrics::Sheet;
+use crate::metrics::ShardedMetrics;
 
 /// Callers name services: so many are looked for in a registry, for each cluster.
 const SERVICES_MAX: usize = 10_000;
@@ -236,7 +236,7 @@ impl Cluster {
             connect_timeout: self.connect_timeout,
             health_check: self.health_check.clone(),
             breaker: self.breaker.with_same_limits(),
-            sheet: Sheet::new(self.manner.workers),
+            sheet: ShardedMetrics::new(self.manner.workers),
         }))
     }
 

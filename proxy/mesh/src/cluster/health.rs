@@ -14,7 +14,7 @@ use crate::rpc::{self, Codec};
 /// `health_check` of a cluster.
 #[derive(Debug)]
 pub(crate) struct HealthCheck {
-    question: Question,
+    question: Probe,
     timeout: Duration,
     interval: Duration,
     jitter: Duration,
@@ -24,7 +24,7 @@ pub(crate) struct HealthCheck {
 }
 
 #[derive(Debug)]
-enum Question {
+enum Probe {
     /// Whether it accepts a connection.
     Connect,
     /// Whether it answers a heartbeat.
@@ -67,7 +67,7 @@ impl HealthCheck {
                     http.not_needed(&["scheme"]);
                     own_timeout = http.duration("timeout");
                 }
-                Question::Http {
+                Probe::Http {
                     method: text("method").unwrap_or("GET").to_owned(),
                     path: text("path").unwrap_or("/").to_owned(),
                     domain: text("domain").map(str::to_owned),
@@ -79,8 +79,8 @@ impl HealthCheck {
                 }
             }
             other => match rpc::codec(other) {
-                Some(codec) => Question::Heartbeat(codec),
-                None => Question::Connect,
+                Some(codec) => Probe::Heartbeat(codec),
+                None => Probe::Connect,
             },
         };
         let interval = section.duration("interval");
@@ -103,8 +103,8 @@ impl HealthCheck {
     async fn is_good(&self, host: &Host) -> bool {
         let asking = async {
             match &self.question {
-                Question::Connect => self.connect(host, None).await.map(drop),
-                Question::Heartbeat(codec) => {
+                Probe::Connect => self.connect(host, None).await.map(drop),
+                Probe::Heartbeat(codec) => {
                     let mut socket = self.connect(host, None).await?;
                     let mut frame = Vec::new();
                     codec.write_heartbeat(&mut frame, 1);
@@ -112,7 +112,7 @@ impl HealthCheck {
                     // Any answer is one: whoever cannot read a heartbeat closes.
                     (socket.read(&mut [0; 64]).await.ok()? > 0).then_some(())
                 }
-                Question::Http {
+                Probe::Http {
                     method,
                     path,
                     domain,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use diwan_net::{Address, ClientTls, CloseReason, ConnectionLimits, Dialer, Socket};
 
 use super::{Cluster, Metadata, NEXT_HOST};
-use crate::metrics::Sheet;
+use crate::metrics::ShardedMetrics;
 
 /// A host that refused a connection is left alone for so long, if there is another one.
 const REFUSED: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ pub(crate) struct Host {
     pub(crate) metadata: Metadata,
     pub(crate) tls: Option<HostTls>,
     pub(crate) dialer: Dialer,
-    pub(crate) sheet: Arc<Sheet>,
+    pub(crate) sheet: Arc<ShardedMetrics>,
     /// What its health checks say.
     healthy: AtomicBool,
     /// Its cluster has it no more.
@@ -78,7 +78,7 @@ impl Host {
             metadata: Metadata::new(),
             tls: None,
             dialer: Dialer::new(limits),
-            sheet: Sheet::new(workers),
+            sheet: ShardedMetrics::new(workers),
             healthy: AtomicBool::new(true),
             left: AtomicBool::new(false),
             avoid_until: AtomicU64::new(0),

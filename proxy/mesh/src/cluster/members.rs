@@ -30,12 +30,12 @@ pub(super) struct Found {
 
 /// How hosts are spoken to, wherever they come from.
 #[derive(Clone, Default)]
-pub(super) struct Manner {
+pub(super) struct HostOptions {
     pub(super) tls: Option<Arc<ClientContext>>,
     pub(super) workers: usize,
 }
 
-impl Manner {
+impl HostOptions {
     /// Makes a host, unless it was there `before`: then it keeps its connections, health and counters.
     pub(super) fn host(&self, found: Found, before: &[Arc<Host>]) -> Result<Arc<Host>, String> {
         let Found {

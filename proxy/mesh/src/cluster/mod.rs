@@ -18,15 +18,15 @@ use arc_swap::{ArcSwap, Guard};
 
 pub(crate) use balance::{Choice, hash_of};
 use breaker::Breaker;
-pub(crate) use breaker::{Place, Resource};
+pub(crate) use breaker::{Permit, Resource};
 pub(crate) use discovery::Registry;
 use discovery::Source;
 pub(crate) use health::HealthCheck;
 pub(crate) use host::{Host, HostTls, tick};
-use members::{Found, Manner, Members, Subsets};
+use members::{Found, HostOptions, Members, Subsets};
 pub(crate) use read::read_clusters;
 
-use crate::metrics::Sheet;
+use crate::metrics::ShardedMetrics;
 
 /// Clusters by name.
 pub(crate) type Clusters = BTreeMap<String, Arc<Cluster>>;
@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
     /// The labels that routes ask for; the first are none.
     selections: Mutex<Vec<Metadata>>,
     subsets: Option<Subsets>,
-    manner: Manner,
+    manner: HostOptions,
     source: Source,
     policy: Policy,
     pub(crate) slow_start: Option<Duration>,
@@ -50,7 +50,7 @@ pub(crate) struct Cluster {
     pub(crate) health_check: Option<Arc<HealthCheck>>,
     breaker: Breaker,
     /// What happened before a host was chosen.
-    pub(crate) sheet: Arc<Sheet>,
+    pub(crate) sheet: Arc<ShardedMetrics>,
 }
 
 impl fmt::Debug for Cluster {

@@ -10,11 +10,11 @@ use diwan_net::Address;
 
 use super::discovery::{Names, Service, Source, sorted};
 use super::{
-    Breaker, Cluster, Clusters, Found, HealthCheck, Manner, Members, Metadata, Policy, Registry,
-    Subsets,
+    Breaker, Cluster, Clusters, Found, HealthCheck, HostOptions, Members, Metadata, Policy,
+    Registry, Subsets,
 };
 use crate::config::{Report, Section, files, read_client_tls, read_metadata, read_tree};
-use crate::metrics::Sheet;
+use crate::metrics::ShardedMetrics;
 
 /// `mosn/mosn:pkg/network/connection.go`
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
@@ -83,7 +83,7 @@ impl Reader<'_> {
         ]);
         let before = self.before.and_then(|before| before.get(&name));
         let tls = section.section("tls_context");
-        let manner = Manner {
+        let manner = HostOptions {
             tls: tls.and_then(|tls| read_client_tls(&tls)).map(Arc::new),
             workers: self.workers,
         };
@@ -126,7 +126,10 @@ impl Reader<'_> {
                 .and_then(|check| HealthCheck::read(&check))
                 .map(Arc::new),
             breaker: Breaker::read(section),
-            sheet: before.map_or_else(|| Sheet::new(self.workers), |before| before.sheet.clone()),
+            sheet: before.map_or_else(
+                || ShardedMetrics::new(self.workers),
+                |before| before.sheet.clone(),
+            ),
             name,
         };
         if let Some(before) = before {

@@ -9,7 +9,7 @@ use super::{Section, ServerContext, Snapshot, read_server_tls};
 use crate::access_log::{AccessLog, Digests, Entry};
 use crate::cluster::Clusters;
 use crate::filter::{self, Filter};
-use crate::metrics::Sheet;
+use crate::metrics::ShardedMetrics;
 use crate::request::Request;
 use crate::route::{Router, Target};
 use crate::rpc::{self, Codec};
@@ -25,7 +25,7 @@ pub(crate) struct Listener {
     pub(crate) filters: Vec<(String, Arc<dyn Filter>)>,
     pub(crate) idle_timeout: Duration,
     pub(crate) access_logs: Arc<[AccessLog]>,
-    pub(crate) sheet: Arc<Sheet>,
+    pub(crate) sheet: Arc<ShardedMetrics>,
 }
 
 #[derive(Debug)]
@@ -199,7 +199,10 @@ pub(super) fn read_listener(
         idle_timeout: section
             .duration("connection_idle_timeout")
             .unwrap_or(IDLE_TIMEOUT_DEFAULT),
-        sheet: before.map_or_else(|| Sheet::new(workers), |before| before.sheet.clone()),
+        sheet: before.map_or_else(
+            || ShardedMetrics::new(workers),
+            |before| before.sheet.clone(),
+        ),
         name,
     })
 }

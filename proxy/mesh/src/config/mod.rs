@@ -15,7 +15,7 @@ use std::{fs, thread};
 pub(crate) use diwan_document::{Node, Value, parse};
 pub(crate) use listener::{Http, Listener, Mode};
 use listener::{read_address, read_listener};
-pub use section::Problem;
+pub use section::Diagnostic;
 pub(crate) use section::{Report, Section};
 pub(crate) use tls::{ClientContext, ServerContext, read_client_tls, read_server_tls};
 
@@ -89,7 +89,7 @@ impl Snapshot {
 pub(crate) fn load(
     file: &str,
     before: Option<&Snapshot>,
-) -> Result<(Snapshot, Vec<Problem>), Vec<Problem>> {
+) -> Result<(Snapshot, Vec<Diagnostic>), Vec<Diagnostic>> {
     let report = Report::default();
     let snapshot = read_tree(&report, file).and_then(|tree| read(&report, file, tree, before));
     let mut problems = report.problems.into_inner();
@@ -103,7 +103,7 @@ pub(crate) fn load(
 /// The values of one file, JSON or YAML by its name.
 pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
     let fail = |line, text| {
-        report.problems.borrow_mut().push(Problem {
+        report.problems.borrow_mut().push(Diagnostic {
             file: file.to_owned(),
             line,
             path: String::new(),

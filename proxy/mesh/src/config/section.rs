@@ -6,7 +6,7 @@ use diwan_document::{Entry, Node, Value};
 
 /// Something in a configuration that its author should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct Diagnostic {
     /// The file.
     pub file: String,
     /// The line in it, from 1.
@@ -19,7 +19,7 @@ pub struct Problem {
     pub fatal: bool,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: ", self.file, self.line)?;
         if !self.path.is_empty() {
@@ -32,7 +32,7 @@ impl fmt::Display for Problem {
 /// Where everything that is wrong with a configuration is gathered: its author wants to know all of it at once.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    pub(crate) problems: RefCell<Vec<Problem>>,
+    pub(crate) problems: RefCell<Vec<Diagnostic>>,
 }
 
 /// An object of a configuration. Keys are found in any case, as Go finds them; one that nobody asked for is reported when
@@ -57,7 +57,7 @@ impl<'a> Section<'a> {
             Value::Map(entries) => entries.as_slice(),
             Value::Null => &[],
             _ => {
-                report.problems.borrow_mut().push(Problem {
+                report.problems.borrow_mut().push(Diagnostic {
                     file: file.to_owned(),
                     line: node.line,
                     path,
@@ -83,7 +83,7 @@ impl<'a> Section<'a> {
             path.push('.');
         }
         path.push_str(key);
-        self.report.problems.borrow_mut().push(Problem {
+        self.report.problems.borrow_mut().push(Diagnostic {
             file: self.file.to_owned(),
             line,
             path,

@@ -12,10 +12,10 @@ use hyper::http::uri::{Authority, PathAndQuery, Scheme};
 use hyper::{Request, Response, Uri, Version};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{self, Answer};
 use super::body::ProxyBody;
 use super::pool::{Pool, Unanswered};
 use super::request::HttpRequest;
+use super::response::{self, ProxyResponse};
 use crate::calls;
 use crate::cluster::{Choice, Cluster, Host, Resource, tick};
 use crate::config::Listener;
@@ -67,7 +67,7 @@ impl Exchange {
         }
     }
 
-    pub(super) async fn run(self, request: Request<Incoming>) -> Answer {
+    pub(super) async fn run(self, request: Request<Incoming>) -> ProxyResponse {
         let (parts, body) = request.into_parts();
         let view = HttpRequest {
             parts: &parts,
@@ -90,7 +90,7 @@ impl Exchange {
         let answer = outcome.unwrap_or_else(|failure| {
             sheet.add(worker, Counter::RequestFailed, 1);
             tracing::debug!(peer = %self.connection.remote(), text = %failure.text, "request failed");
-            answer::failure(own_failure.insert(failure), &parts)
+            response::failure(own_failure.insert(failure), &parts)
         });
         sheet.add(worker, Counter::code(answer.status().as_u16()), 1);
         let took = self.began.elapsed();
@@ -126,7 +126,7 @@ impl Exchange {
         answer.map(|body| body.answering(self))
     }
 
-    async fn answer(&self, parts: &Parts, mut body: ProxyBody) -> Result<Answer, Failure> {
+    async fn answer(&self, parts: &Parts, mut body: ProxyBody) -> Result<ProxyResponse, Failure> {
         let snapshot = self.worker.snapshot();
         let listener = snapshot
             .listeners
@@ -172,8 +172,8 @@ impl Exchange {
             return Err(Failure::new(Cause::NoRoute, text));
         };
         match &route.action {
-            Action::Direct { status, body } => Ok(answer::direct(*status, body.clone())),
-            Action::Redirect(rule) => Ok(answer::redirect(rule, &request)),
+            Action::Direct { status, body } => Ok(response::direct(*status, body.clone())),
+            Action::Redirect(rule) => Ok(response::redirect(rule, &request)),
             Action::Forward(forward) => {
                 let copies = listener.copies();
                 self.forward(&request, body, forward, copies).await
@@ -187,7 +187,7 @@ impl Exchange {
         mut body: ProxyBody,
         forward: &Forward,
         copies: u32,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ProxyResponse, Failure> {
         let target = forward.targets.pick(|| random() as u32);
         let Some(cluster) = &target.cluster else {
             let text = format!("{}: there is no cluster {}", request.target(), target.name);

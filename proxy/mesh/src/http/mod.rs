@@ -1,10 +1,10 @@
 //! HTTP/1, HTTP/2 and gRPC, whose bytes hyper moves. Bodies stream through; only what may have to be sent twice is kept.
 
-mod answer;
 mod body;
 mod exchange;
 mod pool;
 mod request;
+mod response;
 mod serve;
 
 pub(crate) use pool::Pool;

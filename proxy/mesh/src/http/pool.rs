@@ -10,7 +10,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 
 use super::OnWorker;
 use super::body::ProxyBody;
-use crate::cluster::{Cluster, Host, Place, Resource};
+use crate::cluster::{Cluster, Host, Permit, Resource};
 use crate::worker::Worker;
 
 /// Idle connections that a worker keeps to one host.
@@ -106,7 +106,7 @@ async fn dial(
     cluster: &Arc<Cluster>,
     host: &Host,
     alpn: &[&[u8]],
-) -> Result<(TokioIo<diwan_net::Socket>, Place), NoConnection> {
+) -> Result<(TokioIo<diwan_net::Socket>, Permit), NoConnection> {
     let waits = cluster.take(Resource::PendingRequests);
     let _waits = waits.ok_or(NoConnection::Full("requests that wait for a connection"))?;
     let place = cluster.take(Resource::Connections);

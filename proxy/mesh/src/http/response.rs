@@ -10,9 +10,9 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request as _;
 use crate::route::Redirect;
 
-pub(super) type Answer = Response<ProxyBody>;
+pub(super) type ProxyResponse = Response<ProxyBody>;
 
-pub(super) fn direct(code: u16, body: String) -> Answer {
+pub(super) fn direct(code: u16, body: String) -> ProxyResponse {
     let mut answer = Response::new(ProxyBody::full(body));
     *answer.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     answer.headers_mut().insert(
@@ -23,7 +23,7 @@ pub(super) fn direct(code: u16, body: String) -> Answer {
 }
 
 /// An error as HTTP says it, or as gRPC does for its callers.
-pub(super) fn failure(failure: &Failure, request: &Parts) -> Answer {
+pub(super) fn failure(failure: &Failure, request: &Parts) -> ProxyResponse {
     let content = request.headers.get(CONTENT_TYPE);
     if !content.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         return direct(failure.cause.code(), format!("{}\n", failure.text));
@@ -61,7 +61,7 @@ fn percent_encoded(text: &str) -> String {
 }
 
 /// Sends the caller to another address, which keeps the query unless the rule has one.
-pub(super) fn redirect(rule: &Redirect, request: &HttpRequest<'_>) -> Answer {
+pub(super) fn redirect(rule: &Redirect, request: &HttpRequest<'_>) -> ProxyResponse {
     let uri = &request.parts.uri;
     let path = match &rule.path {
         Some(path) if path.contains('?') => path.clone(),

@@ -16,9 +16,9 @@ use super::due::DueAnswer;
 use super::{Codec, Head, ReplyTo};
 use crate::access_log::Entry;
 use crate::calls;
-use crate::cluster::{Choice, Cluster, Place, Resource, tick};
+use crate::cluster::{Choice, Cluster, Permit, Resource, tick};
 use crate::failure::{Cause, Failure};
-use crate::metrics::{Downstream as Counter, Sheet, Upstream as UpstreamCounter};
+use crate::metrics::{Downstream as Counter, ShardedMetrics, Upstream as UpstreamCounter};
 use crate::route::{HeaderOptions, RetryPolicy};
 use crate::span;
 use crate::worker::{Worker, random};
@@ -35,7 +35,7 @@ pub(crate) struct Caller {
     pub(crate) connection: Rc<Connection>,
     pub(crate) codec: &'static dyn Codec,
     pub(crate) worker: Rc<Worker>,
-    pub(crate) sheet: Arc<Sheet>,
+    pub(crate) sheet: Arc<ShardedMetrics>,
     gone: Cell<bool>,
     /// Where answers go once another process has the connection.
     elsewhere: RefCell<Option<Elsewhere>>,
@@ -59,7 +59,7 @@ impl Caller {
         connection: Rc<Connection>,
         codec: &'static dyn Codec,
         worker: Rc<Worker>,
-        sheet: Arc<Sheet>,
+        sheet: Arc<ShardedMetrics>,
     ) -> Rc<Self> {
         Rc::new(Self {
             connection,
@@ -155,11 +155,11 @@ pub(crate) struct Call {
     /// What changes in its answer.
     pub(crate) answer_headers: Option<Arc<HeaderOptions>>,
     tried: SmallVec<[usize; 2]>,
-    again: Option<Box<Again>>,
+    again: Option<Box<RetryState>>,
     /// A host has had it and gave no answer.
     may_be_done: bool,
     /// Its place among the requests that the cluster may have at a time.
-    place: Option<Place>,
+    place: Option<Permit>,
     pub(crate) log: Option<Box<Entry>>,
     /// Its place in its trace.
     pub(crate) span: Option<Arc<SpanContext>>,
@@ -167,11 +167,11 @@ pub(crate) struct Call {
 }
 
 /// What it takes to make a request again that may have been carried out: only for routes that ask for it.
-struct Again {
+struct RetryState {
     frame: Rc<[u8]>,
     policy: RetryPolicy,
     attempts_left: u32,
-    place: Option<Place>,
+    place: Option<Permit>,
 }
 
 impl Call {
@@ -300,7 +300,7 @@ impl Call {
             return self.fail(Failure::new(Cause::Overflow, text));
         }
         if let Some(policy) = retry.filter(|_| frame.len() <= RETRY_BYTES_MAX) {
-            self.again = Some(Box::new(Again {
+            self.again = Some(Box::new(RetryState {
                 frame: frame.into(),
                 policy: policy.clone(),
                 attempts_left: policy.count,

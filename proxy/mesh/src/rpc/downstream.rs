@@ -291,11 +291,11 @@ fn follow(
     let (worker, cluster) = (worker.clone(), Arc::clone(&cluster));
     let (frame, retry) = (frame.to_vec(), forward.retry.clone());
     tokio::task::spawn_local(async move {
-        let patience = match call.is_oneway() {
+        let wait_max = match call.is_oneway() {
             true => Duration::MAX,
             false => call.timeout,
         };
-        cluster.known(patience).await;
+        cluster.known(wait_max).await;
         call.send(&worker, codec, &cluster, &frame, retry.as_ref());
     });
 }

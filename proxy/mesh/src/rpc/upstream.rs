@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::codec::each_frame;
 use super::in_flight::InFlight;
 use super::{Call, Caller, Codec, DueAnswers, FrameKind, Head};
-use crate::cluster::{Cluster, Host, Place, Resource};
+use crate::cluster::{Cluster, Host, Permit, Resource};
 use crate::failure::{Cause, Failure};
 use crate::metrics::Upstream as Counter;
 use crate::upgrade::Moving;
@@ -44,7 +44,7 @@ pub(crate) struct Upstream {
 enum State {
     /// Requests under their ids, with their places among those that may wait.
     Connecting {
-        queue: Vec<(u32, Vec<u8>, Place)>,
+        queue: Vec<(u32, Vec<u8>, Permit)>,
         bytes: usize,
     },
     Connected(Rc<Connection>),

@@ -7,13 +7,13 @@ use std::cmp::Ordering;
 
 use super::decimal::{AVERAGE_DIGITS, Decimal};
 use super::value::{Double, Sortable};
-use super::{Column, Place};
-use crate::Refusal;
+use super::{Column, ColumnPosition};
+use crate::Rejection;
 use crate::syntax::Comparison;
 
 /// What a number is made of: of places once it is known where everything stands.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Formula<L = Place> {
+pub(crate) enum Formula<L = ColumnPosition> {
     Value(L),
     /// As a text, `-1.50` or `1e3`. None is NULL.
     Constant(Option<String>),
@@ -60,10 +60,10 @@ pub(super) struct Number {
 }
 
 /// Where values are, and what their columns say of them. None: a server sent what its column does not have.
-pub(super) type Read<'a> = &'a dyn Fn(&Place) -> Option<Number>;
+pub(super) type Read<'a> = &'a dyn Fn(&ColumnPosition) -> Option<Number>;
 
-pub(super) fn malformed() -> Refusal {
-    Refusal::new(
+pub(super) fn malformed() -> Rejection {
+    Rejection::new(
         2027,
         b"HY000",
         "a server sent a value that its column does not have",
@@ -71,17 +71,17 @@ pub(super) fn malformed() -> Refusal {
     )
 }
 
-fn out_of_range() -> Refusal {
+fn out_of_range() -> Rejection {
     let text = "BIGINT value is out of range in an expression of aggregates";
-    Refusal::new(1690, b"22003", text, "")
+    Rejection::new(1690, b"22003", text, "")
 }
 
 impl<L> Formula<L> {
     /// The same of other things.
     pub(crate) fn map<M>(
         self,
-        change: &mut dyn FnMut(L) -> Result<M, Refusal>,
-    ) -> Result<Formula<M>, Refusal> {
+        change: &mut dyn FnMut(L) -> Result<M, Rejection>,
+    ) -> Result<Formula<M>, Rejection> {
         Ok(match self {
             Self::Value(value) => Formula::Value(change(value)?),
             Self::Constant(text) => Formula::Constant(text),
@@ -95,7 +95,7 @@ impl<L> Formula<L> {
 
 impl Formula {
     /// Every place in it.
-    pub(crate) fn places(&mut self, visit: &dyn Fn(&mut Place)) {
+    pub(crate) fn places(&mut self, visit: &dyn Fn(&mut ColumnPosition)) {
         match self {
             Self::Value(place) => visit(place),
             Self::Constant(_) => {}
@@ -106,7 +106,7 @@ impl Formula {
     /// What it is for a group.
     /// # Errors
     /// A value is malformed, or a whole number too large.
-    pub(super) fn value(&self, read: Read<'_>) -> Result<Number, Refusal> {
+    pub(super) fn value(&self, read: Read<'_>) -> Result<Number, Rejection> {
         match self {
             Self::Value(place) => read(place).ok_or_else(malformed),
             Self::Constant(text) => Ok(Number::constant(text.as_deref())),
@@ -119,13 +119,13 @@ impl Formula {
     }
 
     /// Whether a group fulfils it: NULL does not.
-    pub(super) fn holds(&self, read: Read<'_>) -> Result<bool, Refusal> {
+    pub(super) fn holds(&self, read: Read<'_>) -> Result<bool, Rejection> {
         Ok(self.value(read)?.truth() == Some(true))
     }
 }
 
 impl Operation {
-    fn of(self, items: Vec<Number>) -> Result<Number, Refusal> {
+    fn of(self, items: Vec<Number>) -> Result<Number, Rejection> {
         let kind = items
             .iter()
             .map(|item| item.kind)
@@ -200,7 +200,7 @@ impl Operation {
         }
     }
 
-    fn calculate(self, one: &Number, other: &Number, kind: Kind) -> Result<Number, Refusal> {
+    fn calculate(self, one: &Number, other: &Number, kind: Kind) -> Result<Number, Rejection> {
         let (kind, decimals) = match (self, kind) {
             (Self::Divide, Kind::Whole { .. } | Kind::Decimal) => {
                 (Kind::Decimal, one.decimals + AVERAGE_DIGITS)

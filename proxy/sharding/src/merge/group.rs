@@ -7,16 +7,16 @@ use super::formula::{Formula, Number, malformed};
 use super::row::{Row, computed, write};
 use super::value::{BINARY_COLLATION, Double, Sortable, kind};
 use super::{
-    Column, Directed, Format, Function, Grouping, Key, Place, RowMerge, SortKey, comparable,
-    directed,
+    Column, ColumnPosition, Directed, Format, Function, Grouping, Key, RowMerge, SortKey,
+    comparable, directed,
 };
-use crate::Refusal;
+use crate::Rejection;
 
 /// What a value takes beside its bytes.
 pub(super) const VALUE_BYTES: usize = 64;
 
 /// Finds the columns of sort keys.
-type Find<'a> = &'a dyn Fn(&[SortKey]) -> Result<Vec<Key>, Refusal>;
+type Find<'a> = &'a dyn Fn(&[SortKey]) -> Result<Vec<Key>, Rejection>;
 
 pub(super) struct Groups {
     grouping: Kind,
@@ -86,20 +86,21 @@ impl Groups {
         visible: &mut [Column],
         format: Format,
         find: Find<'_>,
-    ) -> Result<Option<Self>, Refusal> {
+    ) -> Result<Option<Self>, Rejection> {
         let (grouping, keys) = match &merge.grouping {
             Grouping::None => return Ok(None),
             Grouping::All => (Kind::All, &[][..]),
             Grouping::Sorted(keys) => (Kind::Sorted, &keys[..]),
             Grouping::Unsorted(keys) => (Kind::Unsorted, &keys[..]),
         };
-        let missing = || Refusal::unsupported("a column of an aggregate is not in the answer", "");
+        let missing =
+            || Rejection::unsupported("a column of an aggregate is not in the answer", "");
         let mut results = columns.to_vec();
         let mut functions = Vec::new();
         for (place, function) in &merge.functions {
             let at = place.find(columns).ok_or_else(missing)?;
             let own = &columns[at];
-            let find = |place: &Place| place.find(columns).ok_or_else(missing);
+            let find = |place: &ColumnPosition| place.find(columns).ok_or_else(missing);
             let (mut by, mut count) = (at, at);
             match function {
                 Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
@@ -166,7 +167,7 @@ impl Groups {
     }
 
     /// Takes a row; gives the row of a group that is whole, and the bytes that are held from now on.
-    pub(super) fn add(&mut self, row: Row) -> Result<(Option<Vec<u8>>, usize), Refusal> {
+    pub(super) fn add(&mut self, row: Row) -> Result<(Option<Vec<u8>>, usize), Rejection> {
         let key = directed(&self.keys, &self.columns, self.format, |at| row.value(at));
         let key = key.ok_or_else(malformed)?;
         if self.grouping == Kind::Sorted {
@@ -199,7 +200,7 @@ impl Groups {
     }
 
     /// The next row once all parts have ended.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
+    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, Rejection> {
         if self.grouping == Kind::Sorted {
             return match self.current.take() {
                 Some((_, group)) => self.row(group),
@@ -247,7 +248,7 @@ impl Groups {
     }
 
     /// Adds a row to a group's totals; gives the bytes that they grew by.
-    fn absorb(&self, group: &mut Group, row: &Row) -> Result<usize, Refusal> {
+    fn absorb(&self, group: &mut Group, row: &Row) -> Result<usize, Rejection> {
         let mut grown = 0;
         for (step, total) in self.functions.iter().zip(&mut group.totals) {
             let read = |at: usize| {
@@ -302,7 +303,7 @@ impl Groups {
     }
 
     /// The group's values, in all columns.
-    fn finish(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Refusal> {
+    fn finish(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Rejection> {
         let none = || vec![None; self.columns.len()];
         let mut values = group.row.map_or_else(none, |row| row.values());
         for (step, total) in self.functions.iter().zip(group.totals) {
@@ -319,7 +320,7 @@ impl Groups {
             };
             let value = match total {
                 Total::Text(Some(text)) if text.len() > concat_bytes(column) => {
-                    return Err(Refusal::unsupported(
+                    return Err(Rejection::unsupported(
                         "a GROUP_CONCAT over several shards is longer than a server may make it",
                         "Raise group_concat_max_len, or give the shard key a value",
                     ));
@@ -360,7 +361,7 @@ impl Groups {
             if !column.holds(&value) {
                 let name = String::from_utf8_lossy(&column.name);
                 let text = format!("BIGINT value is out of range in '{name}'");
-                return Err(Refusal::new(1690, b"22003", text, ""));
+                return Err(Rejection::new(1690, b"22003", text, ""));
             }
             values[*at] = column.value(&value, self.format);
         }
@@ -368,20 +369,20 @@ impl Groups {
     }
 
     /// The client's row for a group, if HAVING lets it through.
-    fn row(&self, group: Group) -> Result<Option<Vec<u8>>, Refusal> {
+    fn row(&self, group: Group) -> Result<Option<Vec<u8>>, Rejection> {
         let values = self.finish(group)?;
         Ok(self.passes(&values)?.then(|| self.shown(&values)))
     }
 
     /// A value that a formula needs.
-    fn number(&self, values: &[Option<Vec<u8>>], place: &Place) -> Option<Number> {
+    fn number(&self, values: &[Option<Vec<u8>>], place: &ColumnPosition) -> Option<Number> {
         let at = place.find(&self.results)?;
         let column = &self.results[at];
         let value = column.sortable(values[at].as_deref(), self.format)?;
         Some(Number::read(column, value))
     }
 
-    fn passes(&self, values: &[Option<Vec<u8>>]) -> Result<bool, Refusal> {
+    fn passes(&self, values: &[Option<Vec<u8>>]) -> Result<bool, Rejection> {
         match &self.filter {
             Some(filter) => filter.holds(&|place| self.number(values, place)),
             None => Ok(true),

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, BinaryHeap, HashSet};
 
 pub use column::Column;
 
-use crate::Refusal;
+use crate::Rejection;
 pub(crate) use formula::{Formula, Operation};
 use group::Groups;
 use row::Row;
@@ -27,9 +27,9 @@ pub struct RowMerge {
     pub(crate) order: Vec<SortKey>,
     pub(crate) grouping: Grouping,
     /// What the columns of a group become. Those without a function are the first row's.
-    pub(crate) functions: Vec<(Place, Function)>,
+    pub(crate) functions: Vec<(ColumnPosition, Function)>,
     /// Columns that are made of other ones once those are merged.
-    pub(crate) formulas: Vec<(Place, Formula)>,
+    pub(crate) formulas: Vec<(ColumnPosition, Formula)>,
     /// HAVING: what a group must be to count.
     pub(crate) filter: Option<Formula>,
     /// Of equal rows the first is left, if they are groups, or come from one of the first so many parts.
@@ -37,7 +37,7 @@ pub struct RowMerge {
     pub(crate) offset: u64,
     pub(crate) limit: Option<u64>,
     /// Columns that are called otherwise in the parts.
-    pub(crate) names: Vec<(Place, Vec<u8>)>,
+    pub(crate) names: Vec<(ColumnPosition, Vec<u8>)>,
     /// Tables that are called otherwise there: `t_order_0` is `t_order`.
     pub(crate) tables: Vec<(String, String)>,
     /// Values are changed so, too; rows are put in order, and no two are the same: SHOW TABLES.
@@ -62,7 +62,7 @@ pub(crate) enum Grouping {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SortKey {
-    pub place: Place,
+    pub place: ColumnPosition,
     /// A column with the sort key of the first's collation, if that is a text.
     pub weight: Option<Weight>,
     pub descending: bool,
@@ -83,14 +83,14 @@ impl RowMerge {
 /// A column with the sort key of a text in another column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Weight {
-    pub place: Place,
+    pub place: ColumnPosition,
     /// It is right only if spaces at the end of the text do not count.
     pub must_be_padded: bool,
 }
 
 /// A column of the parts' rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ColumnPosition {
     /// Counted from the first.
     Start(usize),
     /// Counted from the last, which is 0.
@@ -107,7 +107,7 @@ pub(crate) enum Function {
     Min(Option<Weight>),
     Max(Option<Weight>),
     /// The sum and the count.
-    Average(Place, Place),
+    Average(ColumnPosition, ColumnPosition),
     And,
     Or,
     Xor,
@@ -220,8 +220,8 @@ pub struct Merger {
     bytes_max: usize,
 }
 
-fn malformed(part: usize) -> Refusal {
-    Refusal::new(
+fn malformed(part: usize) -> Rejection {
+    Rejection::new(
         2027,
         b"HY000",
         format!("part {part} sent a malformed row"),
@@ -238,13 +238,13 @@ impl Merger {
         columns: &[Vec<Column>],
         format: Format,
         bytes_max: usize,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Rejection> {
         let mut first = columns.first().cloned().unwrap_or_default();
         for (part, other) in columns.iter().enumerate() {
             let mut pairs = first.iter_mut().zip(other);
             let is_alike = pairs.all(|(one, other)| one.widen(other));
             if other.len() != first.len() || !is_alike {
-                return Err(Refusal::unsupported(
+                return Err(Rejection::unsupported(
                     format!("the answers of part 0 and part {part} have columns of other types"),
                     "Make them equal",
                 ));
@@ -277,7 +277,7 @@ impl Merger {
                 column.name.clone_from(name);
             }
         }
-        let keys = |keys: &[SortKey]| -> Result<Vec<Key>, Refusal> {
+        let keys = |keys: &[SortKey]| -> Result<Vec<Key>, Rejection> {
             keys.iter().map(|key| key.find(&first, shown)).collect()
         };
         let groups = Groups::new(merge, &first, &mut visible, format, &keys)?;
@@ -317,10 +317,10 @@ impl Merger {
         &self.columns
     }
 
-    fn take(&mut self, bytes: usize) -> Result<(), Refusal> {
+    fn take(&mut self, bytes: usize) -> Result<(), Rejection> {
         self.bytes += bytes;
         match self.bytes > self.bytes_max {
-            true => Err(Refusal::new(
+            true => Err(Rejection::new(
                 1038,
                 b"HY001",
                 format!(
@@ -336,7 +336,7 @@ impl Merger {
     /// Takes a row of a part: the packet's payload.
     /// # Errors
     /// The row is malformed, or memory is over.
-    pub fn push(&mut self, part: usize, row: Vec<u8>) -> Result<(), Refusal> {
+    pub fn push(&mut self, part: usize, row: Vec<u8>) -> Result<(), Rejection> {
         let row = match self.others.get(part) {
             Some(Some(columns)) => row::converted(row, columns, &self.sent),
             _ => Row::read(row, &self.sent, self.format),
@@ -362,7 +362,7 @@ impl Merger {
     /// What comes next.
     /// # Errors
     /// Values cannot be merged, such as a sum out of range.
-    pub fn step(&mut self) -> Result<Step, Refusal> {
+    pub fn step(&mut self) -> Result<Step, Rejection> {
         loop {
             if self.left == Some(0) {
                 return Ok(Step::Done);
@@ -422,7 +422,7 @@ impl Merger {
     }
 
     /// Whether no equal row came before it, where that matters.
-    fn is_first(&mut self, part: usize, row: &[u8]) -> Result<bool, Refusal> {
+    fn is_first(&mut self, part: usize, row: &[u8]) -> Result<bool, Rejection> {
         if part >= self.distinct_parts {
             return Ok(true);
         }
@@ -445,7 +445,7 @@ impl Merger {
         true
     }
 
-    fn list(&mut self, row: &Row) -> Result<(), Refusal> {
+    fn list(&mut self, row: &Row) -> Result<(), Rejection> {
         let mut values = row.values();
         values.truncate(self.columns.len());
         for value in values.iter_mut().flatten() {
@@ -529,7 +529,7 @@ pub(crate) fn directed<'v>(
     keys.iter().map(key).collect()
 }
 
-impl Place {
+impl ColumnPosition {
     pub(crate) fn find(&self, columns: &[Column]) -> Option<usize> {
         match self {
             Self::Start(at) => Some(*at),
@@ -548,15 +548,15 @@ impl Place {
 
 impl SortKey {
     /// Only the first columns are the client's, and have numbers.
-    fn find(&self, columns: &[Column], shown: usize) -> Result<Key, Refusal> {
-        if let Place::Start(at) = self.place
+    fn find(&self, columns: &[Column], shown: usize) -> Result<Key, Rejection> {
+        if let ColumnPosition::Start(at) = self.place
             && at >= shown
         {
             let text = format!("Unknown column '{}' in 'order clause'", at + 1);
-            return Err(Refusal::new(1054, b"42S22", text, ""));
+            return Err(Rejection::new(1054, b"42S22", text, ""));
         }
         let at = self.place.find(columns).ok_or_else(|| {
-            Refusal::unsupported(
+            Rejection::unsupported(
                 "a column to order by is not in the answer",
                 "Select it by its name",
             )
@@ -574,7 +574,7 @@ pub(crate) fn comparable(
     at: usize,
     weight: Option<&Weight>,
     columns: &[Column],
-) -> Result<usize, Refusal> {
+) -> Result<usize, Rejection> {
     let column = &columns[at];
     if column.has_plain_order() {
         return Ok(at);
@@ -584,7 +584,7 @@ pub(crate) fn comparable(
         Some((weight, at)) if !weight.must_be_padded || column.is_padded() => Ok(at),
         _ => {
             let name = String::from_utf8_lossy(&column.name);
-            Err(Refusal::unsupported(
+            Err(Rejection::unsupported(
                 format!("the order of {name} over several shards depends on its collation"),
                 "Name a column of a table there",
             ))

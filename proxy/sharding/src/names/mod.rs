@@ -15,7 +15,7 @@ use crate::syntax::{At, Column, Expression, ExpressionKind, Query, Select, Table
 
 /// Where a table lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum TableLocation {
     /// In parts: its number in the rules.
     Sharded(usize),
     /// In every source.
@@ -42,7 +42,7 @@ pub(crate) struct Member<'s> {
 #[derive(Clone, Debug)]
 pub(crate) enum MemberKind<'s> {
     Table {
-        place: Place,
+        place: TableLocation,
         columns: Option<&'s schema::Table>,
         has_alias: bool,
     },
@@ -162,9 +162,9 @@ impl<'s, 'l> Names<'s, 'l> {
     }
 
     /// Where a table lies, and its columns.
-    pub(crate) fn place(&self, name: TableName) -> (Place, Option<&'s schema::Table>) {
+    pub(crate) fn place(&self, name: TableName) -> (TableLocation, Option<&'s schema::Table>) {
         if self.is_foreign(name) {
-            return (Place::Unknown, None);
+            return (TableLocation::Unknown, None);
         }
         place(self.rules, self.schema, &self.lexed.name(name.name))
     }
@@ -311,7 +311,7 @@ impl<'s, 'l> Names<'s, 'l> {
     pub(crate) fn key_columns(&self, member: usize) -> Vec<&'s str> {
         match self.members[member].kind {
             MemberKind::Table {
-                place: Place::Sharded(table),
+                place: TableLocation::Sharded(table),
                 ..
             } => self.rules.tables[table].key_columns(),
             _ => Vec::new(),
@@ -322,7 +322,7 @@ impl<'s, 'l> Names<'s, 'l> {
         let members = self.members.iter().enumerate();
         members.filter_map(|(at, member)| match member.kind {
             MemberKind::Table {
-                place: Place::Sharded(table),
+                place: TableLocation::Sharded(table),
                 ..
             } => Some((at, table)),
             _ => None,
@@ -335,28 +335,28 @@ pub(crate) fn place<'s>(
     rules: &Rules,
     schema: &'s Schema,
     name: &str,
-) -> (Place, Option<&'s schema::Table>) {
+) -> (TableLocation, Option<&'s schema::Table>) {
     let at = |source: usize, table: &str| schema.table(rules.sources.get(source)?, table);
     if let Some(table) = rules.table(name) {
         let node = &rules.tables[table].nodes[0];
-        return (Place::Sharded(table), at(node.source, &node.table));
+        return (TableLocation::Sharded(table), at(node.source, &node.table));
     }
     let lower = name.to_lowercase();
     if rules.broadcast.contains(&lower) {
-        return (Place::Broadcast, at(0, name));
+        return (TableLocation::Broadcast, at(0, name));
     }
     let named = rules
         .single
         .iter()
         .find(|pattern| pattern.table.as_ref() == Some(&lower));
     if let Some(source) = named.and_then(|pattern| pattern.source) {
-        return (Place::Single(source), at(source, name));
+        return (TableLocation::Single(source), at(source, name));
     }
     let mut found = (0..rules.sources.len()).filter_map(|source| Some((source, at(source, name)?)));
     match (found.next(), found.next()) {
-        (None, _) => (Place::Unknown, None),
-        (Some((_, table)), Some(_)) => (Place::Several, Some(table)),
-        (Some((source, table)), None) => (Place::Single(source), Some(table)),
+        (None, _) => (TableLocation::Unknown, None),
+        (Some((_, table)), Some(_)) => (TableLocation::Several, Some(table)),
+        (Some((source, table)), None) => (TableLocation::Single(source), Some(table)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Goes through a statement once: every name finds its table, every condition its columns.
 
 use super::conditions::Scope;
-use super::{Block, Common, Link, Member, MemberKind, Mention, Names, Place, Role};
+use super::{Block, Common, Link, Member, MemberKind, Mention, Names, Role, TableLocation};
 use crate::syntax::{
     Body, Expression, ExpressionKind, Item, ItemValue, JoinKind, Order, Query, Select, Source,
     TableName,
@@ -375,7 +375,7 @@ impl<'s> Names<'s, '_> {
     }
 }
 
-impl Place {
+impl TableLocation {
     pub(crate) fn is_sharded(self) -> bool {
         matches!(self, Self::Sharded(_))
     }

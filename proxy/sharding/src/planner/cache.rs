@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::{Kind, Lexed};
 use crate::syntax::{self, Statement};
 
@@ -36,7 +36,7 @@ impl Cache {
         }
     }
 
-    pub(super) fn parse(&self, lexed: &Lexed<'_>) -> Result<Arc<Statement>, Refusal> {
+    pub(super) fn parse(&self, lexed: &Lexed<'_>) -> Result<Arc<Statement>, Rejection> {
         if lexed.tokens.len() > TOKENS_MAX || self.bytes_max == 0 {
             return syntax::parse(lexed).map(Arc::new);
         }

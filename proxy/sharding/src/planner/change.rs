@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use super::place::Placement;
 use super::{Request, select};
-use crate::names::{Limit, MemberKind, Names, Place, Role};
+use crate::names::{Limit, MemberKind, Names, Role, TableLocation};
 use crate::rewrite::{Rewriter, table_edits};
 use crate::route::Route;
 use crate::syntax::{Column, Delete, Expression, ExpressionKind, Update};
-use crate::{Access, Merge, Part, Plan, Refusal};
+use crate::{Access, Merge, Part, Plan, Rejection};
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Refusal> {
-    Err(Refusal::unsupported(reason, remedy))
+fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+    Err(Rejection::unsupported(reason, remedy))
 }
 
 /// Functions that give each server something else.
 const UNLIKE: [&str; 5] = ["RAND", "UUID", "UUID_SHORT", "SYSDATE", "RANDOM_BYTES"];
 
 impl<'s> Request<'s> {
-    pub(super) fn update(&self, update: &'s Update) -> Result<Plan, Refusal> {
+    pub(super) fn update(&self, update: &'s Update) -> Result<Plan, Rejection> {
         let mut names = self.names();
         let block = names.block(None, Role::Top);
         names.source(&update.source, block, false);
@@ -53,7 +53,7 @@ impl<'s> Request<'s> {
         self.change(&names, placement, Access::Write)
     }
 
-    pub(super) fn delete(&self, delete: &'s Delete) -> Result<Plan, Refusal> {
+    pub(super) fn delete(&self, delete: &'s Delete) -> Result<Plan, Rejection> {
         let mut names = self.names();
         let block = names.block(None, Role::Top);
         names.source(&delete.source, block, false);
@@ -97,12 +97,12 @@ impl<'s> Request<'s> {
         names: &Names<'s, '_>,
         targets: &[usize],
         has_limit: bool,
-    ) -> Result<Option<Plan>, Refusal> {
+    ) -> Result<Option<Plan>, Rejection> {
         let is_broadcast = |member: usize| {
             matches!(
                 names.members[member].kind,
                 MemberKind::Table {
-                    place: Place::Broadcast,
+                    place: TableLocation::Broadcast,
                     ..
                 }
             )
@@ -120,9 +120,9 @@ impl<'s> Request<'s> {
     }
 
     /// Runs a statement about broadcast tables in every source.
-    pub(super) fn change_everywhere(&self, names: &Names<'s, '_>) -> Result<Plan, Refusal> {
+    pub(super) fn change_everywhere(&self, names: &Names<'s, '_>) -> Result<Plan, Rejection> {
         let other = names.members.iter().find(|member| {
-            matches!(&member.kind, MemberKind::Table { place, .. } if *place != Place::Broadcast)
+            matches!(&member.kind, MemberKind::Table { place, .. } if *place != TableLocation::Broadcast)
         });
         if let Some(other) = other.filter(|_| self.rules.sources.len() > 1) {
             return refuse(
@@ -157,7 +157,7 @@ impl<'s> Request<'s> {
         targets: &[usize],
         condition: Option<&Expression>,
         has_limit: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if placement.parts.len() < 2 {
             return Ok(());
         }
@@ -196,12 +196,12 @@ impl<'s> Request<'s> {
         block: usize,
         column: &Column,
         value: &'s Expression,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some((member, name)) = names.column(block, column) else {
             return Ok(());
         };
         let MemberKind::Table {
-            place: Place::Sharded(table),
+            place: TableLocation::Sharded(table),
             ..
         } = names.members[member].kind
         else {
@@ -250,7 +250,7 @@ impl<'s> Request<'s> {
         names: &Names<'s, '_>,
         placement: Placement,
         access: Access,
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<Plan, Rejection> {
         let rewriter = Rewriter::new(self.lexed, table_edits(names), self.call_edits(names)?);
         let parts = placement.parts.iter().map(|shard| {
             let name = |member: usize| -> Option<Arc<str>> { shard.table(self, names, member) };

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::Request;
 use crate::lexer::Kind;
-use crate::merge::{Place as At, RowMerge};
-use crate::names::Place;
+use crate::merge::{ColumnPosition as At, RowMerge};
+use crate::names::TableLocation;
 use crate::rewrite::{Edit, Rewriter};
 use crate::syntax::{Definition, Inspected, Inspection, TableName, Verb};
-use crate::{Access, Merge, Part, Plan, Refusal};
+use crate::{Access, Merge, Part, Plan, Rejection};
 
-fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::unsupported(reason, remedy))
+fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
+    Err(Rejection::unsupported(reason, remedy))
 }
 
 /// A part of a definition: the source, and the node of each table with several ones.
@@ -21,30 +21,31 @@ struct Shard {
 }
 
 impl Request<'_> {
-    fn table_place(&self, name: TableName) -> Place {
+    fn table_place(&self, name: TableName) -> TableLocation {
         let names = self.names();
         names.place(name).0
     }
 
-    fn sources(&self, place: Place) -> Vec<usize> {
+    fn sources(&self, place: TableLocation) -> Vec<usize> {
         match place {
-            Place::Sharded(table) => self.rules.tables[table]
+            TableLocation::Sharded(table) => self.rules.tables[table]
                 .nodes
                 .iter()
                 .map(|node| node.source)
                 .collect(),
-            Place::Broadcast => (0..self.rules.sources.len()).collect(),
-            Place::Single(source) => vec![source],
-            Place::Several | Place::Unknown => vec![self.rules.default_source],
+            TableLocation::Broadcast => (0..self.rules.sources.len()).collect(),
+            TableLocation::Single(source) => vec![source],
+            TableLocation::Several | TableLocation::Unknown => vec![self.rules.default_source],
         }
     }
 
-    pub(super) fn define(&self, definition: &Definition) -> Result<Plan, Refusal> {
+    pub(super) fn define(&self, definition: &Definition) -> Result<Plan, Rejection> {
         let mut all = definition.tables.iter().chain(&definition.references);
         let main = self.table_place(definition.tables[0]);
         if let Some(at) = definition.other {
             let names_divided = self.names_divided(at);
-            let is_divided = matches!(main, Place::Sharded(_) | Place::Broadcast) || names_divided;
+            let is_divided = matches!(main, TableLocation::Sharded(_) | TableLocation::Broadcast)
+                || names_divided;
             if is_divided && self.rules.sources.len() > 1
                 || main.is_sharded()
                 || names_divided && !definition.is_view
@@ -61,7 +62,7 @@ impl Request<'_> {
             all.clone()
                 .map(|&name| self.table_place(name))
                 .find_map(|place| match place {
-                    Place::Sharded(table) if self.rules.tables[table].nodes.len() > 1 => {
+                    TableLocation::Sharded(table) if self.rules.tables[table].nodes.len() > 1 => {
                         Some(table)
                     }
                     _ => None,
@@ -77,9 +78,9 @@ impl Request<'_> {
             }
             (None, main) => {
                 let places = definition.tables.iter().map(|&name| self.table_place(name));
-                let sharded = places
-                    .clone()
-                    .find(|place| matches!(place, Place::Sharded(_) | Place::Single(_)));
+                let sharded = places.clone().find(|place| {
+                    matches!(place, TableLocation::Sharded(_) | TableLocation::Single(_))
+                });
                 let sources = self.sources(sharded.unwrap_or(main));
                 sources
                     .into_iter()
@@ -95,10 +96,10 @@ impl Request<'_> {
         for &name in &definition.tables {
             let place = self.table_place(name);
             let follows = match (place, divided) {
-                (Place::Sharded(table), Some(divided)) => {
+                (TableLocation::Sharded(table), Some(divided)) => {
                     self.rules.tables[table].binding == self.rules.tables[divided].binding
                 }
-                (Place::Broadcast, None) => true,
+                (TableLocation::Broadcast, None) => true,
                 _ => false,
             };
             if repeats && !follows {
@@ -130,7 +131,7 @@ impl Request<'_> {
                 }
                 edits.extend(self.name_edit(name, table));
             }
-            if has_sharded && main != Place::Broadcast {
+            if has_sharded && main != TableLocation::Broadcast {
                 for &at in &definition.constraints {
                     let text = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
                     let text = match self.lexed.kind(at) {
@@ -176,13 +177,13 @@ impl Request<'_> {
                         database: None,
                         name: at
                     }),
-                    Place::Sharded(_) | Place::Broadcast
+                    TableLocation::Sharded(_) | TableLocation::Broadcast
                 )
         })
     }
 
     /// A table's name in a shard. None: it is the client's.
-    fn table_in(&self, shard: &Shard, name: TableName) -> Result<Option<Arc<str>>, Refusal> {
+    fn table_in(&self, shard: &Shard, name: TableName) -> Result<Option<Arc<str>>, Rejection> {
         let place = self.table_place(name);
         let away = || {
             refuse(
@@ -195,7 +196,7 @@ impl Request<'_> {
             )
         };
         match place {
-            Place::Sharded(table) => {
+            TableLocation::Sharded(table) => {
                 let nodes = &self.rules.tables[table].nodes;
                 let node = match (shard.node, nodes.len()) {
                     (_, 1) => 0,
@@ -207,7 +208,7 @@ impl Request<'_> {
                     None => away(),
                 }
             }
-            Place::Single(source) if source != shard.source => away(),
+            TableLocation::Single(source) if source != shard.source => away(),
             _ => Ok(None),
         }
     }
@@ -233,7 +234,7 @@ impl Request<'_> {
         Some(Edit::replace(start..own.end, text))
     }
 
-    pub(super) fn inspect(&self, inspection: &Inspection) -> Result<Plan, Refusal> {
+    pub(super) fn inspect(&self, inspection: &Inspection) -> Result<Plan, Rejection> {
         let mut edits: Vec<Edit> = Vec::new();
         if let Some(span) = inspection.database {
             let name = self.lexed.name(span.to - 1);
@@ -253,7 +254,7 @@ impl Request<'_> {
         let place = self.table_place(table);
         let source = self.sources(place)[0];
         let physical = match place {
-            Place::Sharded(table) => Some(self.rules.tables[table].nodes[0].table.clone()),
+            TableLocation::Sharded(table) => Some(self.rules.tables[table].nodes[0].table.clone()),
             _ => None,
         };
         edits.extend(self.name_edit(table, physical.clone()));
@@ -271,7 +272,11 @@ impl Request<'_> {
     }
 
     /// Every source has some of the tables; the parts of a sharded one are shown as one.
-    fn show_tables(&self, inspection: &Inspection, mut edits: Vec<Edit>) -> Result<Plan, Refusal> {
+    fn show_tables(
+        &self,
+        inspection: &Inspection,
+        mut edits: Vec<Edit>,
+    ) -> Result<Plan, Rejection> {
         let mut merge = RowMerge {
             renames_values: true,
             ..RowMerge::default()

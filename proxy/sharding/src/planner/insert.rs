@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use super::place::Placement;
 use super::{Request, select};
 use crate::constant::Literal;
-use crate::names::{MemberKind, Names, Place, Role};
+use crate::names::{MemberKind, Names, Role, TableLocation};
 use crate::rewrite::{Bit, Edit, Rewriter, Written, table_edits};
 use crate::route::Route;
 use crate::rules::ShardedTable;
 use crate::schema;
 use crate::syntax::{Column, Expression, ExpressionKind, Insert, Query, Rows};
-use crate::{Access, Merge, Part, Plan, Refusal, Value};
+use crate::{Access, Merge, Part, Plan, Rejection, Value};
 
-fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::unsupported(reason, remedy))
+fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
+    Err(Rejection::unsupported(reason, remedy))
 }
 
 /// A table's rows and where they go.
@@ -25,7 +25,7 @@ struct Target<'r, 's> {
 }
 
 impl<'s> Request<'s> {
-    pub(super) fn insert(&self, insert: &'s Insert) -> Result<Plan, Refusal> {
+    pub(super) fn insert(&self, insert: &'s Insert) -> Result<Plan, Rejection> {
         let mut names = self.names();
         let block = names.block(None, Role::Top);
         // Marked as one that may be missing: the rows come from elsewhere.
@@ -37,7 +37,7 @@ impl<'s> Request<'s> {
             names.expression(value, block);
         }
         let table = match place {
-            Place::Sharded(table) => &self.rules.tables[table],
+            TableLocation::Sharded(table) => &self.rules.tables[table],
             _ => {
                 self.read_rows(&mut names, insert, block);
                 return self.insert_whole(&names, insert, place, columns);
@@ -91,10 +91,10 @@ impl<'s> Request<'s> {
         &self,
         names: &Names<'s, '_>,
         insert: &Insert,
-        place: Place,
+        place: TableLocation,
         columns: Option<&schema::Table>,
-    ) -> Result<Plan, Refusal> {
-        if place != Place::Broadcast {
+    ) -> Result<Plan, Rejection> {
+        if place != TableLocation::Broadcast {
             let placement = self.place(names)?;
             if let (Some(root), Rows::Query(query)) = (placement.root, &insert.rows) {
                 select::check_rows(names, query, root)?;
@@ -141,7 +141,7 @@ impl<'s> Names<'s, '_> {
 
 impl Target<'_, '_> {
     /// The columns that have values, in lower case.
-    fn columns(&self, insert: &Insert) -> Result<Vec<String>, Refusal> {
+    fn columns(&self, insert: &Insert) -> Result<Vec<String>, Rejection> {
         let lexed = self.request.lexed;
         if let Some(columns) = &insert.columns {
             return Ok(columns
@@ -166,7 +166,7 @@ impl Target<'_, '_> {
     }
 
     /// ON DUPLICATE KEY UPDATE must leave a row in its shard.
-    fn check_update(&self, insert: &Insert) -> Result<(), Refusal> {
+    fn check_update(&self, insert: &Insert) -> Result<(), Rejection> {
         let lexed = self.request.lexed;
         let keys = self.table.key_columns();
         let is_same = |column: &Column, value: &Expression| {
@@ -199,7 +199,7 @@ impl Target<'_, '_> {
         names: &Names<'_, '_>,
         query: &Query,
         given: &[String],
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<Plan, Rejection> {
         let request = self.request;
         let generated = self.table.key.as_ref().map(|key| key.column.to_lowercase());
         let counted = self
@@ -231,7 +231,7 @@ impl Target<'_, '_> {
         insert: &Insert,
         given: &[String],
         rows: &[Vec<&Expression>],
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<Plan, Rejection> {
         let (request, table) = (self.request, self.table);
         let lexed = request.lexed;
         if names.members.len() > 1 && table.nodes.len() > 1 {
@@ -262,7 +262,7 @@ impl Target<'_, '_> {
                     "Column count doesn't match value count at row {}",
                     number + 1
                 );
-                return Err(Refusal::new(1136, b"21S01", text, ""));
+                return Err(Rejection::new(1136, b"21S01", text, ""));
             }
             let is_asked = |value: &&Expression| {
                 request.constants().value(value) == Some(Literal::Null)
@@ -345,7 +345,7 @@ impl Target<'_, '_> {
     }
 
     /// A column that each shard would count on its own.
-    fn check_counted(&self, given: &[String]) -> Result<(), Refusal> {
+    fn check_counted(&self, given: &[String]) -> Result<(), Rejection> {
         let columns = self
             .columns
             .map(|table| &table.columns[..])

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::rules::Generator;
-use crate::{Refusal, Value};
+use crate::{Rejection, Value};
 
 /// 2016-11-01, midnight in UTC. The original takes midnight in its own time zone.
 const EPOCH_MS: u64 = 1_477_929_600_000;
@@ -68,7 +68,7 @@ impl Keys {
     }
 
     /// Makes a key. Keys grow even if the clock is set back, or more than 4096 are made in a millisecond.
-    pub(super) fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Refusal> {
+    pub(super) fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
         let mut state = self.state();
         match generator {
             #[cfg(test)]
@@ -81,7 +81,7 @@ impl Keys {
             }
             Generator::Snowflake { vibration_max } => {
                 let Some(worker) = state.worker else {
-                    return Err(Refusal::unsupported(
+                    return Err(Rejection::unsupported(
                         "SNOWFLAKE makes no keys without this proxy's own number",
                         "Start it with a worker from 0 to 1023 that no other one has",
                     ));
@@ -101,7 +101,7 @@ impl Keys {
                     (state.last_ms, state.sequence + 1, state.begin)
                 };
                 if at_ms > worker.until_ms {
-                    return Err(Refusal::unsupported(
+                    return Err(Rejection::unsupported(
                         "SNOWFLAKE makes no keys while this proxy's number may be another one's",
                         "It goes on when the log that proxies share can be reached again",
                     ));

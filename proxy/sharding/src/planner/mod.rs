@@ -15,12 +15,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crate::hint::Hint;
 use crate::lexer::{Kind, Lexed};
 use crate::merge::RowMerge;
-use crate::names::{MemberKind, Names, Place, Role};
+use crate::names::{MemberKind, Names, Role, TableLocation};
 use crate::rewrite::{Edit, Rewriter, Written, table_edits};
 use crate::rules::{Options, Rules};
 use crate::schema::Schema;
 use crate::syntax::{self, Body, Item, ItemValue, Query, Statement, TableName};
-use crate::{Access, Action, Context, Merge, Part, Plan, Prepared, Refusal, Value};
+use crate::{Access, Action, Context, Merge, Part, Plan, Prepared, Rejection, Value};
 use cache::Cache;
 pub use keys::{Keys, Worker};
 
@@ -91,7 +91,7 @@ impl Planner {
         sql: &[u8],
         parameters: &[Value],
         context: &Context,
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<Plan, Rejection> {
         let lexed = self.read(sql, context)?;
         if let Some(command) = syntax::command(&lexed, context)? {
             return Ok(Plan {
@@ -135,17 +135,17 @@ impl Planner {
         }
     }
 
-    fn read<'s>(&self, sql: &'s [u8], context: &Context) -> Result<Lexed<'s>, Refusal> {
+    fn read<'s>(&self, sql: &'s [u8], context: &Context) -> Result<Lexed<'s>, Rejection> {
         let lexed = Lexed::read(sql, context)?;
         if lexed.tokens.is_empty() {
-            return Err(Refusal::new(1065, b"42000", "Query was empty", ""));
+            return Err(Rejection::new(1065, b"42000", "Query was empty", ""));
         }
         let rest = sql.get(lexed.end + 1..).unwrap_or_default();
         if !rest.is_empty() && !Lexed::read(rest, context)?.tokens.is_empty() {
-            return Err(Refusal::syntax("there is more than one statement"));
+            return Err(Rejection::syntax("there is more than one statement"));
         }
         if lexed.is_ambiguous && !self.rules.is_plain() {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "a comment such as /*!80000 .. */ means something to some servers only",
                 "Write the statement without it",
             ));
@@ -156,7 +156,7 @@ impl Planner {
     /// What COM_STMT_PREPARE is to be answered.
     /// # Errors
     /// As [`Self::plan`], as far as it can be known without parameters.
-    pub fn prepare(&self, sql: &[u8], context: &Context) -> Result<Prepared, Refusal> {
+    pub fn prepare(&self, sql: &[u8], context: &Context) -> Result<Prepared, Rejection> {
         let lexed = self.read(sql, context)?;
         let mut prepared = Prepared {
             parameters: lexed.parameters.len(),
@@ -198,9 +198,9 @@ impl Planner {
 type Parts = (Vec<(usize, Written)>, Option<RowMerge>);
 
 /// A source and a statement for it.
-type Question = (Arc<str>, Vec<u8>);
+type SourceStatement = (Arc<str>, Vec<u8>);
 
-fn first_part(plan: Plan) -> Option<Question> {
+fn first_part(plan: Plan) -> Option<SourceStatement> {
     match plan.action {
         Action::Run { parts, .. } => parts.into_iter().next().map(|part| (part.source, part.sql)),
         Action::Session(_) => None,
@@ -212,7 +212,7 @@ impl<'a> Request<'a> {
         Names::new(self.lexed, self.rules, self.schema, self.database)
     }
 
-    fn plan(&self, statement: &'a Statement) -> Result<Plan, Refusal> {
+    fn plan(&self, statement: &'a Statement) -> Result<Plan, Rejection> {
         match statement {
             Statement::Query(query) => self.query(query),
             Statement::Insert(insert) => self.insert(insert),
@@ -312,18 +312,18 @@ impl<'a> Request<'a> {
     }
 
     /// A statement that is not understood here may be understood by the one server that has its tables.
-    fn unread(&self, refusal: Refusal) -> Result<Plan, Refusal> {
+    fn unread(&self, refusal: Rejection) -> Result<Plan, Rejection> {
         if self.rules.is_plain() {
             return Ok(self.as_written(0));
         }
         if self.lexed.is(0, "LOCK") {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "LOCK TABLES with several data sources",
                 "Use a transaction; a dump is made without locks by --skip-add-locks",
             ));
         }
         if self.lexed.is(0, "SHOW") && self.lexed.is(1, "TABLE") {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "SHOW TABLE STATUS with several data sources",
                 "Ask one, by /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */",
             ));
@@ -339,8 +339,8 @@ impl<'a> Request<'a> {
                 name: at,
             });
             match place.0 {
-                Place::Unknown => {}
-                Place::Single(source) if home.is_none_or(|home| home == source) => {
+                TableLocation::Unknown => {}
+                TableLocation::Single(source) if home.is_none_or(|home| home == source) => {
                     home = Some(source)
                 }
                 _ => return Err(refusal),
@@ -352,7 +352,7 @@ impl<'a> Request<'a> {
         match home {
             Some(source) => Ok(self.as_written(source)),
             None if is_harmless => Ok(self.as_written(self.rules.default_source)),
-            None => Err(Refusal {
+            None => Err(Rejection {
                 remedy: "To send it to one server as it is, put /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */ before it"
                     .to_owned(),
                 ..refusal
@@ -361,7 +361,7 @@ impl<'a> Request<'a> {
     }
 
     /// Puts in what the session knows and a server does not.
-    fn call_edits(&self, names: &Names<'_, '_>) -> Result<Vec<Edit>, Refusal> {
+    fn call_edits(&self, names: &Names<'_, '_>) -> Result<Vec<Edit>, Rejection> {
         let mut edits = Vec::new();
         for call in &names.calls {
             let at = call.span.from;
@@ -376,7 +376,7 @@ impl<'a> Request<'a> {
                 continue;
             } else {
                 let name = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
-                return Err(Refusal::unsupported(
+                return Err(Rejection::unsupported(
                     format!(
                         "{name}() is about the statement before, which may have run on several servers"
                     ),
@@ -415,7 +415,7 @@ impl<'a> Request<'a> {
         select.items.iter().filter(changes).map(title).collect()
     }
 
-    fn query(&self, query: &'a Query) -> Result<Plan, Refusal> {
+    fn query(&self, query: &'a Query) -> Result<Plan, Rejection> {
         let access = match query.locks {
             true => Access::Lock,
             false => Access::Read,
@@ -432,7 +432,7 @@ impl<'a> Request<'a> {
     }
 
     /// The statement between two bytes for each shard, and how the answers are merged if there are several.
-    fn parts(&self, query: &'a Query, range: Range<usize>) -> Result<Parts, Refusal> {
+    fn parts(&self, query: &'a Query, range: Range<usize>) -> Result<Parts, Rejection> {
         let mut names = self.names();
         names.query(query, None, Role::Top);
         let placement = self.place(&names)?;
@@ -446,7 +446,7 @@ impl<'a> Request<'a> {
             return Ok((vec![(shard.source, rewriter.write(range, &name))], None));
         }
         if self.pins_connection() {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "a variable or a lock of the connection in a statement over several shards",
                 "Give the shard key a value, or keep the value in your program",
             ));
@@ -494,7 +494,7 @@ impl<'a> Request<'a> {
     }
 
     /// The statement for any shard, which says what columns the answer has.
-    fn describe(&self, query: &'a Query) -> Result<Option<Question>, Refusal> {
+    fn describe(&self, query: &'a Query) -> Result<Option<SourceStatement>, Rejection> {
         let mut names = self.names();
         names.query(query, None, Role::Top);
         let mut edits = self.call_edits(&names)?;

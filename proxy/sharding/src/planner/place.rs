@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use super::Request;
-use crate::Refusal;
+use crate::Rejection;
 use crate::algorithm::Algorithm;
 use crate::constant::Constants;
-use crate::names::{MemberKind, Names, Place, Role};
+use crate::names::{MemberKind, Names, Role, TableLocation};
 use crate::route::Route;
 use crate::rules::{ShardedTable, Strategy};
 use crate::schema::{Class, Column};
@@ -39,7 +39,7 @@ impl Shard {
     ) -> Option<Arc<str>> {
         let (_, node) = self.nodes.iter().find(|(at, _)| *at == member)?;
         let MemberKind::Table {
-            place: Place::Sharded(table),
+            place: TableLocation::Sharded(table),
             ..
         } = names.members[member].kind
         else {
@@ -76,27 +76,27 @@ impl<'a> Request<'a> {
     }
 
     /// The one source of all tables that are not sharded. None: any will do.
-    fn home(&self, names: &Names<'_, '_>) -> Result<Option<usize>, Refusal> {
+    fn home(&self, names: &Names<'_, '_>) -> Result<Option<usize>, Rejection> {
         let mut home: Option<(usize, &str)> = None;
         for member in &names.members {
             let MemberKind::Table { place, .. } = &member.kind else {
                 continue;
             };
             let source = match place {
-                Place::Single(source) => *source,
+                TableLocation::Single(source) => *source,
                 // Tables that nobody has yet, and those of the server itself.
-                Place::Unknown => self.rules.default_source,
-                Place::Several => {
-                    return Err(Refusal::unsupported(
+                TableLocation::Unknown => self.rules.default_source,
+                TableLocation::Several => {
+                    return Err(Rejection::unsupported(
                         format!("{} is in several data sources", member.name),
                         "Name one in !SINGLE, as ds_0.table, or put the table under !BROADCAST",
                     ));
                 }
-                Place::Sharded(_) | Place::Broadcast => continue,
+                TableLocation::Sharded(_) | TableLocation::Broadcast => continue,
             };
             match home {
                 Some((other, name)) if other != source => {
-                    return Err(Refusal::unsupported(
+                    return Err(Rejection::unsupported(
                         format!(
                             "{name} is in {} and {} is in {}",
                             self.source_name(other),
@@ -112,7 +112,7 @@ impl<'a> Request<'a> {
         Ok(home.map(|(source, _)| source))
     }
 
-    fn spreads(&self, names: &Names<'a, '_>) -> Result<Vec<Spread<'a>>, Refusal> {
+    fn spreads(&self, names: &Names<'a, '_>) -> Result<Vec<Spread<'a>>, Rejection> {
         let mut spreads = Vec::new();
         for (member, table) in names.sharded() {
             let table = &self.rules.tables[table];
@@ -130,7 +130,7 @@ impl<'a> Request<'a> {
                 && nodes.len() > 1
                 && !self.hint.allows_all
             {
-                return Err(Refusal::unsupported(
+                return Err(Rejection::unsupported(
                     format!(
                         "{} wants a shard key in every condition (auditStrategy)",
                         table.name
@@ -148,7 +148,7 @@ impl<'a> Request<'a> {
     }
 
     /// Finds the shards of a statement.
-    pub(super) fn place(&self, names: &Names<'a, '_>) -> Result<Placement, Refusal> {
+    pub(super) fn place(&self, names: &Names<'a, '_>) -> Result<Placement, Rejection> {
         let home = self.home(names)?;
         let spreads = self.spreads(names)?;
         if spreads.is_empty() {
@@ -156,7 +156,7 @@ impl<'a> Request<'a> {
                 matches!(
                     member.kind,
                     MemberKind::Table {
-                        place: Place::Broadcast,
+                        place: TableLocation::Broadcast,
                         ..
                     }
                 )
@@ -181,7 +181,11 @@ impl<'a> Request<'a> {
     }
 
     /// Every table has one node at most: they must lie in one source.
-    fn together(&self, home: Option<usize>, spreads: &[Spread<'_>]) -> Result<Placement, Refusal> {
+    fn together(
+        &self,
+        home: Option<usize>,
+        spreads: &[Spread<'_>],
+    ) -> Result<Placement, Rejection> {
         let known = spreads
             .iter()
             .find_map(|spread| Some((spread, *spread.nodes.first()?)));
@@ -193,7 +197,7 @@ impl<'a> Request<'a> {
             let any = || (0..spread.table.nodes.len()).find(|&node| spread.source(node) == source);
             let node = spread.nodes.first().copied().or_else(any).unwrap_or(0);
             if spread.source(node) != source {
-                return Err(Refusal::unsupported(
+                return Err(Rejection::unsupported(
                     format!(
                         "the rows of {} are in {}, and others that the statement needs are in {}",
                         spread.table.name,
@@ -217,9 +221,9 @@ impl<'a> Request<'a> {
         names: &Names<'a, '_>,
         mut home: Option<usize>,
         spreads: &[Spread<'_>],
-    ) -> Result<Placement, Refusal> {
+    ) -> Result<Placement, Rejection> {
         if let Some(name) = &names.repeated {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 format!("{name} of WITH is read more than once, and has rows of several shards"),
                 "Give the shard key a value in it",
             ));
@@ -233,7 +237,7 @@ impl<'a> Request<'a> {
         };
         let Some(root) = spreads.iter().find(is_root) else {
             if let Some(target) = spreads.iter().find(|spread| is_target(spread)) {
-                return Err(Refusal::unsupported(
+                return Err(Rejection::unsupported(
                     format!(
                         "it is not known in which shard of {} the selected rows belong",
                         target.table.name
@@ -241,7 +245,7 @@ impl<'a> Request<'a> {
                     "Select its shard key from a column of a bound table, or insert the rows with VALUES",
                 ));
             }
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "tables of several shards stand only in a subquery, or on the side of an outer join that may be missing",
                 "Give their shard key a value, or read them first",
             ));
@@ -276,7 +280,7 @@ impl<'a> Request<'a> {
         if let Some(home) = home
             && let Some(away) = nodes.iter().find(|&&node| root.source(node) != home)
         {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 format!(
                     "{} has rows in {}, and another table of the statement is only in {}",
                     root.table.name,
@@ -323,7 +327,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    fn apart(&self, root: &Spread<'_>, other: &Spread<'_>) -> Refusal {
+    fn apart(&self, root: &Spread<'_>, other: &Spread<'_>) -> Rejection {
         let (one, other) = (root.table, other.table);
         let equal: Vec<String> = one
             .key_columns()
@@ -339,7 +343,7 @@ impl<'a> Request<'a> {
                 equal.join(" AND ")
             ),
         };
-        Refusal::unsupported(
+        Rejection::unsupported(
             format!(
                 "rows of {} and {} that belong together may lie in different shards",
                 one.name, other.name

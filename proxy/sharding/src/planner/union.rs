@@ -1,18 +1,18 @@
 //! UNION: each SELECT goes to its own shards, and all their rows are merged.
 
 use super::{Parts, Request};
-use crate::Refusal;
+use crate::Rejection;
 use crate::constant::Literal;
-use crate::merge::{Place, RowMerge, SortKey};
+use crate::merge::{ColumnPosition, RowMerge, SortKey};
 use crate::names::Role;
 use crate::syntax::{Body, ExpressionKind, Item, ItemValue, Order, Query, Select, Set};
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Refusal> {
-    Err(Refusal::unsupported(reason, remedy))
+fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+    Err(Rejection::unsupported(reason, remedy))
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn union(&self, query: &'a Query) -> Result<Parts, Refusal> {
+    pub(super) fn union(&self, query: &'a Query) -> Result<Parts, Rejection> {
         let mut names = self.names();
         names.query(query, None, Role::Top);
         if self
@@ -71,7 +71,7 @@ impl<'a> Request<'a> {
         }
         let mut suffix = String::new();
         for (number, key) in merge.order.iter().enumerate() {
-            if let Place::Start(at) = key.place {
+            if let ColumnPosition::Start(at) = key.place {
                 let before = if number == 0 { " ORDER BY" } else { "," };
                 let direction = if key.descending { " DESC" } else { "" };
                 suffix += &format!("{before} {}{direction}", at + 1);
@@ -89,7 +89,7 @@ impl<'a> Request<'a> {
     }
 
     /// What ORDER BY of a UNION means: a column of its first SELECT.
-    fn union_key(&self, first: Option<&Select>, order: &Order) -> Result<SortKey, Refusal> {
+    fn union_key(&self, first: Option<&Select>, order: &Order) -> Result<SortKey, Rejection> {
         let items = first.map(|select| &select.items[..]).unwrap_or_default();
         let at = match (self.constants().value(&order.value), &order.value.kind) {
             (Some(Literal::Integer(number)), _) => usize::try_from(number)
@@ -113,7 +113,7 @@ impl<'a> Request<'a> {
         };
         match at {
             Some(at) => Ok(SortKey {
-                place: Place::Start(at),
+                place: ColumnPosition::Start(at),
                 weight: None,
                 descending: order.descending,
             }),

@@ -13,7 +13,7 @@ use crate::algorithm::{Algorithm, Naming};
 
 /// Something in a rule that its author should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct Diagnostic {
     /// In the file that the rule stands in.
     pub line: u32,
     /// What is wrong.
@@ -113,7 +113,7 @@ pub(crate) enum Generator {
 
 impl Rules {
     /// Reads the items of `rules:` that have these three tags; `sources` are the keys of `dataSources`, in their order.
-    pub fn read(rules: &[&Node], sources: &[&str]) -> (Self, Vec<Problem>) {
+    pub fn read(rules: &[&Node], sources: &[&str]) -> (Self, Vec<Diagnostic>) {
         read::read(rules, sources)
     }
 

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use diwan_document::{Entry, Node, TAG, Value};
 
 use super::{
-    DataNode, GeneratedKey, Generator, Problem, Rules, ShardedTable, SinglePattern, Strategy,
+    DataNode, Diagnostic, GeneratedKey, Generator, Rules, ShardedTable, SinglePattern, Strategy,
     binding,
 };
 use crate::algorithm::{Algorithm, Naming};
 use crate::groovy;
 
 struct Reader<'a> {
-    problems: Vec<Problem>,
+    problems: Vec<Diagnostic>,
     rules: Rules,
     /// Of the `!SHARDING` rule that is being read, in lower case.
     algorithms: HashMap<String, Arc<Algorithm>>,
@@ -25,7 +25,7 @@ struct Reader<'a> {
     default_column: Option<&'a str>,
 }
 
-pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Problem>) {
+pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>) {
     let mut reader = Reader {
         problems: Vec::new(),
         rules: Rules {
@@ -70,7 +70,7 @@ fn entries(node: Option<&Node>) -> &[Entry] {
 
 impl<'a> Reader<'a> {
     fn fail(&mut self, line: u32, text: impl Into<String>) {
-        self.problems.push(Problem {
+        self.problems.push(Diagnostic {
             line,
             text: text.into(),
             is_fatal: true,

@@ -1,11 +1,11 @@
 //! DDL as far as its tables go, and SHOW.
 
 use super::{Definition, Inspected, Inspection, Parser, Span, Statement, TableName, Verb};
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::Kind;
 
 impl Parser<'_> {
-    pub(super) fn definition(&mut self) -> Result<Definition, Refusal> {
+    pub(super) fn definition(&mut self) -> Result<Definition, Rejection> {
         let verbs = [
             ("CREATE", Verb::Create),
             ("ALTER", Verb::Alter),
@@ -81,7 +81,7 @@ impl Parser<'_> {
     }
 
     /// What follows the tables: only the names of constraints and of other tables matter.
-    fn details(&mut self, definition: &mut Definition) -> Result<(), Refusal> {
+    fn details(&mut self, definition: &mut Definition) -> Result<(), Rejection> {
         let changes = matches!(definition.verb, Verb::Create | Verb::Alter);
         while self.kind().is_some() {
             if !changes {
@@ -128,7 +128,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    pub(super) fn show(&mut self) -> Result<Inspection, Refusal> {
+    pub(super) fn show(&mut self) -> Result<Inspection, Rejection> {
         self.at += 1;
         let mut inspection = Inspection {
             kind: Inspected::Server,
@@ -174,7 +174,7 @@ impl Parser<'_> {
     }
 
     /// `FROM database`: clients know one that servers may call differently.
-    fn database(&mut self, inspection: &mut Inspection) -> Result<(), Refusal> {
+    fn database(&mut self, inspection: &mut Inspection) -> Result<(), Rejection> {
         let from = self.at;
         if self.takes("FROM") || self.takes("IN") {
             self.name()?;
@@ -184,7 +184,7 @@ impl Parser<'_> {
     }
 
     /// `EXPLAIN SELECT ..` or `DESCRIBE t`.
-    pub(super) fn explain(&mut self) -> Result<Statement, Refusal> {
+    pub(super) fn explain(&mut self) -> Result<Statement, Rejection> {
         self.at += 1;
         if self.takes("FORMAT") {
             self.needs("=")?;

@@ -1,7 +1,7 @@
 //! Expressions: exact in what decides on shards (AND, OR, comparisons, IN, BETWEEN), generous in all else.
 
 use super::{Call, Column, Comparison, Expression, ExpressionKind, Parser, is_reserved};
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::Kind;
 
 use ExpressionKind::{And, Between, Compare, Constant, In, InQuery, Negative, Or, Other, Row};
@@ -47,7 +47,7 @@ const IN_CALLS: [&str; 20] = [
 
 impl Parser<'_> {
     /// OR and `||` bind the loosest. Under PIPES_AS_CONCAT `||` is something else, so that it restricts nothing.
-    pub(super) fn expression(&mut self) -> Result<Expression, Refusal> {
+    pub(super) fn expression(&mut self) -> Result<Expression, Rejection> {
         self.deeper(|it| {
             let from = it.at;
             let mut items = vec![it.conjunction()?];
@@ -82,7 +82,7 @@ impl Parser<'_> {
         }
     }
 
-    fn conjunction(&mut self) -> Result<Expression, Refusal> {
+    fn conjunction(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let mut items = vec![self.negation()?];
         while self.takes("AND") || self.takes("&&") {
@@ -91,7 +91,7 @@ impl Parser<'_> {
         Ok(self.joined(from, items, And))
     }
 
-    fn negation(&mut self) -> Result<Expression, Refusal> {
+    fn negation(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         if self.takes("NOT") {
             let value = self.deeper(Self::negation)?;
@@ -107,7 +107,7 @@ impl Parser<'_> {
         }
     }
 
-    fn comparison(&mut self) -> Result<Expression, Refusal> {
+    fn comparison(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let mut value = self.predicate()?;
         loop {
@@ -138,7 +138,7 @@ impl Parser<'_> {
         }
     }
 
-    fn predicate(&mut self) -> Result<Expression, Refusal> {
+    fn predicate(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let value = self.arithmetic()?;
         let is_negated = self.takes("NOT");
@@ -186,7 +186,7 @@ impl Parser<'_> {
     }
 
     /// Which operator binds tighter than another does not matter here.
-    fn arithmetic(&mut self) -> Result<Expression, Refusal> {
+    fn arithmetic(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let mut items = vec![self.simple()?];
         while self.takes_any(&ARITHMETIC) {
@@ -195,7 +195,7 @@ impl Parser<'_> {
         Ok(self.joined(from, items, Other))
     }
 
-    fn simple(&mut self) -> Result<Expression, Refusal> {
+    fn simple(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let value = self.primary()?;
         if self.takes("COLLATE") {
@@ -205,7 +205,7 @@ impl Parser<'_> {
         Ok(value)
     }
 
-    fn primary(&mut self) -> Result<Expression, Refusal> {
+    fn primary(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let kind = match self.kind() {
             Some(Kind::Integer | Kind::Decimal | Kind::Float | Kind::Bits | Kind::Parameter) => {
@@ -240,7 +240,7 @@ impl Parser<'_> {
         })
     }
 
-    fn sign(&mut self) -> Result<Expression, Refusal> {
+    fn sign(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         if self.takes("(") {
             let mut inner = match self.is("SELECT") || self.is("WITH") {
@@ -285,7 +285,7 @@ impl Parser<'_> {
         })
     }
 
-    fn word(&mut self) -> Result<Expression, Refusal> {
+    fn word(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let word = self.lexed.text(from).to_ascii_uppercase();
         let is_call = self.is_after(1, "(");
@@ -380,7 +380,7 @@ impl Parser<'_> {
         false
     }
 
-    fn column_or_call(&mut self) -> Result<Expression, Refusal> {
+    fn column_or_call(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let first = self.name()?;
         if self.is("(") {
@@ -418,7 +418,7 @@ impl Parser<'_> {
         })
     }
 
-    fn call(&mut self, from: usize) -> Result<Expression, Refusal> {
+    fn call(&mut self, from: usize) -> Result<Expression, Rejection> {
         let name = self.at - 1;
         let is_cast = self.lexed.is(name, "CAST") || self.lexed.is(name, "CONVERT");
         self.needs("(")?;

@@ -8,7 +8,7 @@ mod session;
 mod tree;
 mod write;
 
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::{Kind, Lexed};
 
 pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate};
@@ -25,7 +25,7 @@ pub(crate) struct Parser<'a> {
 }
 
 /// Reads a statement that is no [`command`].
-pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Refusal> {
+pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
     let mut parser = Parser {
         lexed,
         at: 0,
@@ -39,7 +39,7 @@ pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Refusal> {
 }
 
 impl<'a> Parser<'a> {
-    fn statement(&mut self) -> Result<Statement, Refusal> {
+    fn statement(&mut self) -> Result<Statement, Rejection> {
         let word = self.lexed.text(self.at).to_ascii_uppercase();
         match &*word {
             b"SELECT" | b"WITH" | b"(" => Ok(Statement::Query(self.query()?)),
@@ -52,7 +52,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(crate) fn unexpected(&self) -> Refusal {
+    pub(crate) fn unexpected(&self) -> Rejection {
         self.lexed.syntax(self.at)
     }
 
@@ -75,7 +75,7 @@ impl<'a> Parser<'a> {
         words.iter().any(|word| self.takes(word))
     }
 
-    fn needs(&mut self, word: &str) -> Result<(), Refusal> {
+    fn needs(&mut self, word: &str) -> Result<(), Rejection> {
         match self.takes(word) {
             true => Ok(()),
             false => Err(self.unexpected()),
@@ -87,7 +87,7 @@ impl<'a> Parser<'a> {
     }
 
     /// A name, quoted or not.
-    fn name(&mut self) -> Result<At, Refusal> {
+    fn name(&mut self) -> Result<At, Rejection> {
         match self.kind() {
             Some(Kind::Word | Kind::Name) => {
                 self.at += 1;
@@ -98,7 +98,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `name` or `database.name`.
-    fn table_name(&mut self) -> Result<TableName, Refusal> {
+    fn table_name(&mut self) -> Result<TableName, Rejection> {
         if self.kind() == Some(Kind::Word) && is_reserved(self.lexed.text(self.at)) {
             return Err(self.unexpected());
         }
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `AS name`, or a name that begins no clause. A text is one too where `may_be_text`.
-    fn alias(&mut self, may_be_text: bool) -> Result<Option<At>, Refusal> {
+    fn alias(&mut self, may_be_text: bool) -> Result<Option<At>, Rejection> {
         let has_as = self.takes("AS");
         let is_alias = match self.kind() {
             Some(Kind::Name) => true,
@@ -135,7 +135,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `(a, b)`
-    fn names(&mut self) -> Result<Vec<At>, Refusal> {
+    fn names(&mut self) -> Result<Vec<At>, Rejection> {
         self.needs("(")?;
         let mut names = Vec::new();
         while !self.takes(")") {
@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Goes over everything up to the `)` that closes the `(` before.
-    fn skip_parentheses(&mut self) -> Result<(), Refusal> {
+    fn skip_parentheses(&mut self) -> Result<(), Rejection> {
         let mut depth = 1u32;
         while depth > 0 {
             match self.lexed.text(self.at) {
@@ -164,11 +164,11 @@ impl<'a> Parser<'a> {
 
     fn deeper<T>(
         &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
+        read: impl FnOnce(&mut Self) -> Result<T, Rejection>,
+    ) -> Result<T, Rejection> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 format!("the statement has more than {DEPTH_MAX} parentheses inside each other"),
                 "Write it flatter",
             ));

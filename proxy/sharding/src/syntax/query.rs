@@ -4,7 +4,7 @@ use super::{
     Body, Common, Item, ItemValue, Join, JoinKind, Limit, Order, Parser, Query, Select, Set,
     Source, Span, TableName,
 };
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::Kind;
 
 const OPTIONS: [&str; 8] = [
@@ -22,11 +22,11 @@ const OPTIONS: [&str; 8] = [
 const TABLES_MAX: usize = 61;
 
 impl Parser<'_> {
-    pub(super) fn query(&mut self) -> Result<Query, Refusal> {
+    pub(super) fn query(&mut self) -> Result<Query, Rejection> {
         self.deeper(Self::whole_query)
     }
 
-    fn whole_query(&mut self) -> Result<Query, Refusal> {
+    fn whole_query(&mut self) -> Result<Query, Rejection> {
         let from = self.at;
         let mut with = Vec::new();
         if self.takes("WITH") {
@@ -83,7 +83,7 @@ impl Parser<'_> {
         })
     }
 
-    fn common(&mut self, recursive: bool) -> Result<Common, Refusal> {
+    fn common(&mut self, recursive: bool) -> Result<Common, Rejection> {
         let name = self.name()?;
         let columns = match self.is("(") {
             true => self.names()?,
@@ -101,7 +101,7 @@ impl Parser<'_> {
         })
     }
 
-    fn body(&mut self) -> Result<Body, Refusal> {
+    fn body(&mut self) -> Result<Body, Rejection> {
         if self.takes("(") {
             let query = self.query()?;
             self.needs(")")?;
@@ -111,7 +111,7 @@ impl Parser<'_> {
         Ok(Body::Select(Box::new(self.select()?)))
     }
 
-    fn select(&mut self) -> Result<Select, Refusal> {
+    fn select(&mut self) -> Result<Select, Rejection> {
         let mut select = Select::default();
         loop {
             if self.is("DISTINCT") || self.is("DISTINCTROW") {
@@ -162,7 +162,7 @@ impl Parser<'_> {
         Ok(select)
     }
 
-    fn item(&mut self) -> Result<Item, Refusal> {
+    fn item(&mut self) -> Result<Item, Rejection> {
         let from = self.at;
         let item = |it: &Self, value| Item {
             span: it.span(from),
@@ -200,7 +200,7 @@ impl Parser<'_> {
         Ok(item)
     }
 
-    pub(super) fn sources(&mut self) -> Result<Source, Refusal> {
+    pub(super) fn sources(&mut self) -> Result<Source, Rejection> {
         let mut source = self.joined_sources()?;
         let mut count = 0;
         while self.takes(",") {
@@ -221,7 +221,7 @@ impl Parser<'_> {
         Ok(source)
     }
 
-    fn joined_sources(&mut self) -> Result<Source, Refusal> {
+    fn joined_sources(&mut self) -> Result<Source, Rejection> {
         let mut source = self.source()?;
         for _ in 0..TABLES_MAX {
             let natural = self.takes("NATURAL");
@@ -261,7 +261,7 @@ impl Parser<'_> {
         Err(self.unexpected())
     }
 
-    fn source(&mut self) -> Result<Source, Refusal> {
+    fn source(&mut self) -> Result<Source, Rejection> {
         if self.takes("(") {
             if self.is("SELECT") || self.is("WITH") || self.is("(") && self.is_after(1, "SELECT") {
                 let query = Box::new(self.query()?);
@@ -304,7 +304,7 @@ impl Parser<'_> {
         Ok(Source::Table { name, alias })
     }
 
-    pub(super) fn order(&mut self) -> Result<Vec<Order>, Refusal> {
+    pub(super) fn order(&mut self) -> Result<Vec<Order>, Rejection> {
         let mut items = Vec::new();
         loop {
             let value = self.expression()?;
@@ -319,7 +319,7 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn limit(&mut self) -> Result<Option<Limit>, Refusal> {
+    pub(super) fn limit(&mut self) -> Result<Option<Limit>, Rejection> {
         if !self.takes("LIMIT") {
             return Ok(None);
         }
@@ -340,7 +340,7 @@ impl Parser<'_> {
         }))
     }
 
-    fn count(&mut self) -> Result<usize, Refusal> {
+    fn count(&mut self) -> Result<usize, Rejection> {
         match self.kind() {
             Some(Kind::Integer | Kind::Parameter) => {
                 self.at += 1;
@@ -350,13 +350,13 @@ impl Parser<'_> {
         }
     }
 
-    fn into(&mut self) -> Result<Option<usize>, Refusal> {
+    fn into(&mut self) -> Result<Option<usize>, Rejection> {
         if !self.takes("INTO") {
             return Ok(None);
         }
         let from = self.at;
         if self.takes("OUTFILE") || self.takes("DUMPFILE") {
-            return Err(Refusal::unsupported(
+            return Err(Rejection::unsupported(
                 "INTO OUTFILE writes a file at one of several servers",
                 "Read the rows and write them yourself",
             ));
@@ -367,7 +367,7 @@ impl Parser<'_> {
         Ok(Some(from))
     }
 
-    fn locks(&mut self) -> Result<bool, Refusal> {
+    fn locks(&mut self) -> Result<bool, Rejection> {
         let mut locks = false;
         loop {
             if self.takes("FOR") {

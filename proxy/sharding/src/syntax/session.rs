@@ -2,10 +2,10 @@
 
 use super::{At, Parser};
 use crate::lexer::{Kind, Lexed};
-use crate::{Assignment, Command, Context, Refusal, Target};
+use crate::{Assignment, Command, Context, Rejection, Target};
 
 /// Reads a statement that belongs to the proxy. None: it is another one.
-pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Command>, Refusal> {
+pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Command>, Rejection> {
     let mut parser = Parser {
         lexed,
         at: 0,
@@ -21,7 +21,7 @@ pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Com
 }
 
 impl Parser<'_> {
-    fn command(&mut self, context: &Context) -> Result<Option<Command>, Refusal> {
+    fn command(&mut self, context: &Context) -> Result<Option<Command>, Rejection> {
         let word = self.lexed.text(0).to_ascii_uppercase();
         self.at = 1;
         let command = match &*word {
@@ -102,13 +102,13 @@ impl Parser<'_> {
         Ok(Some(command))
     }
 
-    fn own_name(&mut self) -> Result<Vec<u8>, Refusal> {
+    fn own_name(&mut self) -> Result<Vec<u8>, Rejection> {
         let at = self.name()?;
         Ok(self.lexed.name(at).into_bytes())
     }
 
     /// `[AND [NO] CHAIN] [[NO] RELEASE]`
-    fn ending(&mut self) -> Result<(bool, bool), Refusal> {
+    fn ending(&mut self) -> Result<(bool, bool), Rejection> {
         let mut chain = false;
         if self.takes("AND") {
             chain = !self.takes("NO");
@@ -122,7 +122,7 @@ impl Parser<'_> {
         }
     }
 
-    fn settings(&mut self, context: &Context) -> Result<Vec<Assignment>, Refusal> {
+    fn settings(&mut self, context: &Context) -> Result<Vec<Assignment>, Rejection> {
         let mut assignments = Vec::new();
         loop {
             assignments.push(self.setting(context)?);
@@ -132,7 +132,7 @@ impl Parser<'_> {
         }
     }
 
-    fn setting(&mut self, context: &Context) -> Result<Assignment, Refusal> {
+    fn setting(&mut self, context: &Context) -> Result<Assignment, Rejection> {
         let from = self.at;
         let lower = |at: At| self.lexed.name(at).to_ascii_lowercase().into_bytes();
         if self.is("NAMES") || self.is("CHARSET") || self.is("CHARACTER") {
@@ -200,7 +200,7 @@ impl Parser<'_> {
         target: Target,
         from: At,
         context: &Context,
-    ) -> Result<Assignment, Refusal> {
+    ) -> Result<Assignment, Rejection> {
         let start = self.at;
         while self.kind().is_some() && !self.is(",") {
             match self.takes("(") {

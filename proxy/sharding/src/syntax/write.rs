@@ -1,7 +1,7 @@
 //! INSERT, REPLACE, UPDATE and DELETE.
 
 use super::{Column, Delete, Expression, Insert, Parser, Rows, Source, Update};
-use crate::Refusal;
+use crate::Rejection;
 
 const OPTIONS: [&str; 5] = [
     "LOW_PRIORITY",
@@ -12,7 +12,7 @@ const OPTIONS: [&str; 5] = [
 ];
 
 impl Parser<'_> {
-    pub(super) fn insert(&mut self) -> Result<Insert, Refusal> {
+    pub(super) fn insert(&mut self) -> Result<Insert, Rejection> {
         self.at += 1;
         while self.takes_any(&OPTIONS) {}
         self.takes("INTO");
@@ -72,7 +72,7 @@ impl Parser<'_> {
         })
     }
 
-    fn returning(&mut self) -> Result<bool, Refusal> {
+    fn returning(&mut self) -> Result<bool, Rejection> {
         if !self.takes("RETURNING") {
             return Ok(false);
         }
@@ -87,7 +87,7 @@ impl Parser<'_> {
         }
     }
 
-    fn assignments(&mut self) -> Result<Vec<(Column, Expression)>, Refusal> {
+    fn assignments(&mut self) -> Result<Vec<(Column, Expression)>, Rejection> {
         let mut assignments = Vec::new();
         loop {
             let name = self.table_name()?;
@@ -113,7 +113,7 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn update(&mut self) -> Result<Update, Refusal> {
+    pub(super) fn update(&mut self) -> Result<Update, Rejection> {
         self.at += 1;
         while self.takes_any(&OPTIONS) {}
         let source = self.sources()?;
@@ -128,7 +128,7 @@ impl Parser<'_> {
         })
     }
 
-    fn condition(&mut self) -> Result<(Option<Expression>, bool), Refusal> {
+    fn condition(&mut self) -> Result<(Option<Expression>, bool), Rejection> {
         let condition = match self.takes("WHERE") {
             true => Some(self.expression()?),
             false => None,
@@ -140,7 +140,7 @@ impl Parser<'_> {
         Ok((condition, self.limit()?.is_some()))
     }
 
-    pub(super) fn delete(&mut self) -> Result<Delete, Refusal> {
+    pub(super) fn delete(&mut self) -> Result<Delete, Rejection> {
         self.at += 1;
         while self.takes_any(&OPTIONS) {}
         let mut targets = Vec::new();

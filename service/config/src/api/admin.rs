@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
-use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Refusal, Release};
+use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Rejection, Release};
 
 /// The name of the release that `diwan config rollout` gives to some clients.
 const ROLLOUT: &str = "rollout";
@@ -72,7 +72,7 @@ impl axum::response::IntoResponse for Problem {
             Self::Other(status, why) => (status, why),
             Self::Change(error) => {
                 let status = match error {
-                    ChangeError::Refused(Refusal::NotFound(_)) => StatusCode::NOT_FOUND,
+                    ChangeError::Refused(Rejection::NotFound(_)) => StatusCode::NOT_FOUND,
                     ChangeError::Form(_) | ChangeError::TooLarge => StatusCode::BAD_REQUEST,
                     ChangeError::Denied(_) => StatusCode::FORBIDDEN,
                     ChangeError::Refused(_) | ChangeError::NotUpgraded => StatusCode::CONFLICT,

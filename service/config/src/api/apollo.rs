@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::refusals::count_refused;
+use super::rejections::count_refused;
 use super::{ClientValue, Configuration, Shared, Unconfirmed, properties};
 use crate::state::{Client, Key, Release};
 

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::http::{enveloped, refused};
 use super::login::forbidden;
 use super::{ChangeError, Configuration, Shared};
-use crate::state::{About, Command, Item, Key, Publish, Refusal, Release};
+use crate::state::{About, Command, Item, Key, Publish, Rejection, Release};
 
 /// Namespaces that were made by hand have a configuration in this group: what they are called.
 const NAMESPACES: &str = "nacos.namespaces";
@@ -343,7 +343,7 @@ async fn remove_namespace(
             .change(&caller, Command::Remove { key, gray: None })
             .await
         {
-            Ok(_) | Err(ChangeError::Refused(Refusal::NotFound(_))) => Ok(true.into()),
+            Ok(_) | Err(ChangeError::Refused(Rejection::NotFound(_))) => Ok(true.into()),
             Err(error) => Err(error.into()),
         },
     };

@@ -1,6 +1,8 @@
 //! Export and import of the zip files of Nacos' console, over its open API.
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/ConfigController.java
 
+use crate::api::{ChangeError, Configuration, forbidden, import_namespace};
+use crate::state::{About, Command, Key, Publish, Rejection};
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
@@ -8,17 +10,15 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use diwan_auth::{Principal, Scope};
-use diwan_config::api::{ChangeError, Configuration, forbidden, import_namespace};
-use diwan_config::state::{About, Command, Key, Publish, Refusal};
 use diwan_nacos::{Code, Failure, Parameters, uploaded_file};
 use diwan_net::admission::CLIENT_MEMORY;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::command::transfer::{self, Entry};
+use super::export_format::{self, Entry};
 
 /// Maximum size of an import request.
-pub(in crate::server) const FILE_BYTES_MAX: usize = 32 << 20;
+pub const FILE_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of an imported file's entries after decompression.
 const CONTENT_BYTES_MAX: usize = 128 << 20;
 
@@ -31,7 +31,7 @@ enum Policy {
 }
 
 /// Handles imports and exports, and passes other requests on.
-pub(super) async fn exchange(
+pub async fn exchange(
     State(configuration): State<Configuration>,
     Extension(caller): Extension<Principal>,
     request: Request,
@@ -116,7 +116,7 @@ async fn export(
             "attachment;filename=nacos_config_export.zip",
         ),
     ];
-    Ok(match transfer::write(&items) {
+    Ok(match export_format::write(&items) {
         Ok(file) => (StatusCode::OK, headers, Body::from(file)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     })
@@ -143,10 +143,12 @@ async fn import(
     let file = file.ok_or_else(|| bad("there is no file in the request".to_owned()))?;
     // The body's reservation covers the body, the file's copy, and entries of up to twice its size.
     // Entries are in memory once, whereas a reservation is four times the size that is passed.
-    let size = transfer::unpacked_size(&file, CONTENT_BYTES_MAX).map_err(bad)?;
+    let size = export_format::unpacked_size(&file, CONTENT_BYTES_MAX)
+        .map_err(|error| bad(error.to_string()))?;
     let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * body.len()) / 4);
     let _reservation = reservation.map_err(|error| Failure::new(Code::Unavailable, error))?;
-    let entries = transfer::read(&file, CONTENT_BYTES_MAX).map_err(bad)?;
+    let entries =
+        export_format::read(&file, CONTENT_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
     let mut publishes = Vec::new();
     for Entry {
         group,
@@ -193,7 +195,7 @@ async fn import(
             .await
         {
             Ok(_) => done += 1,
-            Err(ChangeError::Refused(Refusal::Changed(_))) if policy == Policy::Skip => {
+            Err(ChangeError::Refused(Rejection::Changed(_))) if policy == Policy::Skip => {
                 skipped.push(name);
             }
             // The others are no better off.

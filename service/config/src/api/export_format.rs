@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::operator::{cell, list};
-use crate::zip;
+use diwan_zip::{self as zip, ZipError};
 
 /// What is said of the entries, in files of today.
 const METADATA: &str = ".metadata.yml";
@@ -17,22 +16,35 @@ const OLD_METADATA: &str = ".meta.yml";
 const ENTRY_BYTES_MAX: usize = 16 << 20;
 const METADATA_KEYS: [&str; 6] = ["group", "dataId", "type", "desc", "appName", "configTags"];
 /// Together, in a file of an operator's.
-pub(super) const BYTES_MAX: usize = 1 << 30;
+pub const BYTES_MAX: usize = 1 << 30;
+
+/// A file is not a Nacos export.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error(transparent)]
+    Zip(#[from] ZipError),
+    #[error("it has more than {0} bytes")]
+    TooLarge(usize),
+    #[error("{0}: it is not UTF-8")]
+    NotUtf8(String),
+    #[error("{0}: an entry is named GROUP/DATA-ID")]
+    Name(String),
+}
 
 /// A configuration in a file.
 #[derive(Debug, PartialEq)]
-pub(in super::super) struct Entry {
-    pub(in super::super) group: String,
-    pub(in super::super) data_id: String,
+pub struct Entry {
+    pub group: String,
+    pub data_id: String,
     /// As a node takes it.
-    pub(in super::super) value: Value,
+    pub value: Value,
 }
 
 /// Returns the size of a file's entries after decompression, which must not exceed `bytes_max`.
-pub(in super::super) fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, String> {
+pub fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, ImportError> {
     let size = zip::entries(file)?.iter().map(|entry| entry.size).sum();
     if size > bytes_max {
-        return Err(format!("it has more than {bytes_max} bytes"));
+        return Err(ImportError::TooLarge(bytes_max));
     }
     Ok(size)
 }
@@ -40,7 +52,7 @@ pub(in super::super) fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<u
 /// Reads a file, whose entries have at most so many bytes together.
 /// # Errors
 /// It is none, or an entry is no configuration; the text says which.
-pub(in super::super) fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>, String> {
+pub fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>, ImportError> {
     unpacked_size(file, bytes_max)?;
     let mut contents = BTreeMap::new();
     for entry in zip::entries(file)? {
@@ -49,7 +61,7 @@ pub(in super::super) fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>
         }
         let content = entry.content(ENTRY_BYTES_MAX)?;
         let text = String::from_utf8(content);
-        let text = text.map_err(|_| format!("{}: it is not UTF-8", entry.name))?;
+        let text = text.map_err(|_| ImportError::NotUtf8(entry.name.clone()))?;
         contents.insert(entry.name, text);
     }
     let about = contents
@@ -59,7 +71,7 @@ pub(in super::super) fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>
     let entries = contents.into_iter().map(|(name, content)| {
         let parts: Vec<&str> = name.split('/').collect();
         let [group, data_id] = parts[..] else {
-            return Err(format!("{name}: an entry is named GROUP/DATA-ID"));
+            return Err(ImportError::Name(name));
         };
         let about = about.get(&(group.to_owned(), data_id.to_owned()));
         let said = |key: &str| {
@@ -130,11 +142,11 @@ fn scalar(text: &str) -> String {
 }
 
 /// Writes the configurations that a node has told, each with its live value.
-pub(in super::super) fn write(items: &[Value]) -> Result<Vec<u8>, rawzip::Error> {
+pub fn write(items: &[Value]) -> Result<Vec<u8>, ZipError> {
     let mut files = Vec::new();
     let mut metadata = String::from("metadata:\n");
     for item in items {
-        let (group, data_id) = (cell(&item["group"]), cell(&item["data_id"]));
+        let (group, data_id) = (text(&item["group"]), text(&item["data_id"]));
         let live = &item["live"];
         // What JSON writes is YAML.
         for (place, (key, value)) in [
@@ -153,23 +165,15 @@ pub(in super::super) fn write(items: &[Value]) -> Result<Vec<u8>, rawzip::Error>
         }
         files.push((
             format!("{group}/{data_id}"),
-            cell(&live["content"]).into_bytes(),
+            text(&live["content"]).into_bytes(),
         ));
     }
     files.push((METADATA.to_owned(), metadata.into_bytes()));
     zip::write(&files)
 }
 
-/// The names of those in `entries` that are among a node's `items`.
-pub(super) fn known(entries: &[Entry], items: &Value, namespace: &str) -> Vec<String> {
-    let names: Vec<String> = list(&items["items"])
-        .iter()
-        .map(|item| cell(&item["name"]))
-        .collect();
-    let entries = entries
-        .iter()
-        .map(|one| format!("{namespace}/{}/{}", one.group, one.data_id));
-    entries.filter(|name| names.contains(name)).collect()
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -200,14 +204,25 @@ mod tests {
                 BYTES_MAX,
             )
         };
-        assert!(file("/etc/passwd").unwrap_err().contains("/etc/passwd"));
-        assert!(file("alone").unwrap_err().contains("GROUP/DATA-ID"));
+        assert!(
+            file("/etc/passwd")
+                .unwrap_err()
+                .to_string()
+                .contains("/etc/passwd")
+        );
+        assert!(
+            file("alone")
+                .unwrap_err()
+                .to_string()
+                .contains("GROUP/DATA-ID")
+        );
         assert_eq!(file("g/a.json").unwrap()[0].value["type"], "json");
         assert!(read(b"PK nothing", BYTES_MAX).is_err());
         let too_much = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]).unwrap();
         assert!(
             read(&too_much, 1)
                 .unwrap_err()
+                .to_string()
                 .contains("more than 1 bytes")
         );
     }

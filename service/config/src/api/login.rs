@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::Configuration;
 use super::http::refused;
-use super::refusals::count_refused;
+use super::rejections::count_refused;
 
 /// Maximum size of a body that is searched for a token. An import is the largest request.
 const BODY_BYTES_MAX: usize = 32 << 20;

@@ -4,6 +4,8 @@ mod admin;
 mod apollo;
 mod console;
 mod encoded;
+pub mod export;
+pub mod export_format;
 mod grpc;
 mod http;
 mod login;
@@ -12,12 +14,12 @@ mod nodes;
 mod operations;
 mod pace;
 mod payloads;
+mod polling_clients;
 pub(crate) mod properties;
 mod reads;
-mod refusals;
+mod rejections;
 mod store;
 mod users;
-mod visitors;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -27,9 +29,9 @@ use diwan_auth::{Authenticator, Denied};
 use diwan_service_host::{OnChange, Options, SubmitError};
 use encoded::Encoded;
 use pace::Pace;
+use polling_clients::PollingClients;
 use store::Store;
 use tokio::sync::watch as signal;
-use visitors::Visitors;
 
 pub use apollo::apollo;
 pub use grpc::{Connection, Naming, serve, serve_streams};
@@ -38,11 +40,11 @@ pub use login::{forbidden, guarded};
 pub use nodes::{Called, Caller, Nodes, WATCHERS_CLASS};
 pub use operations::import_namespace;
 pub use reads::Unconfirmed;
-pub use refusals::Refusals;
+pub use rejections::Rejections;
 pub use watch::{ClientValue, Watcher, Watchers, Watching};
 
 use crate::form::FormError;
-use crate::state::{Configs, Refusal};
+use crate::state::{Configs, Rejection};
 
 /// As long as the original's limit allows, less what fits into a command of the log.
 pub const CONTENT_BYTES_MAX: usize = 4 << 20;
@@ -56,7 +58,7 @@ pub const ADMIN_BODY_BYTES_MAX: usize = 8 * CONTENT_BYTES_MAX;
 pub enum ChangeError {
     /// It does not fit what is there.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// It has not the form that its type says.
     #[error(transparent)]
     Form(#[from] FormError),
@@ -83,14 +85,14 @@ pub enum ChangeError {
 pub struct Configuration {
     store: Store,
     watchers: Watchers,
-    visitors: Arc<Visitors>,
+    visitors: Arc<PollingClients>,
     checks_forms: bool,
     /// Authenticates clients. `None` if they do not have to log in.
     login: Option<Authenticator>,
     nodes: Option<Nodes>,
     encoded: Arc<Encoded>,
     pace: Arc<Pace>,
-    refusals: Arc<Refusals>,
+    refusals: Arc<Rejections>,
     on_change: Arc<OnceLock<OnChange>>,
     /// Set when this node stops: clients go to another one.
     stopping: signal::Sender<bool>,
@@ -129,7 +131,7 @@ impl Configuration {
     }
 
     /// How often clients were refused.
-    pub fn refusals(&self) -> &Refusals {
+    pub fn refusals(&self) -> &Rejections {
         &self.refusals
     }
 

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::grpc::{Connection, Session};
 use super::login::forbidden;
 use super::{ChangeError, ClientValue, Configuration, Labels};
-use crate::state::{About, Audience, Client, Command, Key, Publish, Refusal};
+use crate::state::{About, Audience, Client, Command, Key, Publish, Rejection};
 
 /// Java's clients watch 3,000 on a connection, and open another one for more.
 const KEYS_MAX: usize = 100_000;
@@ -192,7 +192,7 @@ pub(super) async fn query(
 impl From<ChangeError> for Failure {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
-            ChangeError::Refused(Refusal::Changed(_)) => Code::Conflict,
+            ChangeError::Refused(Rejection::Changed(_)) => Code::Conflict,
             ChangeError::Refused(_) | ChangeError::Form(_) => Code::BadParameter,
             ChangeError::TooLarge => Code::TooLarge,
             ChangeError::Denied(_) => Code::Forbidden,
@@ -261,7 +261,7 @@ pub(super) async fn publish_or_create(
         .change(caller, Command::Publish(publish.clone()))
         .await
     {
-        Err(ChangeError::Refused(Refusal::Changed(current))) if current.is_empty() => {
+        Err(ChangeError::Refused(Rejection::Changed(current))) if current.is_empty() => {
             let create = Publish {
                 expected_md5: Some(current),
                 ..publish
@@ -304,7 +304,7 @@ pub(super) async fn remove_release(
         .change(caller, Command::Remove { key, gray })
         .await
     {
-        Ok(_) | Err(ChangeError::Refused(Refusal::NotFound(_))) => Ok(()),
+        Ok(_) | Err(ChangeError::Refused(Rejection::NotFound(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tonic::codec::{Codec as _, EncodeBody};
 use tonic_prost::ProstCodec;
 
-use super::Refusals;
+use super::Rejections;
 
 /// Nacos has the same limit.
 const MESSAGE_BYTES_MAX: usize = 10 << 20;
@@ -20,11 +20,11 @@ const MESSAGE_BYTES_MAX: usize = 10 << 20;
 /// The payloads of one call.
 pub(super) struct Payloads {
     reader: GrpcReader<Body>,
-    refusals: Arc<Refusals>,
+    refusals: Arc<Rejections>,
 }
 
 impl Payloads {
-    pub(super) fn new(body: Body, refusals: Arc<Refusals>) -> Self {
+    pub(super) fn new(body: Body, refusals: Arc<Rejections>) -> Self {
         Self {
             reader: GrpcReader::new(body, MESSAGE_BYTES_MAX, &CLIENT_MEMORY),
             refusals,

@@ -22,11 +22,11 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// All of them, by address and application: that is all that each request of one client says.
 #[derive(Default)]
-pub(super) struct Visitors(Mutex<Table>);
+pub(super) struct PollingClients(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    clients: HashMap<(String, String), Visitor>,
+    clients: HashMap<(String, String), PollingClient>,
     values: usize,
     /// So many values are there when it is looked next for those who are gone.
     sweep_at: usize,
@@ -34,7 +34,7 @@ struct Table {
 }
 
 #[derive(Default)]
-struct Visitor {
+struct PollingClient {
     labels: Labels,
     /// MD5 of each value, empty for none, and when the client last asked for it.
     held: HashMap<Key, (String, Instant)>,
@@ -56,7 +56,7 @@ impl Table {
     }
 }
 
-impl Visitors {
+impl PollingClients {
     fn table(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -134,7 +134,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn there_is_an_end_to_what_is_remembered() {
-        let visitors = Visitors::default();
+        let visitors = PollingClients::default();
         let key = Key::new("", "g", "d").unwrap();
         let hear = |ip: String| {
             let client = Client {

@@ -13,11 +13,11 @@ macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// How often clients were refused, and why.
         #[derive(Debug, Default)]
-        pub struct Refusals {
+        pub struct Rejections {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
-        impl Refusals {
+        impl Rejections {
             /// Name and number of each reason.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
@@ -43,7 +43,7 @@ refusals! {
     silent,
 }
 
-impl Refusals {
+impl Rejections {
     pub(super) fn count(&self, code: Code) {
         let counter = match code {
             Code::BadParameter => &self.malformed,
@@ -61,7 +61,7 @@ impl Refusals {
 
 /// Counts the refusals among the answers of a router: by the [`Code`] that an answer carries as its extension, else by its status.
 pub(super) async fn count_refused(
-    State(refusals): State<Arc<Refusals>>,
+    State(refusals): State<Arc<Rejections>>,
     request: Request,
     next: Next,
 ) -> Response {

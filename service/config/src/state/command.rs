@@ -85,11 +85,11 @@ pub struct Publish {
 }
 
 /// What came of a command.
-pub type Answer = Result<u64, Refusal>;
+pub type CommandResult = Result<u64, Rejection>;
 
-/// Why a command changed nothing. An [`Answer`] without one names the revision with which it can be read.
+/// Why a command changed nothing. An [`CommandResult`] without one names the revision with which it can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// There is no such configuration, or release.
     #[error("there is no {0}")]
     NotFound(String),

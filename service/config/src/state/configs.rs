@@ -12,7 +12,7 @@ use diwan_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answer, Client, Command, Gray, Key, Publish, Refusal, Release, entry, md5_of, snapshot,
+    Client, Command, CommandResult, Gray, Key, Publish, Rejection, Release, entry, md5_of, snapshot,
 };
 
 /// Earlier releases of a configuration that can be had again; older ones are in the archive.
@@ -107,7 +107,12 @@ impl Configs {
         self.items.range((start, Bound::Unbounded))
     }
 
-    fn publish(&mut self, at: Context, publish: Publish, output: &mut Output<Self>) -> Answer {
+    fn publish(
+        &mut self,
+        at: Context,
+        publish: Publish,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         let Publish {
             key,
             about,
@@ -128,7 +133,7 @@ impl Configs {
         if let Some(expected) = expected_md5
             && expected != current_md5
         {
-            return Err(Refusal::Changed(current_md5.to_owned()));
+            return Err(Rejection::Changed(current_md5.to_owned()));
         }
         let same = current.filter(|release| release.md5 == md5 && release.about == about);
         if let (None, Some(same)) = (&gray, same) {
@@ -143,7 +148,7 @@ impl Configs {
         let content = equal.unwrap_or(content);
         let grays = known.map_or(0, |item| item.grays.len());
         if gray.is_some() && current.is_none() && grays >= GRAYS_MAX {
-            return Err(Refusal::TooManyGrays(GRAYS_MAX));
+            return Err(Rejection::TooManyGrays(GRAYS_MAX));
         }
         let item = Arc::make_mut(items.entry(key.clone()).or_default());
         self.revision += 1;
@@ -174,8 +179,8 @@ impl Configs {
         what: &str,
         output: &mut Output<Self>,
         change: impl FnOnce(&Key, &mut Item, u64, &mut Output<Self>) -> bool,
-    ) -> Answer {
-        let missing = || Refusal::NotFound(format!("{what} of {key}"));
+    ) -> CommandResult {
+        let missing = || Rejection::NotFound(format!("{what} of {key}"));
         let items = Arc::make_mut(&mut self.items);
         let item = Arc::make_mut(items.get_mut(&key).ok_or_else(missing)?);
         if !change(&key, item, self.revision + 1, output) {
@@ -227,7 +232,7 @@ fn replace(key: &Key, item: &mut Item, live: Option<Release>, output: &mut Outpu
 
 impl Service for Configs {
     type Command = Command;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = ();
     /// The configuration that has changed.
     type Event = Key;
@@ -243,11 +248,11 @@ impl Service for Configs {
         entry::read(content).unwrap_or_default()
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         json::encode(answers)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
@@ -257,7 +262,7 @@ impl Service for Configs {
         SESSIONS_SINCE
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> Answer {
+    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
         self.writes_once = at.version >= ONCE_SINCE;
         if at.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
             Arc::make_mut(&mut self.users).set_upgraded();
@@ -328,7 +333,7 @@ impl Service for Configs {
             Command::Users(change) => {
                 Arc::make_mut(&mut self.users)
                     .apply(change, at.date_ms() / 1_000)
-                    .map_err(|UnknownUser(name)| Refusal::NotFound(format!("user {name:?}")))?;
+                    .map_err(|UnknownUser(name)| Rejection::NotFound(format!("user {name:?}")))?;
                 self.revision += 1;
                 Ok(self.revision)
             }

@@ -7,7 +7,7 @@ mod key;
 mod release;
 mod snapshot;
 
-pub use command::{Answer, Command, Publish, Refusal};
+pub use command::{Command, CommandResult, Publish, Rejection};
 pub use configs::{Configs, Item, RELEASES_KEPT};
 pub use key::{Key, KeyError};
 pub use release::{About, Audience, Client, Gray, Release, md5_of};

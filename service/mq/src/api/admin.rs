@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use super::message::{BODY_BYTES_MAX, Outgoing};
 use super::{ChangeError, Delivered, Messages, offsets};
 use crate::state::{
-    Back, Broker, Command, DeliveryTime, Name, Place, Refusal, TopicConfig, checksum, dead_topic,
+    Back, Broker, Command, DeliveryTime, Name, Position, Rejection, TopicConfig, checksum,
+    dead_topic,
 };
 
 /// Messages of one answer.
@@ -49,7 +50,7 @@ struct Problem(StatusCode, String);
 impl From<ChangeError> for Problem {
     fn from(error: ChangeError) -> Self {
         let status = match &error {
-            ChangeError::Refused(Refusal::DiskFull) => StatusCode::INSUFFICIENT_STORAGE,
+            ChangeError::Refused(Rejection::DiskFull) => StatusCode::INSUFFICIENT_STORAGE,
             ChangeError::Refused(_) => StatusCode::CONFLICT,
             ChangeError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
             ChangeError::Read(_) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -206,7 +207,7 @@ async fn delete_topic(
         match log.change(Command::DeleteTopic((&*topic).into())).await {
             Ok(_) => gone = Ok(Json(json!({}))),
             // It may be in the others.
-            Err(ChangeError::Refused(Refusal::NoTopic(_))) => {}
+            Err(ChangeError::Refused(Rejection::NoTopic(_))) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -367,7 +368,7 @@ async fn send(
     ))
 }
 
-fn id(messages: &Messages, place: Place) -> String {
+fn id(messages: &Messages, place: Position) -> String {
     let host = messages.store_host();
     let offset = place.offset();
     OffsetId { host, offset }.to_string()
@@ -494,7 +495,7 @@ fn count_letters(messages: &Messages, group: &str) -> usize {
 /// The oldest dead letters of a group with their places.
 async fn letters(messages: &Messages, group: &str) -> Result<Vec<Delivered>, Problem> {
     let topic = dead_topic(group);
-    let records: Vec<(u32, u64, Place)> = {
+    let records: Vec<(u32, u64, Position)> = {
         let state = messages.state().lock();
         let queues = state
             .topic(&topic)
@@ -594,7 +595,7 @@ async fn find(messages: &Messages, wanted: &str) -> Result<Option<Value>, Proble
         let mut nodes = state.nodes().values();
         messages.all().len() == 1 || nodes.any(|at| at.broker == host)
     });
-    let offset_id = offset_id.map(|id| Place(id.offset as u64));
+    let offset_id = offset_id.map(|id| Position(id.offset as u64));
     let scan = messages.scan(move |state| {
         let mut found = Vec::new();
         for (name, topic) in state.topics().filter(|(name, _)| !name.starts_with('%')) {

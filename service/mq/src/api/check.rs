@@ -5,10 +5,10 @@ use diwan_rocketmq::{Command, OffsetId, key};
 use tokio::sync::mpsc;
 
 use super::{Messages, grpc};
-use crate::state::Place;
+use crate::state::Position;
 
 /// Asks whoever can know, for as long as the state wants it.
-pub(super) async fn run(messages: Messages, mut checks: mpsc::UnboundedReceiver<Place>) {
+pub(super) async fn run(messages: Messages, mut checks: mpsc::UnboundedReceiver<Position>) {
     while let Some(place) = checks.recv().await {
         if let Err(error) = ask(&messages, place).await {
             tracing::error!(%error, "a half message cannot be read");
@@ -16,7 +16,7 @@ pub(super) async fn run(messages: Messages, mut checks: mpsc::UnboundedReceiver<
     }
 }
 
-async fn ask(messages: &Messages, place: Place) -> std::io::Result<()> {
+async fn ask(messages: &Messages, place: Position) -> std::io::Result<()> {
     let half = messages.state().lock().half(place).cloned();
     let Some(half) = half else {
         return Ok(());

@@ -11,12 +11,12 @@ use diwan_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
 use tokio::time::sleep;
 
 use super::Messages;
-use crate::state::{Copied, DeliveryTime, Half, Location, Name, Place, StoredMessage, Target};
+use crate::state::{Copied, DeliveryTime, Half, Location, Name, Position, StoredMessage, Target};
 
 /// Entries that were read lately stay in memory, up to so many bytes.
 const CACHE_BYTES: usize = 16 << 20;
 /// An entry that the others have may be on its way to this node's disk.
-const WRITE_PATIENCE: u32 = 200;
+const WRITE_ATTEMPTS: u32 = 200;
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
 type Entry = (u64, Bytes);
@@ -58,7 +58,7 @@ pub(super) struct Delivered {
     pub(super) topic: Name,
     pub(super) queue: u32,
     pub(super) offset: u64,
-    pub(super) place: Place,
+    pub(super) place: Position,
     pub(super) stored_ms: u64,
     pub(super) reconsume_times: u32,
     pub(super) sys_flag: i32,
@@ -101,7 +101,7 @@ impl Messages {
         if let Some(entry) = inner.cache.lock().by_index.get(&index) {
             return Ok(Some(entry.clone()));
         }
-        for _ in 0..WRITE_PATIENCE {
+        for _ in 0..WRITE_ATTEMPTS {
             let entries = inner.log.entries.clone();
             // It may wait for the disk.
             let read = tokio::task::spawn_blocking(move || entries(index)).await;
@@ -117,7 +117,7 @@ impl Messages {
 
     /// Reads the entry that holds a message's bytes. Returns `None` if the message has been
     /// deleted, or if this node does not have the entry yet.
-    async fn entry_of(&self, place: Place) -> io::Result<Option<(Location, Entry)>> {
+    async fn entry_of(&self, place: Position) -> io::Result<Option<(Location, Entry)>> {
         let locate = || self.state().lock().locate(place);
         while let Some(location) = locate() {
             if let Some(entry) = self.entry(location.index).await? {
@@ -132,7 +132,7 @@ impl Messages {
     }
 
     /// Reads a message and its store time in milliseconds since 1970.
-    async fn stored(&self, place: Place) -> io::Result<Option<(u64, StoredMessage)>> {
+    async fn stored(&self, place: Position) -> io::Result<Option<(u64, StoredMessage)>> {
         let Some((Location { index, at }, (entry_ms, entry))) = self.entry_of(place).await? else {
             return Ok(None);
         };
@@ -143,12 +143,12 @@ impl Messages {
     }
 
     /// Returns the store time of a message in milliseconds since 1970.
-    pub(super) async fn stored_ms(&self, place: Place) -> io::Result<Option<u64>> {
+    pub(super) async fn stored_ms(&self, place: Position) -> io::Result<Option<u64>> {
         Ok(self.stored(place).await?.map(|(ms, _)| ms))
     }
 
     /// What a place is a copy of, if it is one.
-    pub(super) fn origin(&self, place: Place) -> Option<Copied> {
+    pub(super) fn origin(&self, place: Position) -> Option<Copied> {
         match place.target() {
             Target::Copy(number) => self.state().lock().copied(number).cloned(),
             Target::Entry { .. } => None,
@@ -161,7 +161,7 @@ impl Messages {
         topic: &Name,
         queue: u32,
         offset: u64,
-        place: Place,
+        place: Position,
     ) -> io::Result<Option<Delivered>> {
         let copied = self.origin(place);
         let first = copied.as_ref().map_or(place, |copied| copied.of);
@@ -223,7 +223,7 @@ impl Messages {
     }
 
     /// A message whose transaction is not decided.
-    pub(super) async fn half(&self, place: Place) -> Option<Half> {
+    pub(super) async fn half(&self, place: Position) -> Option<Half> {
         let look = || self.state().lock().half(place).cloned();
         if look().is_none() {
             // The leader's answer may be here before its entry.
@@ -240,7 +240,11 @@ impl Messages {
     }
 
     /// The message at a place, whatever queue it is in; with `is_waiting`, one that no queue has yet.
-    pub(super) async fn at(&self, place: Place, is_waiting: bool) -> io::Result<Option<Delivered>> {
+    pub(super) async fn at(
+        &self,
+        place: Position,
+        is_waiting: bool,
+    ) -> io::Result<Option<Delivered>> {
         let first = self.origin(place).map_or(place, |copied| copied.of);
         let Target::Entry { index, .. } = first.target() else {
             return Ok(None);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Messages;
-use crate::state::{Answer, Command, Name, Retention};
+use crate::state::{Command, CommandResult, Name, Retention};
 
 /// How often it is looked how much room there is.
 const EVERY: Duration = Duration::from_millis(500);
@@ -165,7 +165,7 @@ impl Messages {
             from,
         };
         let mut from = None;
-        while let Ok(Answer::Resume(topic, queue)) = host.submit(batch(from)).await {
+        while let Ok(CommandResult::Resume(topic, queue)) = host.submit(batch(from)).await {
             from = Some((topic, queue));
         }
     }

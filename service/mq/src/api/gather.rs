@@ -9,16 +9,16 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 use super::produce::Submit;
-use super::{ChangeError, Messages, PATIENCE, changed};
-use crate::state::{Answer, Broker, Command};
+use super::{ChangeError, Messages, SUBMIT_TIMEOUT, changed};
+use crate::state::{Broker, Command, CommandResult};
 
 struct Waiting {
     commands: Vec<Command>,
-    reply: oneshot::Sender<Result<Vec<Answer>, SubmitError>>,
+    reply: oneshot::Sender<Result<Vec<CommandResult>, SubmitError>>,
 }
 
 impl Submit for Rc<Gatherer> {
-    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<Answer>, ChangeError> {
+    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
         let (reply, answers) = oneshot::channel();
         let is_first = {
             let mut waiting = self.waiting.borrow_mut();
@@ -59,7 +59,11 @@ impl Gatherer {
             }
             let messages = self.messages.clone();
             spawn_local(async move {
-                let answers = messages.0.host.submit_all_once(commands, PATIENCE).await;
+                let answers = messages
+                    .0
+                    .host
+                    .submit_all_once(commands, SUBMIT_TIMEOUT)
+                    .await;
                 let mut answers = answers.map(Vec::into_iter);
                 for (count, reply) in replies {
                     let its = answers.as_mut().map(|answers| answers.by_ref().take(count));

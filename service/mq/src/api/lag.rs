@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::Messages;
 use super::deliver::Delivered;
-use crate::state::{Name, Place, StoredMessage};
+use crate::state::{Name, Position, StoredMessage};
 
 /// Queues whose oldest message is looked at for its time; that of others does not count.
 const LOOKS_MAX: usize = 2_000;
@@ -55,7 +55,7 @@ impl Messages {
     pub async fn lags(&self) -> BTreeMap<(Name, Name), Lag> {
         let mut all = BTreeMap::<(Name, Name), Lag>::new();
         // Whose time is wanted: whether nobody has had it, and where it stands.
-        let mut oldest = Vec::<((Name, Name), bool, Place)>::new();
+        let mut oldest = Vec::<((Name, Name), bool, Position)>::new();
         let state = self.frozen();
         for (name, group) in state.groups() {
             for (topic, number, progress) in group.all() {

@@ -8,6 +8,7 @@ mod clients;
 mod compactor;
 mod delay;
 mod deliver;
+mod disk_retention;
 mod filter;
 mod gather;
 mod grpc;
@@ -19,7 +20,6 @@ mod offsets;
 mod peers;
 mod produce;
 mod remoting;
-mod room;
 mod route;
 mod scan;
 mod signed_date;
@@ -43,7 +43,9 @@ use diwan_service_host::{Host, OnChange, Options, SubmitError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
-use crate::state::{Addresses, Answer, Broker, Checks, Command, Event, Name, Refusal, checksum};
+use crate::state::{
+    Addresses, Broker, Checks, Command, CommandResult, Event, Name, Rejection, checksum,
+};
 use clients::Clients;
 use deliver::{Cache, Delivered};
 use waiters::Waiters;
@@ -52,7 +54,7 @@ pub use access::Users;
 pub use lag::Lag;
 
 /// How long a change waits for a leader. Clients give up after 3 s.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const SUBMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const PAUSE: Duration = Duration::from_millis(20);
 /// How often old messages go.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
@@ -139,7 +141,7 @@ pub struct Settings {
 pub enum ChangeError {
     /// It does not fit what is there.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// The log did not take it, or nobody knows.
     #[error("{0}")]
     Log(#[from] SubmitError),
@@ -165,15 +167,17 @@ pub(crate) fn fuzz_handles(text: &str) {
 }
 
 /// What came of commands: the first that was refused speaks for all.
-fn changed(answers: Result<Vec<Answer>, SubmitError>) -> Result<Vec<Answer>, ChangeError> {
+fn changed(
+    answers: Result<Vec<CommandResult>, SubmitError>,
+) -> Result<Vec<CommandResult>, ChangeError> {
     let answers = answers.map_err(|error| match error {
         SubmitError::NotDone(why) if why.contains(&*ProposalError::DiskFull.to_string()) => {
-            Refusal::DiskFull.into()
+            Rejection::DiskFull.into()
         }
         error => ChangeError::Log(error),
     })?;
     let answers = answers.into_iter().map(|answer| match answer {
-        Answer::Refused(refusal) => Err(refusal.into()),
+        CommandResult::Refused(refusal) => Err(refusal.into()),
         answer => Ok(answer),
     });
     answers.collect()
@@ -346,7 +350,7 @@ impl Messages {
     /// Takes a message back that waits for its time. Its producer's id.
     async fn recall(&self, topic: &Name, handle: &str) -> Result<String, ChangeError> {
         let read = delay::read_recall_handle(handle).filter(|(its, ..)| **its == **topic);
-        let (_, due_ms, id) = read.ok_or(Refusal::NotWaiting)?;
+        let (_, due_ms, id) = read.ok_or(Rejection::NotWaiting)?;
         let recall = Command::Recall {
             topic: topic.clone(),
             due_ms,
@@ -370,20 +374,20 @@ impl Messages {
     /// Makes a change on whichever node leads. What was not done is tried again for as long as clients wait.
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn change(&self, command: Command) -> Result<Answer, ChangeError> {
+    pub async fn change(&self, command: Command) -> Result<CommandResult, ChangeError> {
         let answers = self.change_all(vec![command]).await?;
         let unknown = || SubmitError::Unknown("there is no answer".into());
         Ok(answers.into_iter().next().ok_or_else(unknown)?)
     }
 
     /// The same for changes that stand side by side in the log.
-    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<Answer>, ChangeError> {
-        changed(self.0.host.submit_all_once(commands, PATIENCE).await)
+    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
+        changed(self.0.host.submit_all_once(commands, SUBMIT_TIMEOUT).await)
     }
 
     /// Waits until this node has what is committed now. Whether it has.
     pub async fn read(&self) -> bool {
-        self.0.host.read(PATIENCE).await
+        self.0.host.read(SUBMIT_TIMEOUT).await
     }
 
     /// A topic, which is made if it may be.
@@ -403,7 +407,7 @@ impl Messages {
         }
         let is_groups = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
         if !self.0.settings.creates_topics && !is_groups {
-            return Err(Refusal::NoTopic(name.clone()).into());
+            return Err(Rejection::NoTopic(name.clone()).into());
         }
         let queues = if is_groups {
             1

@@ -1,7 +1,7 @@
 //! Offsets by time, and groups that go on elsewhere.
 
 use super::{ChangeError, Messages};
-use crate::state::{Command, Name, Place, Refusal};
+use crate::state::{Command, Name, Position, Rejection};
 
 /// The first offset whose message came into its queue at a time or later; the end if there is none.
 pub(super) async fn by_time(
@@ -10,7 +10,7 @@ pub(super) async fn by_time(
     number: u32,
     from_ms: i64,
 ) -> std::io::Result<u64> {
-    let look = |offset: Option<u64>| -> (u64, u64, Option<Place>) {
+    let look = |offset: Option<u64>| -> (u64, u64, Option<Position>) {
         let state = messages.state().lock();
         let queue = state.topic(topic).and_then(|topic| topic.queue(number));
         let place = queue.and_then(|queue| Some(queue.get(offset?)?.place));
@@ -54,13 +54,13 @@ pub(super) async fn reset(
     let queues = {
         let state = messages.state().lock();
         if state.group(group).is_none() {
-            return Err(Refusal::NoGroup(group.clone()).into());
+            return Err(Rejection::NoGroup(group.clone()).into());
         }
         state
             .topic(topic)
             .map(|topic| topic.queues().count() as u32)
     };
-    let queues = queues.ok_or_else(|| Refusal::NoTopic(topic.clone()))?;
+    let queues = queues.ok_or_else(|| Rejection::NoTopic(topic.clone()))?;
     let mut offsets = Vec::new();
     for queue in (0..queues).filter(|queue| only.is_none_or(|only| only == *queue)) {
         let offset = match given.filter(|_| only.is_some()) {

@@ -13,7 +13,7 @@ use crate::state::Addresses;
 
 /// How often each node is looked for, and how long it may take to answer.
 const EVERY: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_millis(300);
+const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Addresses where nobody answers.
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl Messages {
             }
             let others = self.others();
             for (_, at) in &others {
-                let connected = timeout(PATIENCE, TcpStream::connect(&at.broker)).await;
+                let connected = timeout(PEER_TIMEOUT, TcpStream::connect(&at.broker)).await;
                 let answers = matches!(connected, Ok(Ok(_)));
                 let silent = self.0.silent.0.lock();
                 let mut silent = silent.unwrap_or_else(PoisonError::into_inner);

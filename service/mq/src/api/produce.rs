@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::message::Outgoing;
 use super::{ChangeError, Messages, changed, route};
 use crate::state::{
-    Answer, Broker, Command, Content, DeliveryTime, NewMessage, Put, Refusal, Stored, checksum,
-    key_checksum,
+    Broker, Command, CommandResult, Content, DeliveryTime, NewMessage, Put, Rejection, Stored,
+    checksum, key_checksum,
 };
 
 /// What a producer is told of a message that was taken.
@@ -31,11 +31,11 @@ impl SendResult {
 /// How changes come into the log.
 pub(super) trait Submit {
     /// Makes changes that stand side by side there.
-    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<Answer>, ChangeError>;
+    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError>;
 }
 
 impl Submit for Messages {
-    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<Answer>, ChangeError> {
+    async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
         self.change_all(commands).await
     }
 }
@@ -73,12 +73,12 @@ impl Messages {
             messages.iter().map(|message| message.body.len()).sum(),
         );
         let sent = match self.is_full() {
-            true => Err(Refusal::DiskFull.into()),
+            true => Err(Rejection::DiskFull.into()),
             false => self.store(messages, log).await,
         };
         match &sent {
             Ok(_) => self.count_in(bytes),
-            Err(ChangeError::Refused(Refusal::DiskFull)) => {
+            Err(ChangeError::Refused(Rejection::DiskFull)) => {
                 let refused = &self.0.refused_for_room;
                 refused.fetch_add(count as u64, Relaxed);
             }
@@ -101,7 +101,7 @@ impl Messages {
             let topic = state.topic(&name);
             topic.map(|topic| (topic.config.write_queues, topic.config.is_async()))
         };
-        let (queues, is_async) = topic.ok_or(Refusal::NoTopic(name))?;
+        let (queues, is_async) = topic.ok_or(Rejection::NoTopic(name))?;
         let is_plain = |message: &Outgoing| !message.is_half && message.due == DeliveryTime::Now;
         let is_early = is_async && messages.iter().all(is_plain);
         let (mut sent, mut entry, mut bytes) = (Vec::with_capacity(messages.len()), Vec::new(), 0);
@@ -149,7 +149,7 @@ impl Messages {
             },
         };
         let answers = answers.into_iter().map(|answer| match answer {
-            Answer::Stored(stored) => Ok(SendResult {
+            CommandResult::Stored(stored) => Ok(SendResult {
                 queue: stored.queue,
                 stored: Some(stored),
             }),
@@ -162,7 +162,11 @@ impl Messages {
     }
 
     /// Counts messages that were answered before they were durable, and did not become so.
-    async fn follow(self, count: usize, rest: oneshot::Receiver<Result<Vec<Answer>, SubmitError>>) {
+    async fn follow(
+        self,
+        count: usize,
+        rest: oneshot::Receiver<Result<Vec<CommandResult>, SubmitError>>,
+    ) {
         let why = match rest.await {
             Ok(answers) => changed(answers).err().map(|why| why.to_string()),
             // The node stops.

@@ -12,7 +12,7 @@ use crate::state::{TopicConfig, WRITABLE};
 pub(super) const AUTO_QUEUES: u32 = 8;
 /// While nobody leads, clients are told of the topics that this node knows: their own patience of 3 s is for several questions, and those of version
 /// 4 do not start if it ends.
-const PATIENCE: Duration = Duration::from_millis(500);
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The topic whose route producers ask for when theirs is not there.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 const AUTO_TOPIC: &str = "TBW102";
@@ -72,7 +72,7 @@ impl Messages {
         let mut config = self.topic_config(name);
         if config.is_none() {
             // It may have been made on another node a moment ago.
-            let _ = timeout(PATIENCE, self.read()).await;
+            let _ = timeout(ROUTE_TIMEOUT, self.read()).await;
             config = self.topic_config(name);
         }
         let config = config?;

@@ -8,7 +8,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::deliver::Delivered;
 use super::filter::Filter;
 use super::{ChangeError, Messages, PAUSE};
-use crate::state::{Answer, Command, Delivery, Name, Pop, READABLE, Receipt, Refusal, retry_topic};
+use crate::state::{
+    Command, CommandResult, Delivery, Name, Pop, READABLE, Receipt, Rejection, retry_topic,
+};
 
 /// Nobody waits longer.
 pub(super) const WAIT_MS_MAX: u64 = 60_000;
@@ -72,7 +74,7 @@ impl Messages {
                     {
                         undelivered.0.take();
                     }
-                    let Answer::Popped(found) = answer? else {
+                    let CommandResult::Popped(found) = answer? else {
                         return Err(ChangeError::Read("an unexpected answer".to_owned()));
                     };
                     let found = self.read_taken(pop, filter, found).await?;
@@ -104,9 +106,9 @@ impl Messages {
         let now_ms = state.timeout_ms(self.now_ms());
         let topic = state
             .topic(&pop.topic)
-            .ok_or_else(|| Refusal::NoTopic(pop.topic.clone()))?;
+            .ok_or_else(|| Rejection::NoTopic(pop.topic.clone()))?;
         if topic.config.perm & READABLE == 0 {
-            return Err(Refusal::NotReadable(pop.topic.clone()).into());
+            return Err(Rejection::NotReadable(pop.topic.clone()).into());
         }
         let Some(group) = state.group(&pop.group) else {
             return Ok(Ok(()));

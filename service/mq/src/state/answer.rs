@@ -1,17 +1,17 @@
 //! Answers as they leave the log: where a message has come in a form of its own, for there are many of these, all else as JSON.
 
-use super::command::{Answer, Stored};
-use super::place::Place;
+use super::command::{CommandResult, Stored};
+use super::position::Position;
 
 const JSON: u8 = 0;
 const STORED: u8 = 1;
 const REPEATED: u8 = 2;
 const STORED_BYTES: usize = 20;
 
-pub(super) fn encode(answers: &[Answer]) -> Vec<u8> {
+pub(super) fn encode(answers: &[CommandResult]) -> Vec<u8> {
     let mut out = Vec::with_capacity(answers.len() * (1 + STORED_BYTES));
     for answer in answers {
-        if let Answer::Stored(stored) = answer {
+        if let CommandResult::Stored(stored) = answer {
             out.push(if stored.is_repeated { REPEATED } else { STORED });
             out.extend(stored.queue.to_le_bytes());
             out.extend(stored.offset.to_le_bytes());
@@ -28,7 +28,7 @@ pub(super) fn encode(answers: &[Answer]) -> Vec<u8> {
     out
 }
 
-pub(super) fn decode(mut content: &[u8]) -> Vec<Answer> {
+pub(super) fn decode(mut content: &[u8]) -> Vec<CommandResult> {
     let mut answers = Vec::new();
     while let Some((kind, rest)) = content.split_first() {
         let answer = match *kind {
@@ -44,22 +44,22 @@ pub(super) fn decode(mut content: &[u8]) -> Vec<Answer> {
     answers
 }
 
-fn read_json(rest: &[u8]) -> Option<(Answer, usize)> {
+fn read_json(rest: &[u8]) -> Option<(CommandResult, usize)> {
     let (bytes, rest) = rest.split_first_chunk::<4>()?;
     let bytes = u32::from_le_bytes(*bytes) as usize;
     let answer = serde_json::from_slice(rest.get(..bytes)?).ok()?;
     Some((answer, 4 + bytes))
 }
 
-fn read_stored(rest: &[u8], is_repeated: bool) -> Option<(Answer, usize)> {
+fn read_stored(rest: &[u8], is_repeated: bool) -> Option<(CommandResult, usize)> {
     let (queue, rest) = rest.split_first_chunk::<4>()?;
     let (offset, rest) = rest.split_first_chunk::<8>()?;
     let (place, _) = rest.split_first_chunk::<8>()?;
     let stored = Stored {
         queue: u32::from_le_bytes(*queue),
         offset: u64::from_le_bytes(*offset),
-        place: Place(u64::from_le_bytes(*place)),
+        place: Position(u64::from_le_bytes(*place)),
         is_repeated,
     };
-    Some((Answer::Stored(stored), STORED_BYTES))
+    Some((CommandResult::Stored(stored), STORED_BYTES))
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::group::entries;
-use super::place::Name;
+use super::position::Name;
 
 /// Arrivals within so long share a mark, which has the time of the last one.
 const STEP_MS: u64 = 1_000;

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::arrivals::LateArrivals;
 use super::clock::TimerCorrection;
-use super::command::{Addresses, Answer, Command, Event, Refusal, is_default};
+use super::command::{Addresses, Command, CommandResult, Event, Rejection, is_default};
 use super::compaction::{Compaction, Locations};
 use super::configure::too_many_groups;
 use super::group::{Group, GroupConfig};
-use super::place::{Name, Place, key_checksum};
+use super::position::{Name, Position, key_checksum};
 use super::queue::Queue;
 use super::recent::{Recent, Withdrawn};
 use super::retention::{Batch, Retention};
@@ -134,12 +134,12 @@ pub struct Totals {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Waiting {
     /// Until their time has come, by that and their place.
-    pub(super) timed: SharedMap<(u64, Place), Waiter>,
+    pub(super) timed: SharedMap<(u64, Position), Waiter>,
     /// Until their transaction is decided.
-    pub(super) halves: SharedMap<Place, Half>,
+    pub(super) halves: SharedMap<Position, Half>,
     /// When their producers are to be asked.
     #[serde(with = "shared_map::keys")]
-    pub(super) checks: SharedMap<(u64, Place), ()>,
+    pub(super) checks: SharedMap<(u64, Position), ()>,
 }
 
 /// What is known of a message that no queue has yet.
@@ -180,7 +180,7 @@ pub struct Half {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copied {
     /// The first one.
-    pub of: Place,
+    pub of: Position,
     /// Whose it is.
     pub group: Name,
     /// How often the group had it before.
@@ -297,7 +297,7 @@ impl Broker {
     /// What a group has had again, or given up, of a message.
     pub fn copies_of<'a>(
         &'a self,
-        place: Place,
+        place: Position,
         group: &'a Name,
     ) -> impl Iterator<Item = &'a Copied> + Clone {
         let copies = self.copies.values();
@@ -305,7 +305,7 @@ impl Broker {
     }
 
     /// Messages whose transaction is not decided.
-    pub fn halves(&self) -> impl Iterator<Item = (Place, &Half)> {
+    pub fn halves(&self) -> impl Iterator<Item = (Position, &Half)> {
         self.waiting
             .halves
             .iter()
@@ -313,21 +313,21 @@ impl Broker {
     }
 
     /// A message whose transaction is not decided.
-    pub fn half(&self, place: Place) -> Option<&Half> {
+    pub fn half(&self, place: Position) -> Option<&Half> {
         self.waiting.halves.get(&place)
     }
 
     /// Messages whose time has not come, the next one first.
-    pub fn timed(&self) -> impl Iterator<Item = (u64, Place, &Waiter)> {
+    pub fn timed(&self) -> impl Iterator<Item = (u64, Position, &Waiter)> {
         let timed = self.waiting.timed.iter();
         timed.map(|((due_ms, place), waiter)| (*due_ms, *place, waiter))
     }
 
     /// Places of messages that may have a key, the newest first.
-    pub fn by_key(&self, topic: &str, key: &str) -> Vec<Place> {
+    pub fn by_key(&self, topic: &str, key: &str) -> Vec<Position> {
         let sum = key_checksum(topic, key);
         let keyed = self.keys.iter(0).filter(|(_, record)| record.tag == sum);
-        let mut places: Vec<Place> = keyed.map(|(_, record)| record.place).collect();
+        let mut places: Vec<Position> = keyed.map(|(_, record)| record.place).collect();
         places.reverse();
         places
     }
@@ -362,7 +362,7 @@ impl Broker {
 
 impl Service for Broker {
     type Command = Command;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = Infallible;
     type Event = Event;
 
@@ -385,15 +385,20 @@ impl Service for Broker {
         entry::decode(entry)
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         answer::encode(answers).into()
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         answer::decode(content)
     }
 
-    fn apply(&mut self, context: Context, command: Command, output: &mut Output<Self>) -> Answer {
+    fn apply(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         let reported_ms = match command {
             Command::Clock { epoch, wall_ms } if epoch == context.epoch => Some(wall_ms),
             _ => None,
@@ -412,8 +417,8 @@ impl Service for Broker {
             Command::Put(put) => {
                 let put = Arc::unwrap_or_clone(put);
                 match self.put(context.index, now_ms, put, output) {
-                    Ok(stored) => Answer::Stored(stored),
-                    Err(refusal) => Answer::Refused(refusal),
+                    Ok(stored) => CommandResult::Stored(stored),
+                    Err(refusal) => CommandResult::Refused(refusal),
                 }
             }
             Command::Topic(config) => self.set_topic(config, true),
@@ -422,8 +427,8 @@ impl Service for Broker {
             Command::Group(config) => self.set_group(config, true),
             Command::NewGroup(name) => self.set_group(GroupConfig::new(&name), false),
             Command::DeleteGroup(name) => match self.groups.remove(&name) {
-                Some(_) => Answer::Done,
-                None => Answer::Refused(Refusal::NoGroup(name)),
+                Some(_) => CommandResult::Done,
+                None => CommandResult::Refused(Rejection::NoGroup(name)),
             },
             Command::Consumed { group, offsets } => self.consumed(&group, offsets),
             Command::Reset { group, offsets } => {
@@ -435,7 +440,7 @@ impl Service for Broker {
                     progress.of(&topic, queue).reset(offset);
                 }
                 output.event(Event::Reset(group));
-                Answer::Done
+                CommandResult::Done
             }
             Command::ResetKnown {
                 group,
@@ -447,7 +452,7 @@ impl Service for Broker {
                 {
                     group.of(&topic, queue).reset = None;
                 }
-                Answer::Done
+                CommandResult::Done
             }
             Command::Lock {
                 group,
@@ -462,7 +467,7 @@ impl Service for Broker {
                 queues.retain(|(topic, queue)| {
                     group.of(topic, *queue).lock(&client, now.timeout_ms, ms)
                 });
-                Answer::Locked(queues)
+                CommandResult::Locked(queues)
             }
             Command::Back(back) => self.back(back, now_ms, output),
             Command::End { place, commit } => self.end(place, commit, now_ms, output),
@@ -478,28 +483,28 @@ impl Service for Broker {
                 if let Some(group) = self.groups.get_mut(&group) {
                     Arc::make_mut(group).unclaim();
                 }
-                Answer::Done
+                CommandResult::Done
             }
             Command::Room { node, is_short } => {
                 match is_short {
                     true => self.head.short_of_room.insert(node),
                     false => self.head.short_of_room.remove(&node),
                 };
-                Answer::Done
+                CommandResult::Done
             }
             Command::Hide { receipt, ms } => {
                 self.head.receipts += 1;
                 let next = self.head.receipts;
                 let until = now.after(ms);
                 let Some(group) = self.groups.get_mut(&receipt.group) else {
-                    return Answer::Refused(Refusal::NoGroup(receipt.group));
+                    return CommandResult::Refused(Rejection::NoGroup(receipt.group));
                 };
                 match Arc::make_mut(group).hide(&receipt, until, next) {
                     Ok(()) => {
                         output.event(Event::Arrived(receipt.topic, receipt.queue));
-                        Answer::Receipt(receipt.until_ms.map_or(next, |_| until.wall_ms))
+                        CommandResult::Receipt(receipt.until_ms.map_or(next, |_| until.wall_ms))
                     }
-                    Err(refusal) => Answer::Refused(refusal),
+                    Err(refusal) => CommandResult::Refused(refusal),
                 }
             }
             Command::Bury(receipt) => self.give_up(receipt, now_ms, output),
@@ -507,7 +512,7 @@ impl Service for Broker {
                 if let Some(group) = self.groups.get_mut(&group) {
                     Arc::make_mut(group).renew(client, now.timeout_ms, ms);
                 }
-                Answer::Done
+                CommandResult::Done
             }
             Command::Recall { topic, due_ms, id } => {
                 let timed = &mut self.waiting.timed;
@@ -515,7 +520,7 @@ impl Service for Broker {
                 let from = due_ms.saturating_sub(RECALL_MS);
                 let to = due_ms.saturating_add(RECALL_MS);
                 let found = timed
-                    .iter_from((from, Place(0)))
+                    .iter_from((from, Position(0)))
                     .take_while(|((due_ms, _), _)| *due_ms < to)
                     .find(|(_, waiter)| waiter.topic == topic && waiter.id == id)
                     .map(|(key, _)| *key);
@@ -523,14 +528,14 @@ impl Service for Broker {
                     Some(key) => {
                         timed.remove(&key);
                         self.withdraw(key.1, now_ms);
-                        Answer::Done
+                        CommandResult::Done
                     }
-                    None => Answer::Refused(Refusal::NotWaiting),
+                    None => CommandResult::Refused(Rejection::NotWaiting),
                 }
             }
             Command::Node { name, at } => {
                 self.head.nodes.insert(name, at);
-                Answer::Done
+                CommandResult::Done
             }
             Command::Drop {
                 topic,
@@ -538,7 +543,7 @@ impl Service for Broker {
                 before,
             } => {
                 self.trim(&topic, queue, before);
-                Answer::Done
+                CommandResult::Done
             }
             Command::Expire {
                 keep_ms,
@@ -563,13 +568,13 @@ impl Service for Broker {
             Command::Restored => self.restored(output),
             Command::Checks(checks) => {
                 self.head.checks = checks;
-                Answer::Done
+                CommandResult::Done
             }
             // Who hears what the time is finds out what is due.
             Command::Tick | Command::Clock { .. } => {
                 self.correct_timers();
                 self.tick(now, output);
-                Answer::Done
+                CommandResult::Done
             }
         }
     }

@@ -11,7 +11,7 @@ use diwan_service_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::place::{Place, Target};
+use super::position::{Position, Target};
 use super::store_times::StoreTimes;
 
 /// A smaller step back only delays what is due.
@@ -39,7 +39,7 @@ impl Moment {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct TimerCorrection {
     /// The next timer to examine. Timers only move to earlier keys, so none is examined twice.
-    next: (u64, Place),
+    next: (u64, Position),
     step_ms: u64,
     /// The clock at the time of the step.
     clock: StoreTimes,
@@ -50,7 +50,7 @@ pub(super) struct TimerCorrection {
 
 impl TimerCorrection {
     /// Returns by how much the timer of the message at `place` is too late.
-    fn error_ms(&self, place: Place) -> u64 {
+    fn error_ms(&self, place: Position) -> u64 {
         match place.target() {
             Target::Entry { index, .. } if self.suspects.contains(&index) => {
                 self.clock.timer_error_ms(index).min(self.step_ms)
@@ -114,7 +114,7 @@ impl Broker {
         }
         self.head.late.set_back(now_ms);
         self.head.timer_corrections.push_back(TimerCorrection {
-            next: (0, Place(0)),
+            next: (0, Position(0)),
             step_ms,
             clock: self.head.clock.clone(),
             suspects: first_suspect..index,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::broker::Checks;
 use super::entry::Move;
 use super::group::GroupConfig;
-use super::place::{Name, Place};
+use super::position::{Name, Position};
 use super::retention::Retention;
 use super::topic::TopicConfig;
 
@@ -71,7 +71,7 @@ pub enum Command {
     /// What becomes of a half message.
     End {
         /// The message.
-        place: Place,
+        place: Position,
         /// Whether consumers are to have it.
         commit: bool,
     },
@@ -154,7 +154,7 @@ pub enum Command {
         keeps_unread: bool,
     },
     /// Deletes expired messages with a bounded amount of work. It replaces `Expire` from log
-    /// version 4 on. The response is [`Answer::Resume`] until all queues have been visited.
+    /// version 4 on. The response is [`CommandResult::Resume`] until all queues have been visited.
     ExpireBatch {
         /// The retention rule.
         rule: Retention,
@@ -279,7 +279,7 @@ pub struct Back {
     /// The group.
     pub group: Name,
     /// The message, which may be a copy.
-    pub place: Place,
+    pub place: Position,
     /// The checksum of its tag.
     pub tag: u32,
     /// That of its producer's id for it.
@@ -348,11 +348,11 @@ pub struct Addresses {
 
 /// What came of a command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CommandResult {
     /// It is done.
     Done,
     /// It was not done.
-    Refused(Refusal),
+    Refused(Rejection),
     /// A message has come, now or before.
     Stored(Stored),
     /// Those of the queues that the member has.
@@ -360,7 +360,7 @@ pub enum Answer {
     /// Messages that a member has now.
     Popped(Vec<Delivery>),
     /// How it went with each.
-    Each(Vec<Result<(), Refusal>>),
+    Each(Vec<Result<(), Rejection>>),
     /// The number of the new receipt, or until when the message is hidden if the old one said that.
     Receipt(u64),
     /// The member has the queue, and goes on with this offset at least.
@@ -377,7 +377,7 @@ pub struct Stored {
     /// Its offset there; 0 for one that is not there yet.
     pub offset: u64,
     /// Where it stands.
-    pub place: Place,
+    pub place: Position,
     /// It was there before.
     pub is_repeated: bool,
 }
@@ -390,7 +390,7 @@ pub struct Delivery {
     /// Its offset there.
     pub offset: u64,
     /// Where it stands.
-    pub place: Place,
+    pub place: Position,
     /// The how manieth time it is given to somebody.
     pub attempt: u32,
     /// See [`Receipt::number`].
@@ -405,7 +405,7 @@ pub struct Delivery {
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// There is no such topic.
     #[error("there is no topic {0}")]
     NoTopic(Name),
@@ -459,7 +459,7 @@ pub enum Event {
     /// A group's offsets were reset.
     Reset(Name),
     /// Producers that are there are to be asked what became of the transaction of a half message.
-    Check(Place),
+    Check(Position),
 }
 
 /// Attributes and the like, by name.

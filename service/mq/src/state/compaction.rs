@@ -1,6 +1,6 @@
 //! Copies retained messages forward, so that the start of the log can be deleted.
 //!
-//! A message keeps its [`Place`] for life, because clients store it. Only its *location*, the part
+//! A message keeps its [`Position`] for life, because clients store it. Only its *location*, the part
 //! of an entry that holds its bytes, changes. One round of compaction has three steps:
 //!
 //! 1. A node whose log holds too much garbage requests a new start with [`Command::Compact`].
@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::command::{Answer, Command, Refusal};
+use super::command::{Command, CommandResult, Rejection};
 use super::entry::Move;
-use super::place::{Place, Target};
+use super::position::{Position, Target};
 use super::shared_map::SharedMap;
 
 /// The number of locations that are checked for removal when one is added.
@@ -37,7 +37,7 @@ pub struct Compaction {
     /// The number of messages that have been copied forward.
     pub moved: u64,
     /// The place at which the removal of obsolete locations resumes.
-    sweep_from: Place,
+    sweep_from: Position,
 }
 
 /// The current location of a message's bytes.
@@ -53,7 +53,7 @@ pub struct Location {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retained {
     /// The place at which the message was first stored.
-    pub origin: Place,
+    pub origin: Position,
     /// The current location of its bytes.
     pub location: Location,
     /// Its size in the log, or 0 if it was stored before log version 4 and has not been copied.
@@ -61,7 +61,7 @@ pub struct Retained {
 }
 
 /// The newest copy and the size of each message that has been copied forward, by original place.
-pub(super) type Locations = SharedMap<Place, (Place, u32)>;
+pub(super) type Locations = SharedMap<Position, (Position, u32)>;
 
 impl Broker {
     /// The progress of compaction.
@@ -71,7 +71,7 @@ impl Broker {
 
     /// Returns the place at which a message was first stored. It differs from `place` for retries
     /// and dead letters.
-    pub fn origin_of(&self, place: Place) -> Option<Place> {
+    pub fn origin_of(&self, place: Position) -> Option<Position> {
         match place.target() {
             Target::Entry { .. } => Some(place),
             Target::Copy(number) => self.copies.get(&number).map(|copy| copy.of),
@@ -79,11 +79,11 @@ impl Broker {
     }
 
     /// Returns the location of a message's bytes, or `None` if they may have been deleted.
-    pub fn locate(&self, place: Place) -> Option<Location> {
+    pub fn locate(&self, place: Position) -> Option<Location> {
         Some(self.retained(place, 0)?.location)
     }
 
-    fn retained(&self, place: Place, bytes: u32) -> Option<Retained> {
+    fn retained(&self, place: Position, bytes: u32) -> Option<Retained> {
         let origin = self.origin_of(place)?;
         let moved = self.locations.get(&origin).copied();
         let (current, bytes) = moved.unwrap_or((origin, bytes));
@@ -111,7 +111,7 @@ impl Broker {
             .map(|(place, half)| (place, half.waiter.bytes));
         // Retries and dead letters share the bytes of their original, which may also be retained.
         let shared = self.copies.values().map(|copy| (copy.of, false));
-        let mut is_visited: BTreeMap<Place, bool> = shared.collect();
+        let mut is_visited: BTreeMap<Position, bool> = shared.collect();
         for (place, bytes) in queued.chain(timed).chain(halves) {
             let Some(message) = self.retained(place, bytes) else {
                 continue;
@@ -158,23 +158,23 @@ impl Broker {
         (before > released).then_some(Command::Release { before, last_copy })
     }
 
-    pub(super) fn request_compaction(&mut self, before: u64) -> Answer {
+    pub(super) fn request_compaction(&mut self, before: u64) -> CommandResult {
         let requested = &mut self.head.compaction.requested;
         *requested = before.min(self.head.index).max(*requested);
-        Answer::Done
+        CommandResult::Done
     }
 
-    pub(super) fn relocate(&mut self, moved: &Move) -> Answer {
+    pub(super) fn relocate(&mut self, moved: &Move) -> CommandResult {
         if let Some((at, bytes)) = moved.stored_at() {
-            let copy = Place::entry(self.head.index, at);
+            let copy = Position::entry(self.head.index, at);
             self.locations.insert(moved.origin, (copy, bytes));
             self.head.compaction.moved += 1;
             self.sweep_locations(SWEEP_PER_MOVE);
         }
-        Answer::Done
+        CommandResult::Done
     }
 
-    pub(super) fn release(&mut self, before: u64, last_copy: u64) -> Answer {
+    pub(super) fn release(&mut self, before: u64, last_copy: u64) -> CommandResult {
         // A send-back is the only command that can refer to a message that the leader's scan did
         // not see: the message may have expired while the command was in flight.
         let newer = self.copies.iter_from(last_copy.saturating_add(1));
@@ -183,21 +183,21 @@ impl Broker {
         drop(locations);
         let compaction = &mut self.head.compaction;
         if is_needed || before > compaction.requested {
-            return Answer::Refused(Refusal::StillNeeded);
+            return CommandResult::Refused(Rejection::StillNeeded);
         }
         compaction.released = compaction.released.max(before);
-        Answer::Done
+        CommandResult::Done
     }
 
     /// Checks up to `count` locations, and removes the ones before the released start.
     pub(super) fn sweep_locations(&mut self, count: usize) {
         let compaction = &mut self.head.compaction;
-        let released = Place::entry(compaction.released, 0);
+        let released = Position::entry(compaction.released, 0);
         let mut entries = self.locations.iter_from(compaction.sweep_from);
         let checked = entries.by_ref().take(count);
         let obsolete = checked.filter(|(_, (copy, _))| *copy < released);
-        let obsolete: Vec<Place> = obsolete.map(|(origin, _)| *origin).collect();
-        compaction.sweep_from = entries.next().map_or(Place(0), |(origin, _)| *origin);
+        let obsolete: Vec<Position> = obsolete.map(|(origin, _)| *origin).collect();
+        compaction.sweep_from = entries.next().map_or(Position(0), |(origin, _)| *origin);
         drop(entries);
         for origin in obsolete {
             self.locations.remove(&origin);

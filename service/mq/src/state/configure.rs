@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::broker::Broker;
-use super::command::{Answer, Refusal};
+use super::command::{CommandResult, Rejection};
 use super::group::{Group, GroupConfig};
-use super::place::{Name, retry_topic};
+use super::position::{Name, retry_topic};
 use super::topic::{QUEUES_MAX, Topic, TopicConfig, WRITABLE};
 
 /// More topics, or groups, are refused.
@@ -24,9 +24,9 @@ impl Broker {
         }
     }
 
-    pub(super) fn set_topic(&mut self, config: TopicConfig, replace: bool) -> Answer {
+    pub(super) fn set_topic(&mut self, config: TopicConfig, replace: bool) -> CommandResult {
         if config.read_queues.max(config.write_queues) > QUEUES_MAX {
-            return Answer::Refused(Refusal::TooMany("queues".into()));
+            return CommandResult::Refused(Rejection::TooMany("queues".into()));
         }
         let is_full = self.topics.len() >= NAMES_MAX;
         match self.topics.get_mut(&config.name) {
@@ -42,14 +42,14 @@ impl Broker {
             }
             Some(_) => {}
             None if is_full => {
-                return Answer::Refused(Refusal::TooMany("topics".into()));
+                return CommandResult::Refused(Rejection::TooMany("topics".into()));
             }
             None => {
                 let name = config.name.clone();
                 self.topics.insert(name, Arc::new(Topic::new(config)));
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     /// Gives each group that consumes a topic an offset in the queues from `first_added` on. A
@@ -73,21 +73,21 @@ impl Broker {
         groups.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn set_group(&mut self, config: GroupConfig, replace: bool) -> Answer {
+    pub(super) fn set_group(&mut self, config: GroupConfig, replace: bool) -> CommandResult {
         self.make_group_topic(&retry_topic(&config.name), false);
         let is_full = self.groups.len() >= NAMES_MAX;
         match self.groups.get_mut(&config.name) {
             Some(group) if replace => Arc::make_mut(group).config = config,
             Some(_) => {}
             None if is_full => {
-                return Answer::Refused(Refusal::TooMany("groups".into()));
+                return CommandResult::Refused(Rejection::TooMany("groups".into()));
             }
             None => {
                 let name = config.name.clone();
                 self.groups.insert(name, Arc::new(Group::new(config)));
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     /// A group, which is made if there is none: its members may be there before anybody has made it. None if there are too many.
@@ -98,9 +98,9 @@ impl Broker {
         self.groups.get_mut(name).map(Arc::make_mut)
     }
 
-    pub(super) fn drop_topic(&mut self, name: &Name) -> Answer {
+    pub(super) fn drop_topic(&mut self, name: &Name) -> CommandResult {
         let Some(topic) = self.topics.remove(name) else {
-            return Answer::Refused(Refusal::NoTopic(name.clone()));
+            return CommandResult::Refused(Rejection::NoTopic(name.clone()));
         };
         self.head.late.drop_topic(name);
         let copies = &mut self.copies;
@@ -118,7 +118,7 @@ impl Broker {
                 group.progress.retain(|(topic, _), _| topic != name);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     /// Those of queues that are there: nobody fills the memory with others.
@@ -133,6 +133,6 @@ impl Broker {
     }
 }
 
-pub(super) fn too_many_groups() -> Answer {
-    Answer::Refused(Refusal::TooMany("groups".into()))
+pub(super) fn too_many_groups() -> CommandResult {
+    CommandResult::Refused(Rejection::TooMany("groups".into()))
 }

@@ -6,14 +6,18 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::command::{Answer, Back, Event, Pop, Receipt, Refusal};
+use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection};
 use super::configure::too_many_groups;
 use super::group::Popped;
-use super::place::{Name, Place, Target, retry_topic};
+use super::position::{Name, Position, Target, retry_topic};
 use super::queue::{Queue, Record};
 
 impl Broker {
-    pub(super) fn consumed(&mut self, name: &Name, offsets: Vec<(Name, u32, u64)>) -> Answer {
+    pub(super) fn consumed(
+        &mut self,
+        name: &Name,
+        offsets: Vec<(Name, u32, u64)>,
+    ) -> CommandResult {
         let retries = retry_topic(name);
         let mut offsets = self.known(offsets);
         if self.has_version_4() {
@@ -37,7 +41,7 @@ impl Broker {
                 self.trim(&topic, queue, offset);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     pub(super) fn trim(&mut self, topic: &Name, queue: u32, first: u64) {
@@ -54,9 +58,14 @@ impl Broker {
     }
 
     /// Gives a member messages of a topic, and before those what its group wants again, whichever topic that was sent to.
-    pub(super) fn pop(&mut self, pop: &Pop, now_ms: u64, output: &mut Output<Self>) -> Answer {
+    pub(super) fn pop(
+        &mut self,
+        pop: &Pop,
+        now_ms: u64,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         let Some(topic) = self.topics.get(&pop.topic).cloned() else {
-            return Answer::Refused(Refusal::NoTopic(pop.topic.clone()));
+            return CommandResult::Refused(Rejection::NoTopic(pop.topic.clone()));
         };
         let retries = retry_topic(&pop.group);
         let again = self
@@ -66,7 +75,7 @@ impl Broker {
             .cloned();
         let count = topic.config.read_queues.max(1);
         let copies = self.copies.clone();
-        let times = |place: Place| match place.target() {
+        let times = |place: Position| match place.target() {
             Target::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
             Target::Entry { .. } => 0,
         };
@@ -139,7 +148,7 @@ impl Broker {
             self.bury(&pop.group, record, now_ms, output);
         }
         self.trim_retries(&pop.group);
-        Answer::Popped(popped.deliveries)
+        CommandResult::Popped(popped.deliveries)
     }
 
     /// What a group has consumed once more is nobody else's.
@@ -173,9 +182,9 @@ impl Broker {
         self.back_after(back, 1, now_ms, output);
     }
 
-    pub(super) fn ack(&mut self, receipts: &[Receipt], output: &mut Output<Self>) -> Answer {
+    pub(super) fn ack(&mut self, receipts: &[Receipt], output: &mut Output<Self>) -> CommandResult {
         let acked = receipts.iter().map(|receipt| self.acked(receipt));
-        let outcomes: Vec<Result<(), Refusal>> = acked.collect();
+        let outcomes: Vec<Result<(), Rejection>> = acked.collect();
         for receipt in receipts {
             if self
                 .groups
@@ -188,12 +197,12 @@ impl Broker {
                 self.trim_retries(&receipt.group);
             }
         }
-        Answer::Each(outcomes)
+        CommandResult::Each(outcomes)
     }
 
-    fn acked(&mut self, receipt: &Receipt) -> Result<(), Refusal> {
+    fn acked(&mut self, receipt: &Receipt) -> Result<(), Rejection> {
         let Some(group) = self.groups.get_mut(&receipt.group) else {
-            return Err(Refusal::NoGroup(receipt.group.clone()));
+            return Err(Rejection::NoGroup(receipt.group.clone()));
         };
         Arc::make_mut(group).ack(receipt)
     }
@@ -204,9 +213,9 @@ impl Broker {
         receipt: Receipt,
         now_ms: u64,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         if let Err(refusal) = self.acked(&receipt) {
-            return Answer::Refused(refusal);
+            return CommandResult::Refused(refusal);
         }
         let topic = self.topics.get(&receipt.topic);
         let queue = topic.and_then(|topic| topic.queue(receipt.queue));
@@ -215,7 +224,7 @@ impl Broker {
         }
         self.trim_retries(&receipt.group);
         output.event(Event::Arrived(receipt.topic, receipt.queue));
-        Answer::Done
+        CommandResult::Done
     }
 
     /// A member reads a queue by offsets from now on, and nobody is given messages of it one by one. Those that somebody has come again, but
@@ -226,9 +235,9 @@ impl Broker {
         ms: u64,
         now_ms: u64,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         if !self.has_queue(topic, number) {
-            return Answer::Refused(Refusal::NoTopic(topic.clone()));
+            return CommandResult::Refused(Rejection::NoTopic(topic.clone()));
         }
         let timeout_ms = self.timeout_ms(now_ms);
         let Some(group) = self.group_mut(name) else {
@@ -236,7 +245,7 @@ impl Broker {
         };
         let retries_max = group.config.retries_max;
         let Some(claimed) = group.claim(topic, number, timeout_ms, ms) else {
-            return Answer::Refused(Refusal::InUse);
+            return CommandResult::Refused(Rejection::InUse);
         };
         for (offset, attempts, until_ms) in claimed.given {
             let queue = self.topics.get(topic).and_then(|topic| topic.queue(number));
@@ -255,6 +264,6 @@ impl Broker {
             self.back_after(back, attempts, now_ms, output);
         }
         self.trim_retries(name);
-        Answer::Claimed(claimed.from)
+        CommandResult::Claimed(claimed.from)
     }
 }

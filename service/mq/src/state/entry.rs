@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Command, Content, DeliveryTime, NewMessage, Put, Unique};
-use super::place::{ALIGNMENT, Name, Place};
+use super::position::{ALIGNMENT, Name, Position};
 
 const JSON: u8 = 0;
 const MESSAGE: u8 = 1;
@@ -59,7 +59,7 @@ pub struct StoredMessage {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Move {
     /// The place at which the message was first stored.
-    pub origin: Place,
+    pub origin: Position,
     content: MoveContent,
 }
 
@@ -72,7 +72,7 @@ enum MoveContent {
 impl Move {
     /// Copies the message at byte `at` of an entry that was stored at `entry_ms`. Returns `None`
     /// if there is no message.
-    pub fn new(origin: Place, entry: &Bytes, at: usize, entry_ms: u64) -> Option<Self> {
+    pub fn new(origin: Position, entry: &Bytes, at: usize, entry_ms: u64) -> Option<Self> {
         let (stored_ms, message) = message_part(entry, at)?;
         layout(message)?;
         let content = MoveContent::New {
@@ -111,7 +111,7 @@ impl Move {
         layout(message)?;
         let bytes = size_in_log(message);
         Some(Self {
-            origin: Place(u64_at(part, 0)),
+            origin: Position(u64_at(part, 0)),
             content: MoveContent::Stored { at, bytes },
         })
     }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::clock::Moment;
-use super::command::{Attributes, Delivery, Pop, Receipt, Refusal};
-use super::place::{Name, Place};
+use super::command::{Attributes, Delivery, Pop, Receipt, Rejection};
+use super::position::{Name, Position};
 use super::queue::Queue;
 
 /// A member that lives keeps a message for so long at most.
@@ -146,10 +146,10 @@ impl Group {
 
     /// # Errors
     /// It is turned off.
-    pub fn may_consume(&self) -> Result<(), Refusal> {
+    pub fn may_consume(&self) -> Result<(), Rejection> {
         match self.config.is_enabled {
             true => Ok(()),
-            false => Err(Refusal::NotReadable(self.config.name.clone())),
+            false => Err(Rejection::NotReadable(self.config.name.clone())),
         }
     }
 
@@ -181,7 +181,7 @@ impl Group {
         &mut self,
         pop: &Pop,
         (number, queue): (u32, &Queue),
-        times: &dyn Fn(Place) -> u32,
+        times: &dyn Fn(Position) -> u32,
         now: Moment,
         has_version_3: bool,
         popped: &mut Popped,
@@ -352,8 +352,8 @@ impl Group {
     }
 
     /// A message is done.
-    pub(super) fn ack(&mut self, receipt: &Receipt) -> Result<(), Refusal> {
-        let flying = self.flying(receipt).ok_or(Refusal::OldReceipt)?;
+    pub(super) fn ack(&mut self, receipt: &Receipt) -> Result<(), Rejection> {
+        let flying = self.flying(receipt).ok_or(Rejection::OldReceipt)?;
         let until = flying.hidden_until_ms;
         let progress = self.of(&receipt.topic, receipt.queue);
         if let Some(handed) = &mut progress.handed {
@@ -370,8 +370,8 @@ impl Group {
         receipt: &Receipt,
         until: Moment,
         next: u64,
-    ) -> Result<(), Refusal> {
-        let flying = self.flying(receipt).ok_or(Refusal::OldReceipt)?;
+    ) -> Result<(), Rejection> {
+        let flying = self.flying(receipt).ok_or(Rejection::OldReceipt)?;
         let before = flying.hidden_until_ms;
         flying.hide(until);
         flying.receipt = next;

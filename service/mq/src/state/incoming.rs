@@ -5,8 +5,8 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::{Broker, Copied, Half, WAITING_MAX, Waiter};
-use super::command::{Answer, Back, Content, DeliveryTime, Event, Put, Refusal, Stored};
-use super::place::{Place, Target, dead_topic, retry_topic};
+use super::command::{Back, CommandResult, Content, DeliveryTime, Event, Put, Rejection, Stored};
+use super::position::{Position, Target, dead_topic, retry_topic};
 use super::queue::Record;
 use super::topic::WRITABLE;
 
@@ -15,7 +15,7 @@ const COPIES_MAX: usize = 10_000_000;
 
 impl Broker {
     /// The entry in which a message was first stored. It determines the age of the message.
-    pub(super) fn oldest_of(&self, place: Place) -> u64 {
+    pub(super) fn oldest_of(&self, place: Position) -> u64 {
         match place.target() {
             Target::Entry { index, .. } => index,
             Target::Copy(number) => match self.copies.get(&number).map(|copy| copy.of.target()) {
@@ -33,7 +33,7 @@ impl Broker {
     pub(super) fn deliver(
         &mut self,
         waiter: &Waiter,
-        place: Place,
+        place: Position,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> Stored {
@@ -76,19 +76,19 @@ impl Broker {
         now_ms: u64,
         put: Put,
         output: &mut Output<Self>,
-    ) -> Result<Stored, Refusal> {
+    ) -> Result<Stored, Rejection> {
         let Content::Stored { at, bytes } = put.content else {
-            return Err(Refusal::NoTopic(put.topic));
+            return Err(Rejection::NoTopic(put.topic));
         };
         let Some(topic) = self.topics.get(&put.topic) else {
-            return Err(Refusal::NoTopic(put.topic));
+            return Err(Rejection::NoTopic(put.topic));
         };
         if topic.config.perm & WRITABLE == 0 {
-            return Err(Refusal::NotWritable(put.topic));
+            return Err(Rejection::NotWritable(put.topic));
         }
         if put.queue >= topic.config.write_queues {
             let queues = topic.config.write_queues;
-            return Err(Refusal::NoQueue {
+            return Err(Rejection::NoQueue {
                 topic: put.topic,
                 queue: put.queue,
                 queues,
@@ -103,10 +103,10 @@ impl Broker {
         }
         let waits = self.waiting.timed.len() + self.waiting.halves.len();
         if waits >= WAITING_MAX && (put.is_half || put.due != DeliveryTime::Now) {
-            return Err(Refusal::TooMany("messages that wait".into()));
+            return Err(Rejection::TooMany("messages that wait".into()));
         }
         self.head.totals.messages += 1;
-        let place = Place::entry(index, at);
+        let place = Position::entry(index, at);
         for key in &put.keys {
             let record = Record {
                 place,
@@ -157,7 +157,7 @@ impl Broker {
     }
 
     /// A message will not be delivered.
-    pub(super) fn withdraw(&mut self, place: Place, now_ms: u64) {
+    pub(super) fn withdraw(&mut self, place: Position, now_ms: u64) {
         if self.has_version_3() {
             let since_ms = self.deduplication_ms(now_ms);
             self.head.withdrawn.add(place, since_ms);
@@ -166,7 +166,7 @@ impl Broker {
 
     fn add_half(
         &mut self,
-        place: Place,
+        place: Position,
         waiter: Waiter,
         now_ms: u64,
         due_ms: u64,
@@ -192,35 +192,40 @@ impl Broker {
 
     pub(super) fn end(
         &mut self,
-        place: Place,
+        place: Position,
         commit: bool,
         now_ms: u64,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         let waiting = &mut self.waiting;
         let Some(half) = waiting.halves.remove(&place) else {
-            return Answer::Refused(Refusal::NoHalf);
+            return CommandResult::Refused(Rejection::NoHalf);
         };
         waiting.checks.remove(&(half.check_ms, place));
         match commit {
             false => {
                 self.head.totals.rolled_back += 1;
                 self.withdraw(place, now_ms);
-                Answer::Done
+                CommandResult::Done
             }
             true => {
                 self.head.totals.committed += 1;
                 if half.due_ms > now_ms {
                     waiting.timed.insert((half.due_ms, place), half.waiter);
-                    return Answer::Done;
+                    return CommandResult::Done;
                 }
-                Answer::Stored(self.deliver(&half.waiter, place, now_ms, output))
+                CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
             }
         }
     }
 
     /// The message once more for a group, later or as a dead letter.
-    pub(super) fn back(&mut self, back: Back, now_ms: u64, output: &mut Output<Self>) -> Answer {
+    pub(super) fn back(
+        &mut self,
+        back: Back,
+        now_ms: u64,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         match self.copies.len() >= COPIES_MAX {
             true => too_many_copies(),
             false => self.back_after(back, 1, now_ms, output),
@@ -234,7 +239,7 @@ impl Broker {
         more: u32,
         now_ms: u64,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         if self.copies.len() >= COPIES_MAX && !self.has_version_3() {
             return too_many_copies();
         }
@@ -242,12 +247,12 @@ impl Broker {
             Target::Entry { .. } => (back.place, 0),
             Target::Copy(number) => match self.copies.get(&number) {
                 Some(copy) => (copy.of, copy.times),
-                None => return Answer::Refused(Refusal::OldReceipt),
+                None => return CommandResult::Refused(Rejection::OldReceipt),
             },
         };
         if self.has_version_4() && self.locate(of).is_none() {
             // The message expired while the command was in flight, and its bytes may be deleted.
-            return Answer::Refused(Refusal::OldReceipt);
+            return CommandResult::Refused(Rejection::OldReceipt);
         }
         let times = before.saturating_add(more);
         let after_ms = back.after_ms.filter(|_| times <= back.times_max);
@@ -276,7 +281,7 @@ impl Broker {
             bytes: self.recorded_size(back.bytes),
             has_fixed_time: false,
         };
-        let place = Place::copy(number);
+        let place = Position::copy(number);
         match after_ms {
             Some(ms) if ms > 0 => {
                 let waiting = &mut self.waiting;
@@ -289,10 +294,10 @@ impl Broker {
                 self.deliver(&waiter, place, now_ms, output);
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 }
 
-fn too_many_copies() -> Answer {
-    Answer::Refused(Refusal::TooMany("messages to be consumed again".into()))
+fn too_many_copies() -> CommandResult {
+    CommandResult::Refused(Rejection::TooMany("messages to be consumed again".into()))
 }

@@ -11,7 +11,7 @@ mod consume;
 mod entry;
 mod group;
 mod incoming;
-mod place;
+mod position;
 mod queue;
 mod recent;
 mod restore;
@@ -24,13 +24,13 @@ mod topic;
 
 pub use broker::{Broker, Checks, Copied, Half, Totals, VERSION, Waiter};
 pub use command::{
-    Addresses, Answer, Attributes, Back, Command, Content, Delivery, DeliveryTime, Event,
-    NewMessage, Pop, Put, Receipt, Refusal, Stored, Unique,
+    Addresses, Attributes, Back, Command, CommandResult, Content, Delivery, DeliveryTime, Event,
+    NewMessage, Pop, Put, Receipt, Rejection, Stored, Unique,
 };
 pub use compaction::{Compaction, Location, Retained};
 pub use entry::{Move, StoredMessage};
 pub use group::{Group, GroupConfig, Progress, first_offset};
-pub use place::{Name, Place, Target, checksum, dead_topic, key_checksum, retry_topic};
+pub use position::{Name, Position, Target, checksum, dead_topic, key_checksum, retry_topic};
 pub use queue::{Queue, Record};
 pub use retention::Retention;
 pub(crate) use snapshot::{read as read_snapshot, write as write_snapshot};

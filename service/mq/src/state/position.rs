@@ -16,9 +16,9 @@ const COPY: u64 = 1 << 62;
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub struct Place(pub u64);
+pub struct Position(pub u64);
 
-/// What a [`Place`] refers to.
+/// What a [`Position`] refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A part of an entry, by its first byte.
@@ -32,7 +32,7 @@ pub enum Target {
     Copy(u64),
 }
 
-impl Place {
+impl Position {
     /// The part of an entry that begins with byte `at`, which is aligned.
     pub fn entry(index: u64, at: usize) -> Self {
         Self(index << SLOT_BITS | (at / ALIGNMENT) as u64)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::place::{Place, Target};
+use super::position::{Position, Target};
 use super::shared_map::SharedMap;
 
 /// A queue is copied in pieces of so many messages where a snapshot shares them.
@@ -14,7 +14,7 @@ const RECORD_BYTES: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// Where it stands.
-    pub place: Place,
+    pub place: Position,
     /// Its tag's [checksum](super::checksum).
     pub tag: u32,
     /// That of its producer's id for it.
@@ -26,13 +26,13 @@ pub struct Record {
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     /// The place, tag and ID of each record.
-    records: Vec<(Place, u32, u32)>,
+    records: Vec<(Position, u32, u32)>,
     /// The size of each record. Unknown sizes at the end are omitted.
     sizes: Vec<u32>,
     /// The oldest entry in which one of the messages was first stored.
     oldest: u64,
     /// The highest place among the records.
-    highest: Place,
+    highest: Position,
 }
 
 impl Chunk {
@@ -104,7 +104,7 @@ impl Queue {
 
     /// Returns the offset of the message at `place`, which was first stored in the entry `index`.
     /// This visits every chunk, so do not call it under the state lock.
-    pub fn find(&self, place: Place, index: u64) -> Option<u64> {
+    pub fn find(&self, place: Position, index: u64) -> Option<u64> {
         let chunks = self.chunks.iter().rev();
         let mut possible = chunks.filter(|(_, it)| it.oldest <= index && place <= it.highest);
         let offset = possible.find_map(|(number, chunk)| {
@@ -145,7 +145,7 @@ impl Queue {
             .chunks
             .iter()
             .take_while(|(number, _)| **number * CHUNK < first);
-        for (number, chunk) in chunks.filter(|(_, chunk)| chunk.highest >= Place::copy(0)) {
+        for (number, chunk) in chunks.filter(|(_, chunk)| chunk.highest >= Position::copy(0)) {
             for (offset, (place, ..)) in (number * CHUNK..).zip(&chunk.records) {
                 if let Target::Copy(number) = place.target()
                     && (self.first..first).contains(&offset)
@@ -229,7 +229,7 @@ impl Queue {
             let records = records.chunks_exact(RECORD_BYTES).map(|mut record| {
                 let place = take(&mut record).unwrap_or_default();
                 let both = take(&mut record).unwrap_or_default();
-                (Place(place), both as u32, (both >> 32) as u32)
+                (Position(place), both as u32, (both >> 32) as u32)
             });
             let records: Vec<_> = records.collect();
             let highest = records.iter().map(|(place, ..)| *place).max();
@@ -260,7 +260,7 @@ mod tests {
     fn offsets_stay_whatever_is_trimmed_and_written() {
         let mut queue = Queue::default();
         let record = |number: u64| Record {
-            place: Place::entry(number + 1, 16),
+            place: Position::entry(number + 1, 16),
             tag: number as u32,
             id: 7,
             bytes: number.saturating_sub(600) as u32,

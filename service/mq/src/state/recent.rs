@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{Stored, Unique};
 use super::group::entries;
-use super::place::{Name, Place, checksum};
+use super::position::{Name, Position, checksum};
 
 /// How long a message is remembered.
 const WINDOW_MS: u64 = 600_000;
@@ -98,7 +98,7 @@ impl Recent {
             let stored = Stored {
                 queue: u32_at(32),
                 offset: u64_at(36),
-                place: Place(u64_at(44)),
+                place: Position(u64_at(44)),
                 is_repeated: false,
             };
             recent.order.push_back((u64_at(0), id));
@@ -110,10 +110,10 @@ impl Recent {
 
 /// Messages that were rolled back or recalled lately, and when: whoever sends one of them again means a new one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Withdrawn(#[serde(with = "entries")] BTreeMap<Place, u64>);
+pub(super) struct Withdrawn(#[serde(with = "entries")] BTreeMap<Position, u64>);
 
 impl Withdrawn {
-    pub(super) fn add(&mut self, place: Place, now_ms: u64) {
+    pub(super) fn add(&mut self, place: Position, now_ms: u64) {
         self.0.insert(place, now_ms);
         while let Some((_, since_ms)) = self.0.first_key_value()
             && (since_ms + WINDOW_MS < now_ms || self.0.len() > COUNT_MAX)
@@ -122,7 +122,7 @@ impl Withdrawn {
         }
     }
 
-    pub(super) fn contains(&self, place: Place) -> bool {
+    pub(super) fn contains(&self, place: Position) -> bool {
         self.0.contains_key(&place)
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::command::{Answer, Event};
-use super::place::Name;
+use super::command::{CommandResult, Event};
+use super::position::Name;
 
 /// The gap in receipt numbers at a restore. It keeps an old receipt from acknowledging a new
 /// message that has the same offset.
@@ -18,7 +18,7 @@ const RECEIPT_GAP: u64 = 1 << 40;
 impl Broker {
     /// Records the end of each queue, and resets each group to its committed offset. Commits are
     /// then ignored until a member has been sent to that offset.
-    pub(super) fn restored(&mut self, output: &mut Output<Self>) -> Answer {
+    pub(super) fn restored(&mut self, output: &mut Output<Self>) -> CommandResult {
         let queues = self.topics.iter().flat_map(|(name, topic)| {
             let ends = topic.queues().filter(|(_, queue)| queue.next() > 0);
             ends.map(|(number, queue)| ((name.clone(), number), queue.next()))
@@ -36,7 +36,7 @@ impl Broker {
             self.groups.insert(name.clone(), group);
             output.event(Event::Reset(name.clone()));
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     pub(super) fn queue_end(&self, topic: &str, queue: u32) -> u64 {

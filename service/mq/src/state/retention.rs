@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::command::Answer;
-use super::place::Name;
+use super::command::CommandResult;
+use super::position::Name;
 use super::queue::Queue;
 
 /// How often it is noted which entry the log had come to.
@@ -40,7 +40,12 @@ impl Broker {
 
     /// Deletes expired messages. This is the only entry point of expiry. Without a `batch` it
     /// visits everything in one command, as log versions before 4 require.
-    pub(super) fn expire(&mut self, now_ms: u64, rule: Retention, batch: Option<Batch>) -> Answer {
+    pub(super) fn expire(
+        &mut self,
+        now_ms: u64,
+        rule: Retention,
+        batch: Option<Batch>,
+    ) -> CommandResult {
         let old = self.old_marks(now_ms, rule.keep_ms);
         let marks = &self.head.marks;
         let before = marks.get(old).map_or(self.head.index, |(_, index)| *index);
@@ -53,14 +58,14 @@ impl Broker {
                 self.sweep_locations(BATCH_VISITS as usize / 4);
                 (BATCH_VISITS, batch.from)
             }
-            None if old == 0 => return Answer::Done,
+            None if old == 0 => return CommandResult::Done,
             None => {
                 self.forget_unused_marks(old, before);
                 (u64::MAX, None)
             }
         };
         if old == 0 {
-            return Answer::Done;
+            return CommandResult::Done;
         }
         let (first_topic, first_queue) = from.unwrap_or_else(|| ("".into(), 0));
         let end = self.keys.first().saturating_add(budget);
@@ -68,7 +73,7 @@ impl Broker {
         budget -= keys - self.keys.first();
         self.keys.trim(keys, |_| {});
         if budget == 0 {
-            return Answer::Resume(first_topic, first_queue);
+            return CommandResult::Resume(first_topic, first_queue);
         }
         for (name, topic) in self.topics.clone().iter_from(first_topic.clone()) {
             let skipped = if *name == first_topic { first_queue } else { 0 };
@@ -81,17 +86,17 @@ impl Broker {
                     let first = self.first_kept((name, number, queue), rule, now_ms, before, end);
                     self.trim(name, number, first);
                     if first == end {
-                        return Answer::Resume(name.clone(), number);
+                        return CommandResult::Resume(name.clone(), number);
                     }
                     visits += first - queue.first() + self.groups.len() as u64;
                 }
                 budget = budget.saturating_sub(visits);
                 if budget == 0 {
-                    return Answer::Resume(name.clone(), number + 1);
+                    return CommandResult::Resume(name.clone(), number + 1);
                 }
             }
         }
-        Answer::Done
+        CommandResult::Done
     }
 
     /// The number of marks whose entries are all older than `keep_ms`.

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::broker::Broker;
-use super::place::Place;
+use super::position::Position;
 use super::queue::{Queue, take};
 use super::recent::Recent;
 use super::topic::Topic;
@@ -122,7 +122,8 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
                     let mut next = || take(&mut rest).ok_or_else(|| wrong("invalid locations"));
-                    let (origin, copy, size) = (Place(next()?), Place(next()?), next()? as u32);
+                    let (origin, copy, size) =
+                        (Position(next()?), Position(next()?), next()? as u32);
                     state.locations.insert(origin, (copy, size));
                 }
             }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::command::Attributes;
-use super::place::Name;
+use super::position::Name;
 use super::queue::Queue;
 
 /// More queues of a topic are refused.

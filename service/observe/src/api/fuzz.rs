@@ -2,7 +2,7 @@
 
 use super::body::BYTES_MAX;
 use super::jaeger_filter;
-use super::kept::{Answer, Question};
+use super::kept::{KeptRequest, KeptResponse};
 use super::lookout::Metrics;
 use super::nodes;
 use super::snappy::decompress;
@@ -17,9 +17,9 @@ pub fn fuzz_edge(data: &[u8]) {
         let _ = metrics.text();
     }
     fuzz_batches(data);
-    let _ = serde_json::from_slice::<Question>(data);
-    let _ = serde_json::from_slice::<Answer>(data).map(|answer| answer.ids().count());
-    let _ = serde_json::from_slice::<nodes::Question>(data);
+    let _ = serde_json::from_slice::<KeptRequest>(data);
+    let _ = serde_json::from_slice::<KeptResponse>(data).map(|answer| answer.ids().count());
+    let _ = serde_json::from_slice::<nodes::PeerRequest>(data);
     let _ = read_entries(data);
     let _ = Links::read(data).map(|links| links.count());
     if let Ok(text) = std::str::from_utf8(data) {

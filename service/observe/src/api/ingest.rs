@@ -15,7 +15,7 @@ use tonic::Code;
 
 use super::body::{BYTES_MAX, plain};
 use super::{Observe, Protocol, Refused};
-use crate::store::{Batch, Refusals};
+use crate::store::{Batch, Rejections};
 
 const PROTOBUF: &str = "application/x-protobuf";
 
@@ -61,7 +61,7 @@ fn is_protobuf(headers: &HeaderMap) -> bool {
 }
 
 /// What is answered where some spans were not taken.
-pub(super) fn response(refusals: Refusals) -> ExportTraceServiceResponse {
+pub(super) fn response(refusals: Rejections) -> ExportTraceServiceResponse {
     let partial_success = (refusals.spans > 0).then_some(ExportTracePartialSuccess {
         rejected_spans: refusals.spans as i64,
         error_message: refusals.why,

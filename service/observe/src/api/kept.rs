@@ -55,7 +55,7 @@ pub(super) struct SpanCounts {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Question {
+pub(super) struct KeptRequest {
     #[serde(default)]
     kept: Vec<String>,
     /// The last one that it knows.
@@ -86,7 +86,7 @@ struct Report {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct KeptResponse {
     kept: Vec<String>,
     pub(super) last: u64,
     pub(super) epoch: u64,
@@ -94,7 +94,7 @@ pub(super) struct Answer {
     pub(super) is_partial: bool,
 }
 
-impl Answer {
+impl KeptResponse {
     pub(super) fn ids(&self) -> impl Iterator<Item = TraceId> {
         self.kept.iter().filter_map(|id| from_hex(id))
     }
@@ -102,8 +102,8 @@ impl Answer {
 
 pub(super) async fn exchange(
     State(observe): State<Observe>,
-    Json(mut question): Json<Question>,
-) -> Json<Answer> {
+    Json(mut question): Json<KeptRequest>,
+) -> Json<KeptResponse> {
     if let Some(report) = question
         .report
         .take_if(|report| observe.kept.is_new(report))
@@ -212,11 +212,11 @@ impl KeptTraces {
     }
 
     /// What programs have said here since `after`, for another node.
-    pub(super) fn said_here(&self, after: u64, epoch: u64) -> Answer {
+    pub(super) fn said_here(&self, after: u64, epoch: u64) -> KeptResponse {
         self.lock().since(after, epoch, true)
     }
 
-    fn exchange(&self, question: &Question) -> Answer {
+    fn exchange(&self, question: &KeptRequest) -> KeptResponse {
         let mut traces = self.lock();
         traces.asked = Some(Instant::now());
         if question.holds_spans {
@@ -231,7 +231,7 @@ impl KeptTraces {
 }
 
 impl Traces {
-    fn since(&self, after: u64, epoch: u64, only_of_programs: bool) -> Answer {
+    fn since(&self, after: u64, epoch: u64, only_of_programs: bool) -> KeptResponse {
         // Before a restart there were others.
         let after = match epoch == self.epoch {
             true => after.min(self.last),
@@ -240,7 +240,7 @@ impl Traces {
         let new = (self.last - after).min(self.ids.len() as u64) as usize;
         let ids = self.ids.iter().skip(self.ids.len() - new);
         let ids = ids.filter(|(_, is_of_program)| *is_of_program || !only_of_programs);
-        Answer {
+        KeptResponse {
             kept: ids.map(|(id, _)| to_hex(id)).collect(),
             last: self.last,
             epoch: self.epoch,
@@ -281,12 +281,12 @@ mod tests {
     fn each_learns_what_others_keep() {
         let kept = KeptTraces::default();
         let own_epoch = kept.lock().epoch;
-        let said = |answer: Answer| {
+        let said = |answer: KeptResponse| {
             let ids: Vec<String> = answer.kept.iter().map(|id| id[30..].to_owned()).collect();
             (ids.join(" "), answer.last)
         };
         let ask = |own: &[&str], after, epoch| {
-            said(kept.exchange(&Question {
+            said(kept.exchange(&KeptRequest {
                 kept: own.iter().map(ToString::to_string).collect(),
                 after,
                 epoch,

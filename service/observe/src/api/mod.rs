@@ -23,7 +23,7 @@ pub use fuzz::{edge_seeds, fuzz_edge};
 pub use nodes::{Called, Caller, NODES_CLASS, Nodes, PeerPosition, STALE};
 
 use crate::activity::{Activity, Sent};
-use crate::store::{Batch, Refusals, Store, StoreError};
+use crate::store::{Batch, Rejections, Store, StoreError};
 
 /// How spans come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Observe {
         &self,
         protocol: Protocol,
         read: Result<Batch, String>,
-    ) -> Result<Refusals, Refused> {
+    ) -> Result<Rejections, Refused> {
         self.received.requests[protocol as usize].fetch_add(1, Relaxed);
         match read {
             Ok(batch) => {

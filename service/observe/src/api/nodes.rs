@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Observe;
-use super::kept::Answer;
+use super::kept::KeptResponse;
 use crate::activity::ServiceActivity;
 use crate::store::{
     LOADED_MAX, Links, Operation, Query, Range, TraceId, read_entries, write_entries,
@@ -45,7 +45,7 @@ pub struct Nodes {
 }
 
 /// A node that did not answer the last question has to answer an easy one within this: one that hangs would hold up each step of each answer.
-const SILENT_PATIENCE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// So many seconds programs wait for word from a node that does not answer.
 const SILENT_ROUNDS_MAX: u32 = 60;
 
@@ -61,7 +61,7 @@ pub struct PeerPosition {
 
 /// What nodes ask each other.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum PeerRequest {
     /// The newest traces that have a span as wanted: ids, and when that began.
     Find(Query),
     /// The same with [`Query::filters`]: a node that does not know them must not leave them out.
@@ -175,28 +175,30 @@ impl Observe {
 
     /// What another node asks. None if the question makes no sense here.
     pub async fn received_from_node(&self, content: &[u8]) -> Option<Bytes> {
-        let question: Question = serde_json::from_slice(content).ok()?;
+        let question: PeerRequest = serde_json::from_slice(content).ok()?;
         let answer = match question {
-            Question::Find(query) | Question::Filter(query) => {
+            PeerRequest::Find(query) | PeerRequest::Filter(query) => {
                 let found = self.ask(move |store| store.find(&query)).await?;
                 let found = found.iter().map(|(id, start)| (to_hex(id), *start));
                 serde_json::to_vec(&found.collect::<Vec<_>>())
             }
-            Question::Load(ids) => {
+            PeerRequest::Load(ids) => {
                 let ids: Vec<TraceId> = ids.iter().filter_map(|id| from_hex(id)).collect();
                 let written = self.ask(move |store| {
                     write_entries(store.load(&ids).into_values().flatten().collect())
                 });
                 return Some(written.await?.into());
             }
-            Question::Operations => serde_json::to_vec(&self.store.operations()),
-            Question::Links(range) => {
+            PeerRequest::Operations => serde_json::to_vec(&self.store.operations()),
+            PeerRequest::Links(range) => {
                 let links = self.ask(move |store| store.links(range).write());
                 return Some(links.await?.into());
             }
-            Question::Activity => serde_json::to_vec(&self.activity.last_minute()),
-            Question::Status => serde_json::to_vec(&self.own_status()),
-            Question::Kept(after, epoch) => serde_json::to_vec(&self.kept.said_here(after, epoch)),
+            PeerRequest::Activity => serde_json::to_vec(&self.activity.last_minute()),
+            PeerRequest::Status => serde_json::to_vec(&self.own_status()),
+            PeerRequest::Kept(after, epoch) => {
+                serde_json::to_vec(&self.kept.said_here(after, epoch))
+            }
         };
         answer.ok().map(Bytes::from)
     }
@@ -204,7 +206,7 @@ impl Observe {
     /// What the others say, all at the same time.
     async fn others<T: Send + 'static>(
         &self,
-        question: &Question,
+        question: &PeerRequest,
         read: fn(&[u8]) -> Result<T, String>,
     ) -> (Vec<T>, AnswerGaps) {
         let (mut answers, mut away) = (Vec::new(), AnswerGaps::default());
@@ -213,7 +215,7 @@ impl Observe {
         };
         let question = Bytes::from(serde_json::to_vec(question).unwrap_or_default());
         let others = nodes.others.borrow().clone();
-        let probe = || Bytes::from(serde_json::to_vec(&Question::Activity).unwrap_or_default());
+        let probe = || Bytes::from(serde_json::to_vec(&PeerRequest::Activity).unwrap_or_default());
         let silent = || self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut asked = JoinSet::new();
         for name in others {
@@ -256,12 +258,12 @@ impl Observe {
         for name in others {
             let heard = known.entry(name.clone()).or_default();
             heard.silent_rounds = heard.silent_rounds.saturating_add(1);
-            let question = serde_json::to_vec(&Question::Kept(heard.last, heard.epoch));
+            let question = serde_json::to_vec(&PeerRequest::Kept(heard.last, heard.epoch));
             let called = (nodes.call)(&name, question.unwrap_or_default().into());
             asked.spawn(async move { (name, called.await) });
         }
         for (name, answer) in asked.join_all().await {
-            if let Ok(answer) = answer.and_then(|answer| json::<Answer>(&answer)) {
+            if let Ok(answer) = answer.and_then(|answer| json::<KeptResponse>(&answer)) {
                 self.kept.learn(answer.ids());
                 let silent = known.get(&name).map_or(0, |heard| heard.silent_rounds);
                 let heard = PeerPosition {
@@ -283,8 +285,8 @@ impl Observe {
     pub(super) async fn find(&self, query: Query) -> (Vec<TraceId>, AnswerGaps) {
         let limit = query.limit;
         let question = match query.filters.is_empty() {
-            true => Question::Find(query.clone()),
-            false => Question::Filter(query.clone()),
+            true => PeerRequest::Find(query.clone()),
+            false => PeerRequest::Filter(query.clone()),
         };
         let own = self.ask(move |store| store.find(&query));
         let (own, (others, away)) =
@@ -314,7 +316,7 @@ impl Observe {
         if ids.is_empty() {
             return Default::default();
         }
-        let question = Question::Load(ids.iter().map(|id| to_hex(id)).collect());
+        let question = PeerRequest::Load(ids.iter().map(|id| to_hex(id)).collect());
         let (others, mut away) = self.others(&question, read_entries).await;
         let traces = self.ask(move |store| {
             let mut spans = store.load(&ids);
@@ -343,7 +345,7 @@ impl Observe {
     /// All services and what they do.
     pub(super) async fn operations(&self) -> (Vec<Operation>, AnswerGaps) {
         let (others, away) = self
-            .others::<Vec<Operation>>(&Question::Operations, json)
+            .others::<Vec<Operation>>(&PeerRequest::Operations, json)
             .await;
         let mut all: Vec<Operation> = self.store.operations();
         if !others.is_empty() {
@@ -375,7 +377,7 @@ impl Observe {
         &self,
         range: Range,
     ) -> (Vec<(String, String, u64)>, AnswerGaps) {
-        let (others, away) = self.others(&Question::Links(range), Links::read).await;
+        let (others, away) = self.others(&PeerRequest::Links(range), Links::read).await;
         let links = self.ask(move |store| {
             let mut links = store.links(range);
             others.into_iter().for_each(|other| links.add(other));
@@ -386,14 +388,14 @@ impl Observe {
 
     /// What services did in the last minute.
     pub(super) async fn active(&self) -> (Vec<ServiceActivity>, AnswerGaps) {
-        let (others, away) = self.others(&Question::Activity, json).await;
+        let (others, away) = self.others(&PeerRequest::Activity, json).await;
         let own = self.activity.last_minute();
         (crate::activity::merge(own, others), away)
     }
 
     /// How the stores of all nodes do together.
     pub(super) async fn status(&self) -> (Value, AnswerGaps) {
-        let (others, away) = self.others::<Value>(&Question::Status, json).await;
+        let (others, away) = self.others::<Value>(&PeerRequest::Status, json).await;
         let mut all = self.own_status();
         let nodes = others.len() + 1;
         others.iter().for_each(|other| add(&mut all, other));
@@ -404,7 +406,7 @@ impl Observe {
 
 async fn goes_unanswered(probe: Option<Called>) -> bool {
     match probe {
-        Some(probe) => tokio::time::timeout(SILENT_PATIENCE, probe).await.is_err(),
+        Some(probe) => tokio::time::timeout(PROBE_TIMEOUT, probe).await.is_err(),
         None => false,
     }
 }

@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 16;
 
 /// Spans that were not taken, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refusals {
+pub struct Rejections {
     /// How many.
     pub spans: u64,
     /// What is wrong with the first of them.

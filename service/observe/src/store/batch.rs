@@ -12,7 +12,7 @@ use foldhash::quality::RandomState;
 use prost::Message as _;
 
 use super::TraceId;
-use super::admit::{ATTRIBUTES_MAX, Refusals, bound, problem, shorten, shorten_all, truncated};
+use super::admit::{ATTRIBUTES_MAX, Rejections, bound, problem, shorten, shorten_all, truncated};
 
 /// A span's id.
 pub(super) type SpanId = [u8; 8];
@@ -31,7 +31,7 @@ pub struct Batch {
     /// As they were sent.
     pub(super) bytes: u64,
     pub(super) shortened: u64,
-    pub(super) refusals: Refusals,
+    pub(super) refusals: Rejections,
 }
 
 /// A span; what few have is in `rest`.

@@ -74,7 +74,7 @@ pub struct Operation {
 }
 
 /// A block on disk.
-pub(super) struct Place {
+pub(super) struct BlockLocation {
     pub(super) segment: Arc<Segment>,
     /// Of its columns.
     pub(super) offset: u64,
@@ -87,7 +87,7 @@ pub(super) struct Place {
     pub(super) is_damaged: AtomicBool,
 }
 
-impl Place {
+impl BlockLocation {
     pub(super) fn read(&self) -> Result<Columns, String> {
         if self.is_damaged.load(Relaxed) {
             return Err("it is damaged".to_owned());
@@ -105,7 +105,7 @@ impl Place {
 /// All blocks, by the segments they are in.
 #[derive(Default)]
 pub(super) struct Index {
-    pub(super) segments: BTreeMap<u64, Vec<Arc<Place>>>,
+    pub(super) segments: BTreeMap<u64, Vec<Arc<BlockLocation>>>,
     /// That of the newest file, which may be unreadable.
     pub(super) last_number: u64,
     /// Service, operation and kind, by number.
@@ -164,7 +164,7 @@ impl Index {
                 };
                 (number, one.spans, (length * share) as u32)
             });
-        let place = Place {
+        let place = BlockLocation {
             operations: operations.collect(),
             segment: segment.clone(),
             offset: block.offset,
@@ -194,7 +194,7 @@ impl Index {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = &Arc<Place>> {
+    fn places(&self) -> impl Iterator<Item = &Arc<BlockLocation>> {
         self.segments.values().flatten()
     }
 
@@ -239,7 +239,7 @@ impl Index {
     }
 
     /// Blocks in which a span may be as wanted.
-    pub(super) fn matching(&self, query: &Query) -> Vec<Arc<Place>> {
+    pub(super) fn matching(&self, query: &Query) -> Vec<Arc<BlockLocation>> {
         let is_wanted: Vec<bool> = self
             .operations
             .iter()
@@ -254,7 +254,7 @@ impl Index {
         let came_ms = query
             .came_within_ms
             .map_or(0, |within| super::now_ms().saturating_sub(within));
-        let fits = |place: &&Arc<Place>| {
+        let fits = |place: &&Arc<BlockLocation>| {
             let summary = &place.summary;
             summary.start_min <= query.start.max
                 && summary.start_max >= query.start.min
@@ -278,8 +278,8 @@ impl Index {
     }
 
     /// Blocks that may have spans of these traces.
-    pub(super) fn with_traces(&self, prints: &[u32]) -> Vec<Arc<Place>> {
-        let has = |place: &&Arc<Place>| {
+    pub(super) fn with_traces(&self, prints: &[u32]) -> Vec<Arc<BlockLocation>> {
+        let has = |place: &&Arc<BlockLocation>| {
             let traces = &place.summary.traces;
             prints
                 .iter()
@@ -289,7 +289,7 @@ impl Index {
     }
 }
 
-impl Place {
+impl BlockLocation {
     /// Where the next one begins.
     pub(super) fn end(&self) -> u64 {
         self.offset + u64::from(self.length)

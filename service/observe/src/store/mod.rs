@@ -23,7 +23,7 @@ use diwan_otlp::ResourceSpans;
 use tokio::sync::oneshot;
 
 pub(crate) use admit::ATTRIBUTES_MAX;
-pub use admit::Refusals;
+pub use admit::Rejections;
 pub use batch::Batch;
 pub use block::{block_seeds, fuzz_blocks, read_entries, write_entries};
 pub use filter::{Field, Filter, Level, Pattern, Test, Type};
@@ -140,14 +140,14 @@ impl Store {
     /// Adds spans; they are on disk when it returns. Those that make no sense are refused, and the others kept.
     /// # Errors
     /// None of them was taken: the same may be sent again.
-    pub async fn add(&self, spans: Vec<ResourceSpans>) -> Result<Refusals, StoreError> {
+    pub async fn add(&self, spans: Vec<ResourceSpans>) -> Result<Rejections, StoreError> {
         self.add_batch(Batch::new(spans)).await
     }
 
     /// The same for spans as a request has them.
     /// # Errors
     /// As [`add`](Self::add).
-    pub async fn add_batch(&self, mut batch: Batch) -> Result<Refusals, StoreError> {
+    pub async fn add_batch(&self, mut batch: Batch) -> Result<Rejections, StoreError> {
         let counters = &self.shared.counters;
         let refusals = std::mem::take(&mut batch.refusals);
         counters.shortened.fetch_add(batch.shortened, Relaxed);
@@ -214,7 +214,7 @@ impl Store {
             .unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn read(&self, place: &index::Place) -> Option<block::Columns> {
+    fn read(&self, place: &index::BlockLocation) -> Option<block::Columns> {
         let columns = place.read();
         if let Err(why) = &columns {
             // Once a block: it is not asked for again.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{ChangeError, Leads, Quota, lock, now_ms};
-use crate::state::{Command, Kind, Refusal, Rule, RuleText};
+use crate::state::{Command, Kind, Rejection, Rule, RuleText};
 
 impl Quota {
     /// What the administration serves.
@@ -205,7 +205,7 @@ async fn applications(State(quota): State<Quota>) -> Json<Value> {
 
 fn failed(error: &ChangeError) -> Response {
     let status = match error {
-        ChangeError::Refused(Refusal::NotFound) => StatusCode::NOT_FOUND,
+        ChangeError::Refused(Rejection::NotFound) => StatusCode::NOT_FOUND,
         ChangeError::Refused(_) => StatusCode::CONFLICT,
         ChangeError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
     };

@@ -335,7 +335,7 @@ impl Quota {
         let changed = self.change(command).await;
         let revision = changed.map_err(|error| Failure(error.to_string()))?;
         // Whoever pushes rules asks for tokens next, here.
-        let _ = self.host.read(super::PATIENCE).await;
+        let _ = self.host.read(super::SUBMIT_TIMEOUT).await;
         tracing::debug!(revision, "rules have changed");
         Ok("success".into())
     }

@@ -13,7 +13,7 @@ use super::{Leads, Quota, lock, now_ms};
 const ROUND: Duration = Duration::from_millis(50);
 const IDLE_ROUND: Duration = Duration::from_secs(1);
 /// How long it waits for a majority.
-const MAJORITY_PATIENCE: Duration = Duration::from_millis(100);
+const MAJORITY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Quota {
     pub(super) async fn lead(self) {
@@ -75,7 +75,7 @@ impl Quota {
             }
             Some(())
         };
-        if timeout(MAJORITY_PATIENCE, majority)
+        if timeout(MAJORITY_TIMEOUT, majority)
             .await
             .ok()
             .flatten()

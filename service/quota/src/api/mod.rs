@@ -27,8 +27,8 @@ use diwan_service_host::{Host, Signal, SubmitError};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-use crate::share::{Ask, Grant, Ledger, Moment, Permit, Witness};
-use crate::state::{Command, Quotas, Refusal, Ruleset};
+use crate::share::{Grant, Ledger, Moment, Permit, TokenDemand, Witness};
+use crate::state::{Command, Quotas, Rejection, Ruleset};
 use applications::Applications;
 use general::General;
 use nodes::{Lease, Peer};
@@ -36,9 +36,9 @@ use programs::Programs;
 use recordings::Recordings;
 
 /// How long an operator's change waits for a leader.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a question waits until this node knows again that it leads. Clients wait 20 ms.
-const PERMIT_PATIENCE: Duration = Duration::from_millis(15);
+const PERMIT_TIMEOUT: Duration = Duration::from_millis(15);
 
 /// Sends a node, by its name, what [`Quota::received`] takes there.
 pub type Caller = Arc<
@@ -142,7 +142,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Clients decide by themselves.
-fn undecided(asks: &[Ask]) -> Vec<Grant> {
+fn undecided(asks: &[TokenDemand]) -> Vec<Grant> {
     vec![Grant::none(Status::Fail); asks.len()]
 }
 
@@ -162,7 +162,7 @@ fn wall_ms() -> u64 {
 pub enum ChangeError {
     /// It does not fit what is there.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// The log did not take it, or nobody knows.
     #[error(transparent)]
     Log(#[from] SubmitError),
@@ -255,7 +255,7 @@ impl Quota {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
-        Ok(self.host.submit_once(command, PATIENCE).await??)
+        Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
     /// Reads a frozen copy of the rules, without holding the state lock.
@@ -288,7 +288,7 @@ impl Quota {
     }
 
     /// Decides questions of this node's clients, wherever the leader is.
-    async fn decide(&self, asks: Vec<Ask>) -> Vec<Grant> {
+    async fn decide(&self, asks: Vec<TokenDemand>) -> Vec<Grant> {
         let leads = self.inner.leads.borrow().clone();
         let grants = match leads {
             Leads::Nobody => undecided(&asks),
@@ -311,17 +311,17 @@ impl Quota {
     }
 
     /// Decides as the leader. If it is not certain to be that, it asks the others first.
-    async fn decide_here(&self, epoch: u64, asks: &[Ask]) -> Option<Vec<Grant>> {
+    async fn decide_here(&self, epoch: u64, asks: &[TokenDemand]) -> Option<Vec<Grant>> {
         if let Some(grants) = self.decide_now(epoch, asks) {
             return Some(grants);
         }
         let permitted = self.inner.permitted.notified();
         self.inner.wanted.notify_one();
-        let _ = timeout(PERMIT_PATIENCE, permitted).await;
+        let _ = timeout(PERMIT_TIMEOUT, permitted).await;
         self.decide_now(epoch, asks)
     }
 
-    fn decide_now(&self, epoch: u64, asks: &[Ask]) -> Option<Vec<Grant>> {
+    fn decide_now(&self, epoch: u64, asks: &[TokenDemand]) -> Option<Vec<Grant>> {
         let rules = self.rules();
         let mut desk = lock(&self.inner.desk);
         if !Arc::ptr_eq(&desk.rules, &rules) {

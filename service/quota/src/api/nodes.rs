@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use super::applications::Application;
 use super::{Leads, Quota, lock, now_ms, undecided};
-use crate::share::{Ask, Grant, Tokens, USE_MS};
+use crate::share::{Grant, TokenDemand, Tokens, USE_MS};
 
 /// A node that has not answered for so long counts as dead.
 const DEAD_MS: u64 = 400;
 /// An operator does not wait longer for nodes that do not answer.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node says to another one.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub(super) enum Message {
         nodes: HashMap<String, String>,
     },
     /// Clients of a node that does not lead want tokens.
-    Ask { epoch: u64, asks: Vec<Ask> },
+    Ask { epoch: u64, asks: Vec<TokenDemand> },
     /// An application has registered.
     Application(Application),
     /// What do the programs do that have this node?
@@ -110,7 +110,7 @@ impl Quota {
         let mut asked = JoinSet::new();
         for node in all.iter().filter(|node| **node != self.inner.node) {
             let answer = (self.inner.call)(node, content.clone());
-            asked.spawn(timeout(OTHERS_PATIENCE, answer));
+            asked.spawn(timeout(PEER_TIMEOUT, answer));
         }
         let mut replies = Vec::new();
         while let Some(answer) = asked.join_next().await {
@@ -249,7 +249,12 @@ impl Quota {
     }
 
     /// Decides by what the leader has left to this node, or asks it.
-    pub(super) async fn decide_there(&self, node: &str, epoch: u64, asks: &[Ask]) -> Vec<Grant> {
+    pub(super) async fn decide_there(
+        &self,
+        node: &str,
+        epoch: u64,
+        asks: &[TokenDemand],
+    ) -> Vec<Grant> {
         let asked_ms = now_ms();
         let mut grants = undecided(asks);
         let (mut places, mut open) = (Vec::new(), Vec::new());

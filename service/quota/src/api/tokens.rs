@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::{Quota, lock};
-use crate::share::{Ask, Tokens};
+use crate::share::{TokenDemand, Tokens};
 
 const CONNECTIONS_MAX: usize = 20_000;
 /// What is read at once.
@@ -46,7 +46,7 @@ pub(super) async fn serve(quota: Quota, listener: Listener) {
 }
 
 /// What a request is answered with, in the order in which they came.
-enum Answer {
+enum PendingResponse {
     Pong(i32, i32),
     /// The next grant.
     Grant(i32, u8),
@@ -95,16 +95,16 @@ impl Client {
             used += length;
             let (id, kind) = (request.id, request.kind);
             let mut ask = |flow_id, count, tokens| {
-                asks.push(Ask {
+                asks.push(TokenDemand {
                     flow_id,
                     count,
                     tokens,
                     wish: 0,
                 });
-                Answer::Grant(id, kind)
+                PendingResponse::Grant(id, kind)
             };
             answers.push(match request.body {
-                Body::Ping { namespace } => Answer::Pong(id, self.joins(namespace)),
+                Body::Ping { namespace } => PendingResponse::Pong(id, self.joins(namespace)),
                 Body::Flow {
                     flow_id,
                     count,
@@ -120,7 +120,7 @@ impl Client {
                 }
                 // The original says nothing either: a client of a newer kind has its own time limit.
                 Body::Unknown => continue,
-                Body::Malformed => Answer::BadRequest(id, kind),
+                Body::Malformed => PendingResponse::BadRequest(id, kind),
             });
         }
         debug_assert!(bytes.len() - used <= FRAME_MAX + 2);
@@ -131,11 +131,11 @@ impl Client {
         let mut grants = grants.into_iter();
         for answer in answers {
             match answer {
-                Answer::Pong(id, clients) => write_pong(out, id, clients),
-                Answer::BadRequest(id, kind) => {
+                PendingResponse::Pong(id, clients) => write_pong(out, id, clients),
+                PendingResponse::BadRequest(id, kind) => {
                     write_answer(out, (id, kind), Status::BadRequest, 0, 0);
                 }
-                Answer::Grant(id, kind) => {
+                PendingResponse::Grant(id, kind) => {
                     if let Some(grant) = grants.next() {
                         let (remaining, wait_ms) = (grant.remaining, grant.wait_ms);
                         write_answer(out, (id, kind), grant.status, remaining, wait_ms);

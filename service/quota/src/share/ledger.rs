@@ -16,7 +16,7 @@ const EXTRA_FROM: f64 = 1_000.0;
 
 /// What a client asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ask {
+pub struct TokenDemand {
     /// The rule.
     pub flow_id: i64,
     /// How many.
@@ -114,7 +114,7 @@ impl Ledger {
     }
 
     /// Decides one question.
-    pub fn decide(&mut self, rules: &Ruleset, at: &Moment<'_>, ask: &Ask) -> Grant {
+    pub fn decide(&mut self, rules: &Ruleset, at: &Moment<'_>, ask: &TokenDemand) -> Grant {
         let kind = match &ask.tokens {
             Tokens::Flow { .. } => Kind::Flow,
             Tokens::Param(_) => Kind::Param,
@@ -235,7 +235,7 @@ impl Counter {
         rule: &Rule,
         limit: f64,
         may_borrow: Option<f64>,
-        ask: &Ask,
+        ask: &TokenDemand,
         extra_max: u32,
     ) -> Grant {
         let (count, window) = (ask.count as u64, &mut self.window);

@@ -4,5 +4,5 @@ mod ledger;
 mod permit;
 mod window;
 
-pub use ledger::{Ask, Figures, Grant, Ledger, Moment, Tokens};
+pub use ledger::{Figures, Grant, Ledger, Moment, TokenDemand, Tokens};
 pub use permit::{Permit, USE_MS, Witness};

@@ -4,6 +4,6 @@ mod quotas;
 mod rule;
 mod text;
 
-pub use quotas::{Answer, Command, FlowConfig, Namespace, Quotas, Refusal};
+pub use quotas::{Command, CommandResult, FlowConfig, Namespace, Quotas, Rejection};
 pub use rule::{Kind, Rule, RuleError, Ruleset};
 pub use text::RuleText;

@@ -90,11 +90,11 @@ pub enum Command {
 }
 
 /// What came of a command: the revision.
-pub type Answer = Result<u64, Refusal>;
+pub type CommandResult = Result<u64, Rejection>;
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// There are too many applications.
     #[error("at most {0} applications have rules")]
     TooMany(usize),
@@ -141,15 +141,15 @@ impl Quotas {
         &mut self,
         at: Context,
         name: &str,
-        change: impl FnOnce(&mut Namespace) -> Result<(), Refusal>,
-    ) -> Answer {
+        change: impl FnOnce(&mut Namespace) -> Result<(), Rejection>,
+    ) -> CommandResult {
         let new = Namespace {
             config: self.global_config(),
             ..Namespace::default()
         };
         let all = Arc::make_mut(&mut self.namespaces);
         if !all.contains_key(name) && all.len() >= NAMESPACES_MAX {
-            return Err(Refusal::TooMany(NAMESPACES_MAX));
+            return Err(Rejection::TooMany(NAMESPACES_MAX));
         }
         let mut namespace = all.get(name).map_or(new, |known| Namespace::clone(known));
         let before = (namespace.revision, namespace.rules.clone());
@@ -172,7 +172,7 @@ const DATED_SINCE: u32 = 2;
 
 impl Service for Quotas {
     type Command = Command;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = ();
     /// The rules are others.
     type Event = ();
@@ -192,15 +192,15 @@ impl Service for Quotas {
         json::decode(entry)
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         json::encode(answers)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> Answer {
+    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
         output.event(());
         match command {
             Command::Rules {
@@ -238,7 +238,7 @@ impl Service for Quotas {
             } => self.change(at, &namespace, |namespace| {
                 let wanted = |known: &&(u64, _)| revision.is_none_or(|wanted| wanted == known.0);
                 let known = namespace.earlier.iter().find(wanted);
-                namespace.rules = known.ok_or(Refusal::NotFound)?.1.clone();
+                namespace.rules = known.ok_or(Rejection::NotFound)?.1.clone();
                 Ok(())
             }),
             Command::Tick => Ok(self.revision),

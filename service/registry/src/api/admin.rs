@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::access::{self, Secrets};
 use super::http::Http;
 use super::nacos::Name;
-use super::operate::{Ask, NodeAnswers};
+use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::Unchanged;
 use crate::state::ServiceName;
 
@@ -77,7 +77,7 @@ pub(super) fn by_node(said: NodeAnswers) -> Value {
 async fn nodes(State(http): State<Http>) -> Json<Value> {
     Json(json!({
         "node": http.own_name(),
-        "nodes": by_node(http.everywhere(Ask::Status).await),
+        "nodes": by_node(http.everywhere(AdminRequest::Status).await),
     }))
 }
 
@@ -99,7 +99,7 @@ async fn services(
     let limit = listed.limit.unwrap_or(SERVICES);
     // For a viewer with namespaces, the limit applies after filtering.
     let is_filtered = caller.namespaces().next().is_some();
-    let ask = Ask::Services(
+    let ask = AdminRequest::Services(
         listed.contains,
         if is_filtered { usize::MAX } else { limit },
     );
@@ -146,7 +146,10 @@ struct Of {
 impl Http {
     /// Resolves a name to the one matching service that `caller` may read.
     async fn meant(&self, caller: &Principal, text: &str) -> Result<ServiceName, Trouble> {
-        let meant = self.registry.here(Ask::Meant(text.to_owned())).await;
+        let meant = self
+            .registry
+            .here(AdminRequest::Meant(text.to_owned()))
+            .await;
         let mut meant: Vec<ServiceName> = serde_json::from_value(meant).unwrap_or_default();
         // Other nodes may have a service that this one lacks.
         if meant.is_empty() && text.contains("#@#") {
@@ -192,7 +195,7 @@ async fn subscribers(
 ) -> Answer {
     let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
-    let nodes = by_node(http.everywhere(Ask::Subscribers(name)).await);
+    let nodes = by_node(http.everywhere(AdminRequest::Subscribers(name)).await);
     Ok(Json(json!({ "service": service, "nodes": nodes })))
 }
 
@@ -203,7 +206,7 @@ async fn push_history(
 ) -> Answer {
     let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
-    let nodes = by_node(http.everywhere(Ask::PushHistory(name)).await);
+    let nodes = by_node(http.everywhere(AdminRequest::PushHistory(name)).await);
     Ok(Json(json!({ "service": service, "nodes": nodes })))
 }
 
@@ -230,12 +233,12 @@ fn sums(slot: &Value) -> Sums {
 
 /// Where two nodes do not show the same. What is on its way between them shows up, too: ask again.
 async fn diff(State(http): State<Http>, Query(two): Query<Two>) -> Answer {
-    let ask = async |node: &str, ask: &Ask| {
+    let ask = async |node: &str, ask: &AdminRequest| {
         let said = http.at(node, ask).await;
         said.map_err(|why| Trouble(StatusCode::BAD_GATEWAY, format!("{node}: {why}")))
     };
-    let one = ask(&two.one, &Ask::SlotSums).await?;
-    let other = ask(&two.other, &Ask::SlotSums).await?;
+    let one = ask(&two.one, &AdminRequest::SlotSums).await?;
+    let other = ask(&two.other, &AdminRequest::SlotSums).await?;
     let mut differences = Vec::new();
     let mut slots = Vec::new();
     for slot in 0..=u8::MAX {
@@ -246,8 +249,8 @@ async fn diff(State(http): State<Http>, Query(two): Query<Two>) -> Answer {
         if differences.len() >= DIFFERENCES_MAX {
             continue;
         }
-        let here = sums(&ask(&two.one, &Ask::Slot(slot)).await?);
-        let there = sums(&ask(&two.other, &Ask::Slot(slot)).await?);
+        let here = sums(&ask(&two.one, &AdminRequest::Slot(slot)).await?);
+        let there = sums(&ask(&two.other, &AdminRequest::Slot(slot)).await?);
         let names: BTreeSet<_> = here.keys().chain(there.keys()).collect();
         for name in names {
             let says = match (here.get(name), there.get(name)) {
@@ -360,7 +363,7 @@ async fn remove_key(State(http): State<Http>, Query(old): Query<OldKey>) -> Answ
 }
 
 async fn guarded(State(http): State<Http>) -> Json<Value> {
-    let nodes = by_node(http.everywhere(Ask::Guarded).await);
+    let nodes = by_node(http.everywhere(AdminRequest::Guarded).await);
     Json(json!({ "nodes": nodes }))
 }
 
@@ -372,7 +375,7 @@ async fn release(
 ) -> Answer {
     let name = http.meant(&caller, &of.service).await?;
     let service = name.to_string();
-    let nodes = by_node(http.everywhere(Ask::Release(name)).await);
+    let nodes = by_node(http.everywhere(AdminRequest::Release(name)).await);
     Ok(Json(json!({ "service": service, "released": nodes })))
 }
 

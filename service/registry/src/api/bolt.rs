@@ -11,7 +11,7 @@ use diwan_registry_wire::{
 };
 
 use super::compress::Accepts;
-use super::{Client, Edge};
+use super::{Client, Shared};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 /// A client asks again for the data centres that count after so many milliseconds.
@@ -21,11 +21,11 @@ pub(super) const DEFAULT_CELL: &str = "DEFAULT_ZONE";
 
 /// Makes each connection its handler.
 pub(super) struct Connections {
-    edge: Rc<Edge>,
+    edge: Rc<Shared>,
 }
 
 impl Connections {
-    pub(super) fn new(edge: Rc<Edge>) -> Self {
+    pub(super) fn new(edge: Rc<Shared>) -> Self {
         Self { edge }
     }
 }
@@ -59,7 +59,7 @@ impl Handler for Nobody {
 
 /// One client, for as long as it is connected.
 struct Connection {
-    edge: Rc<Edge>,
+    edge: Rc<Shared>,
     id: ConnectionId,
     /// It has sent something.
     known: Cell<bool>,

@@ -77,7 +77,7 @@ pub struct Options {
 /// Where clients may connect.
 type Addresses = Arc<Mutex<Arc<[String]>>>;
 
-type Task = Box<dyn FnOnce(&Rc<Edge>) + Send>;
+type Task = Box<dyn FnOnce(&Rc<Shared>) + Send>;
 
 /// A registry that runs, as other threads see it.
 #[derive(Clone)]
@@ -127,7 +127,7 @@ impl Handle {
 
     async fn ask<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&Rc<Edge>) -> T + Send + 'static,
+        ask: impl FnOnce(&Rc<Shared>) -> T + Send + 'static,
     ) -> Option<T> {
         let (tell, told) = tokio::sync::oneshot::channel();
         let _ = self.tasks.send(Box::new(move |edge| {
@@ -191,7 +191,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
         if let Some(setting) = options.settings.get(&access::setting()) {
             access.told(&setting).map_err(io::Error::other)?;
         }
-        move || Edge::new(config, start, journal, nodes, addresses, access)
+        move || Shared::new(config, start, journal, nodes, addresses, access)
     };
     let once = Mutex::new(Some((make, todo)));
     let factory: HandlerFactory = Arc::new(move || {
@@ -210,7 +210,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
     let settings_tasks = tasks.clone();
     options.settings.watch(move |name, setting| {
         let (name, setting) = (name.clone(), setting.clone());
-        let _ = settings_tasks.send(Box::new(move |edge: &Rc<Edge>| {
+        let _ = settings_tasks.send(Box::new(move |edge: &Rc<Shared>| {
             edge.told(name, setting);
         }));
     });
@@ -219,7 +219,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
         tokio::spawn(async move {
             while all.changed().await.is_ok() {
                 let names = all.borrow_and_update().clone();
-                let _ = tasks.send(Box::new(move |edge: &Rc<Edge>| {
+                let _ = tasks.send(Box::new(move |edge: &Rc<Shared>| {
                     edge.act(|registry, now| registry.set_nodes(names, now));
                 }));
             }
@@ -255,7 +255,7 @@ fn unix_ms() -> u64 {
 }
 
 /// The state and its clients.
-struct Edge {
+struct Shared {
     registry: RefCell<Registry>,
     journal: RefCell<Option<Journal>>,
     nodes: Option<Nodes>,
@@ -274,7 +274,7 @@ struct Edge {
     wake: Notify,
 }
 
-impl Edge {
+impl Shared {
     fn new(
         config: Config,
         start: Start,

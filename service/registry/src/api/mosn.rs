@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::bolt::DEFAULT_CELL;
-use super::{Edge, Handle};
+use super::{Handle, Shared};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
 /// The applications of this machine, as one client.
@@ -27,7 +27,7 @@ pub(super) struct Local {
     connection: Cell<Option<ConnectionId>>,
 }
 
-impl Edge {
+impl Shared {
     /// The connection of this machine's applications, which begins when it is needed and never ends.
     pub(super) fn local(&self) -> ConnectionId {
         if let Some(known) = self.local.connection.get() {
@@ -302,7 +302,7 @@ impl OfNode {
 
     async fn act(
         &self,
-        act: impl FnOnce(&Rc<Edge>, ConnectionId) -> Result<(), String> + Send + 'static,
+        act: impl FnOnce(&Rc<Shared>, ConnectionId) -> Result<(), String> + Send + 'static,
     ) -> Result<(), String> {
         let acted = self.registry.ask(move |edge| {
             let connection = edge.local();

@@ -21,7 +21,7 @@ use diwan_registry_wire::{DataBox, Scope};
 use serde_json::json;
 
 use super::bolt::DEFAULT_CELL;
-use super::{Edge, Http, unix_ms};
+use super::{Http, Shared, unix_ms};
 use crate::state::{ConnectionId, Outgoing, Publication, RegistId, ServiceName, Subscription};
 
 pub use names::Name;
@@ -93,7 +93,7 @@ impl Http {
 
     /// A client's connection has ended.
     pub fn nacos_ended(&self, connection: u64) {
-        let _ = self.registry.tasks.send(Box::new(move |edge: &Rc<Edge>| {
+        let _ = self.registry.tasks.send(Box::new(move |edge: &Rc<Shared>| {
             let mut clients = edge.nacos.borrow_mut();
             let Some(id) = clients.connections.remove(&connection) else {
                 return;
@@ -108,7 +108,7 @@ impl Http {
     }
 }
 
-impl Edge {
+impl Shared {
     fn nacos_client(&self, connection: u64, address: SocketAddr, push: Push) -> ConnectionId {
         let mut clients = self.nacos.borrow_mut();
         if let Some(known) = clients.connections.get(&connection) {

@@ -10,7 +10,7 @@ use diwan_registry_wire::nodes::{NodesAnswer, NodesMessage};
 use prost::Message as _;
 use tokio::sync::watch;
 
-use super::Edge;
+use super::Shared;
 
 /// How a call ends: with the other node's answer, or why there is none.
 pub type Called = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
@@ -29,7 +29,7 @@ pub struct Nodes {
     pub call: Caller,
 }
 
-impl Edge {
+impl Shared {
     /// Sends the other nodes what is due.
     pub(super) fn tell_nodes(self: &Rc<Self>) {
         let Some(nodes) = &self.nodes else { return };

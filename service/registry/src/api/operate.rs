@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::http::Http;
-use super::{Edge, Handle};
+use super::{Handle, Shared};
 use crate::state::{Counts, NodeState, ServiceName};
 
 /// The class under which nodes ask each other what operators want to know.
@@ -19,7 +19,7 @@ pub const OPERATE_CLASS: &str = "diwan.RegistryOperate";
 /// A question, or something to do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Ask {
+pub(super) enum AdminRequest {
     /// How much there is.
     Status,
     /// Services whose names contain a text, so many at most, and whether there are more.
@@ -64,7 +64,7 @@ pub struct Status {
 /// Services that are listed at once.
 const GUARDED_MAX: usize = 10_000;
 
-impl Edge {
+impl Shared {
     fn status(&self) -> Status {
         let registry = self.registry.borrow();
         Status {
@@ -75,38 +75,40 @@ impl Edge {
         }
     }
 
-    fn answer(&self, ask: Ask) -> Value {
+    fn answer(&self, ask: AdminRequest) -> Value {
         match ask {
-            Ask::Status => {
+            AdminRequest::Status => {
                 let status = self.status();
                 let mut said = json!(status);
                 said["nodes"] = status.nodes.iter().map(node_view).collect();
                 said
             }
-            Ask::Services(text, limit) => {
+            AdminRequest::Services(text, limit) => {
                 json!(self.registry.borrow().services(&text, limit, self.now()))
             }
-            Ask::Meant(text) => json!(self.registry.borrow().meant(&text)),
-            Ask::Subscribers(name) => json!(self.registry.borrow().subscribers(&name)),
-            Ask::PushHistory(name) => json!(self.registry.borrow().push_history(&name)),
-            Ask::Publishers(name) => {
+            AdminRequest::Meant(text) => json!(self.registry.borrow().meant(&text)),
+            AdminRequest::Subscribers(name) => json!(self.registry.borrow().subscribers(&name)),
+            AdminRequest::PushHistory(name) => json!(self.registry.borrow().push_history(&name)),
+            AdminRequest::Publishers(name) => {
                 let all = self.registry.borrow().instances(&name);
                 let own = all.into_iter().filter(|one| one.state != "elsewhere");
                 json!(own.collect::<Vec<_>>())
             }
-            Ask::SlotSums => json!(self.registry.borrow().slot_sums()),
-            Ask::Slot(slot) => json!(self.registry.borrow().slot_instances(slot)),
-            Ask::Guarded => {
+            AdminRequest::SlotSums => json!(self.registry.borrow().slot_sums()),
+            AdminRequest::Slot(slot) => json!(self.registry.borrow().slot_instances(slot)),
+            AdminRequest::Guarded => {
                 let now = self.now();
                 let held = self.registry.borrow().guarded(now).into_iter();
                 json!(held.take(GUARDED_MAX).collect::<Vec<_>>())
             }
-            Ask::Release(name) => json!(self.act(|registry, now| registry.release(&name, now))),
-            Ask::ClientsOff(ips) => {
+            AdminRequest::Release(name) => {
+                json!(self.act(|registry, now| registry.release(&name, now)))
+            }
+            AdminRequest::ClientsOff(ips) => {
                 self.act(|registry, now| registry.clients_off(&ips, now));
                 Value::Bool(true)
             }
-            Ask::ClientsOpen(ips) => {
+            AdminRequest::ClientsOpen(ips) => {
                 self.act(|registry, _| registry.clients_open(&ips));
                 Value::Bool(true)
             }
@@ -132,9 +134,9 @@ impl Handle {
 
     /// Another node asks for its operator: to be given the answer, unless the question makes no sense.
     pub fn asked(&self, content: &Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
-        match serde_json::from_slice::<Ask>(content) {
+        match serde_json::from_slice::<AdminRequest>(content) {
             Ok(ask) => {
-                let _ = self.tasks.send(Box::new(move |edge: &Rc<Edge>| {
+                let _ = self.tasks.send(Box::new(move |edge: &Rc<Shared>| {
                     answer(edge.answer(ask).to_string().into());
                 }));
             }
@@ -142,7 +144,7 @@ impl Handle {
         }
     }
 
-    pub(super) async fn here(&self, ask: Ask) -> Value {
+    pub(super) async fn here(&self, ask: AdminRequest) -> Value {
         let answer = self.ask(move |edge| edge.answer(ask));
         answer.await.unwrap_or(Value::Null)
     }
@@ -173,7 +175,7 @@ impl Http {
     }
 
     /// Asks one node.
-    pub(super) async fn at(&self, node: &str, ask: &Ask) -> Result<Value, String> {
+    pub(super) async fn at(&self, node: &str, ask: &AdminRequest) -> Result<Value, String> {
         if node == self.own_name() {
             return Ok(self.registry.here(ask.clone()).await);
         }
@@ -189,7 +191,7 @@ impl Http {
     }
 
     /// Asks all nodes at the same time.
-    pub(super) async fn everywhere(&self, ask: Ask) -> NodeAnswers {
+    pub(super) async fn everywhere(&self, ask: AdminRequest) -> NodeAnswers {
         let mut asked = JoinSet::new();
         for (place, node) in self.all_names().into_iter().enumerate() {
             let (http, ask) = (self.clone(), ask.clone());

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::admin::by_node;
 use super::http::Http;
-use super::operate::Ask;
+use super::operate::AdminRequest;
 use super::session::Named;
 use super::switches::found;
 use crate::state::{ServiceName, ServiceView};
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Router<Http> {
 
 async fn slots(State(http): State<Http>) -> Response {
     let nodes = http.all_names();
-    let sums = http.registry.here(Ask::SlotSums).await;
+    let sums = http.registry.here(AdminRequest::SlotSums).await;
     let sums = sums.as_array().cloned().unwrap_or_default();
     let slot = |(id, sum): (usize, Value)| json!({ "id": id, "nodes": nodes, "sum": sum });
     let slots: Vec<Value> = sums.into_iter().enumerate().map(slot).collect();
@@ -47,7 +47,7 @@ async fn slots(State(http): State<Http>) -> Response {
 
 /// A slot is stable when all nodes know the same of it.
 async fn slot_status(State(http): State<Http>) -> Response {
-    let said = http.everywhere(Ask::SlotSums).await;
+    let said = http.everywhere(AdminRequest::SlotSums).await;
     let own = said.first().and_then(|(_, said)| said.as_ref().ok());
     let own = own.cloned().unwrap_or_default();
     let one = |(node, said): &(String, Result<Value, String>)| {
@@ -67,7 +67,7 @@ async fn slot_status(State(http): State<Http>) -> Response {
 }
 
 async fn nodes(State(http): State<Http>, Path(_): Path<String>) -> Json<Value> {
-    let nodes = by_node(http.everywhere(Ask::Status).await);
+    let nodes = by_node(http.everywhere(AdminRequest::Status).await);
     Json(json!({ DATA_CENTER: nodes }))
 }
 

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::http::{Http, Operators};
-use super::operate::{Ask, NodeAnswers};
+use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::{Ips, done, failed, found};
 use crate::state::{InstanceView, ServiceName, SubscriberView};
 
@@ -51,21 +51,21 @@ pub(super) fn routes(operators: &Operators) -> Router<Http> {
 }
 
 async fn client_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    http.registry.here(Ask::ClientsOff(ips)).await;
+    http.registry.here(AdminRequest::ClientsOff(ips)).await;
     done()
 }
 
 async fn client_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    http.registry.here(Ask::ClientsOpen(ips)).await;
+    http.registry.here(AdminRequest::ClientsOpen(ips)).await;
     done()
 }
 
 async fn zone_client_off(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    done_everywhere(&http.everywhere(Ask::ClientsOff(ips)).await)
+    done_everywhere(&http.everywhere(AdminRequest::ClientsOff(ips)).await)
 }
 
 async fn zone_client_open(State(http): State<Http>, Ips(ips): Ips) -> Response {
-    done_everywhere(&http.everywhere(Ask::ClientsOpen(ips)).await)
+    done_everywhere(&http.everywhere(AdminRequest::ClientsOpen(ips)).await)
 }
 
 fn done_everywhere(said: &NodeAnswers) -> Response {
@@ -340,7 +340,9 @@ async fn publishers(State(http): State<Http>, Query(named): Query<Named>) -> Res
 }
 
 async fn zone_publishers(State(http): State<Http>, Query(named): Query<Named>) -> Response {
-    let said = http.everywhere(Ask::Publishers(named.name())).await;
+    let said = http
+        .everywhere(AdminRequest::Publishers(named.name()))
+        .await;
     let said = said.iter().filter_map(|(_, said)| said.as_ref().ok());
     let all = said.filter_map(Value::as_array).flatten();
     let all: Vec<Value> = all.map(simple).collect();

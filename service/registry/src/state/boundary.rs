@@ -142,7 +142,7 @@ pub struct Subscription {
 
 /// Why a registration is refused for good.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// Its connection has too many.
     #[error("this connection has {limit} registrations, which is the most")]
     TooMany {

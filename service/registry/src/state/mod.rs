@@ -18,7 +18,7 @@ mod vanish;
 mod view;
 
 pub use boundary::{
-    Config, Content, Now, Outgoing, Publication, Refusal, Setting, Start, Subscription, Written,
+    Config, Content, Now, Outgoing, Publication, Rejection, Setting, Start, Subscription, Written,
 };
 pub use connection::{ConnectionId, PushId};
 pub use control::{BlackList, ClientsOff, Control, ControlError, GrayOpen, Patterns};

@@ -10,7 +10,7 @@ use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 
 use super::boundary::{
-    Config, Now, Outgoing, Publication, Refusal, Setting, Start, Subscription, Written,
+    Config, Now, Outgoing, Publication, Rejection, Setting, Start, Subscription, Written,
 };
 use super::connection::{Connection, ConnectionId, PushId};
 use super::control::Controls;
@@ -219,7 +219,7 @@ impl Registry {
         connection: ConnectionId,
         publication: Publication,
         now: Now,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let bytes: usize = publication
             .data
             .iter()
@@ -228,7 +228,7 @@ impl Registry {
             .sum();
         let limit = self.config.data_bytes_max;
         if bytes > limit {
-            return Err(Refusal::TooLarge { bytes, limit });
+            return Err(Rejection::TooLarge { bytes, limit });
         }
         if !self.takes_from(connection) || self.is_silenced(&publication.service, connection) {
             return Ok(());
@@ -283,7 +283,7 @@ impl Registry {
         connection: ConnectionId,
         subscription: Subscription,
         now: Now,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let service = self.service(&subscription.service);
         let entry = (service, subscription.id.clone());
         self.register(connection, entry, |own| &mut own.subscribers)?;
@@ -311,7 +311,7 @@ impl Registry {
         name: ServiceName,
         id: RegistId,
         now: Now,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let service = self.service(&name);
         let entry = (service, id.clone());
         self.register(connection, entry, |own| &mut own.subscribers)?;
@@ -400,12 +400,12 @@ impl Registry {
         connection: ConnectionId,
         entry: (ServiceId, RegistId),
         kind: fn(&mut Connection) -> &mut BTreeSet<(ServiceId, RegistId)>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let own = self.connections.get_mut(&connection);
-        let own = own.ok_or(Refusal::NoConnection)?;
+        let own = own.ok_or(Rejection::NoConnection)?;
         let limit = self.config.registrations_max;
         if own.registrations() >= limit && !kind(own).contains(&entry) {
-            return Err(Refusal::TooMany { limit });
+            return Err(Rejection::TooMany { limit });
         }
         kind(own).insert(entry);
         Ok(())

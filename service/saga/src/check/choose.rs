@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::explore::Explorer;
 use super::outcome::Facts;
 use super::program::Node;
-use super::world::{At, World};
+use super::world::{At, Scenario};
 use crate::expr::{Expr, Template};
 use crate::lang::{Choice, StateId, Task};
 
@@ -25,7 +25,7 @@ impl Explorer<'_, '_> {
         question
     }
 
-    pub fn assign(&self, world: &mut World, copy: usize, task: &Task, result: &Facts) {
+    pub fn assign(&self, world: &mut Scenario, copy: usize, task: &Task, result: &Facts) {
         for (name, template) in &task.output {
             let value = match template {
                 Template::Literal(value) => Some(value.clone()),
@@ -36,7 +36,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn set(&self, world: &mut World, copy: usize, name: &Arc<str>, value: Option<&Value>) {
+    pub fn set(&self, world: &mut Scenario, copy: usize, name: &Arc<str>, value: Option<&Value>) {
         world.set(copy, name, value);
         let is_about = |question: usize| {
             self.about[question]
@@ -46,11 +46,11 @@ impl Explorer<'_, '_> {
         world.forget(copy, is_about);
     }
 
-    pub fn choose(&mut self, world: World, node: Node, choice: &Choice) {
+    pub fn choose(&mut self, world: Scenario, node: Node, choice: &Choice) {
         let copy = self.program.copy_of(node);
         let name = self.program.name(node);
         let to = |target: StateId| self.program.node(copy, target);
-        let go = |explorer: &mut Self, mut world: World, target: StateId| {
+        let go = |explorer: &mut Self, mut world: Scenario, target: StateId| {
             // A choice's own Next goes before what it chooses.
             let target = explorer.program.next(node).unwrap_or(to(target));
             world.at = At::Enter(target, false);

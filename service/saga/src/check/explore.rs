@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Rule;
 use super::outcome::{self, Done, Outcome};
 use super::program::{Node, Program};
-use super::world::{At, World};
+use super::world::{At, Scenario};
 use crate::engine::{Exception, Status};
 use crate::lang::{Money, StateKind, Task, Work};
 
@@ -30,10 +30,10 @@ pub(super) struct Wrong {
 
 pub(super) struct Explorer<'p, 'a> {
     pub program: &'p Program<'a>,
-    pub worlds: Vec<Rc<World>>,
+    pub worlds: Vec<Rc<Scenario>>,
     /// Where each one comes from, and by what.
     pub from: Vec<(usize, String)>,
-    pub known: HashMap<Rc<World>, usize>,
+    pub known: HashMap<Rc<Scenario>, usize>,
     /// For each one, where else it may come from.
     pub before_it: Vec<Vec<usize>>,
     /// Where the saga is over, or waits for somebody's decision.
@@ -70,7 +70,7 @@ pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
         by_chance: false,
         wrong: BTreeMap::new(),
     };
-    explorer.add(World::new(program), String::new());
+    explorer.add(Scenario::new(program), String::new());
     while explorer.at < explorer.worlds.len() {
         let count = explorer.worlds.len();
         if count > WORLDS_MAX || count * program.len() > MARKS_MAX {
@@ -80,7 +80,7 @@ pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
             break;
         }
         let world = Rc::clone(&explorer.worlds[explorer.at]);
-        explorer.visit(World::clone(&world));
+        explorer.visit(Scenario::clone(&world));
         explorer.at += 1;
     }
     explorer.compare();
@@ -89,7 +89,7 @@ pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
 }
 
 impl Explorer<'_, '_> {
-    pub fn add(&mut self, world: World, by: String) {
+    pub fn add(&mut self, world: Scenario, by: String) {
         let next = self.worlds.len();
         let world = Rc::new(world);
         let index = *self.known.entry(Rc::clone(&world)).or_insert(next);
@@ -138,7 +138,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn visit(&mut self, world: World) {
+    pub fn visit(&mut self, world: Scenario) {
         let (_, compensates) = world.ways(self.program);
         if compensates && !matches!(world.at, At::Over) && !world.runs[0].is_compensated {
             // The time may be over anywhere.
@@ -154,7 +154,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn enter(&mut self, mut world: World, node: Node, again: bool) {
+    pub fn enter(&mut self, mut world: Scenario, node: Node, again: bool) {
         let state = self.program.state(node);
         let copy = self.program.copy_of(node);
         let name = self.program.name(node);
@@ -188,7 +188,7 @@ impl Explorer<'_, '_> {
     }
 
     /// After a state without a route of its own.
-    pub fn go_on(&mut self, mut world: World, node: Node, by: String) {
+    pub fn go_on(&mut self, mut world: Scenario, node: Node, by: String) {
         match self.program.next(node) {
             Some(next) => {
                 world.at = At::Enter(next, false);
@@ -198,7 +198,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn branches(&mut self, mut world: World) {
+    pub fn branches(&mut self, mut world: Scenario) {
         let Some(open) = world.forks.last().cloned() else {
             return;
         };
@@ -246,7 +246,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn task(&mut self, world: World, node: Node, task: &Task, again: bool) {
+    pub fn task(&mut self, world: Scenario, node: Node, task: &Task, again: bool) {
         let name = self.program.name(node);
         let copy = self.program.copy_of(node);
         let resumes = world
@@ -279,7 +279,7 @@ impl Explorer<'_, '_> {
 
     pub fn settle(
         &mut self,
-        mut world: World,
+        mut world: Scenario,
         node: Node,
         task: &Task,
         (number, outcome): (usize, &Outcome),
@@ -353,7 +353,7 @@ impl Explorer<'_, '_> {
     /// Where a task's end leads.
     pub fn route(
         &mut self,
-        mut world: World,
+        mut world: Scenario,
         node: Node,
         task: &Task,
         exception: Option<&Exception>,
@@ -379,7 +379,14 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn start(&mut self, mut world: World, node: Node, inner: usize, again: bool, name: String) {
+    pub fn start(
+        &mut self,
+        mut world: Scenario,
+        node: Node,
+        inner: usize,
+        again: bool,
+        name: String,
+    ) {
         let copy = self.program.copy_of(node);
         world.runs[copy].last = Some(node);
         let run = &world.runs[inner];
@@ -397,7 +404,7 @@ impl Explorer<'_, '_> {
     }
 
     /// A copy is at the end of its way.
-    pub fn end(&mut self, mut world: World, copy: usize, by: String) {
+    pub fn end(&mut self, mut world: Scenario, copy: usize, by: String) {
         if world.branch(self.program, copy).is_some() {
             world.leave_branch(false, None, false);
             return self.add(world, by);
@@ -415,7 +422,7 @@ impl Explorer<'_, '_> {
     }
 
     /// A copy cannot go on.
-    pub fn fail(&mut self, mut world: World, copy: usize, is_engines: bool, by: String) {
+    pub fn fail(&mut self, mut world: Scenario, copy: usize, is_engines: bool, by: String) {
         if world.branch(self.program, copy).is_some() {
             world.leave_branch(true, None, false);
             return self.add(world, by);
@@ -424,7 +431,7 @@ impl Explorer<'_, '_> {
         self.stopped(world, copy, is_engines, by);
     }
 
-    pub fn stopped(&mut self, mut world: World, copy: usize, threw: bool, by: String) {
+    pub fn stopped(&mut self, mut world: Scenario, copy: usize, threw: bool, by: String) {
         if copy != 0 {
             return self.on_child_end(world, copy, threw, by);
         }
@@ -438,7 +445,7 @@ impl Explorer<'_, '_> {
     }
 
     /// The state that started a copy hears of its end.
-    pub fn on_child_end(&mut self, mut world: World, inner: usize, threw: bool, by: String) {
+    pub fn on_child_end(&mut self, mut world: Scenario, inner: usize, threw: bool, by: String) {
         let Some(node) = self.program.copies[inner].caller else {
             return;
         };

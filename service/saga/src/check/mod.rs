@@ -16,7 +16,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::lang::{Doubt, Fault, Machine, Path, Place, as_plain, load_named};
+use crate::lang::{Fault, Location, Machine, Path, WarningKind, as_plain, load_named};
 
 /// A machine's text, and where it is from.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +139,7 @@ pub struct Finding {
     /// The machine, if it could be read.
     pub machine: String,
     /// Where.
-    pub place: Place,
+    pub place: Location,
     /// What.
     pub message: String,
     /// The way on which it happens: states, and what becomes of them.
@@ -177,9 +177,9 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn place(&self, path: Path) -> Place {
+    fn place(&self, path: Path) -> Location {
         // Lines of a designer's file are those of its drawing.
-        Place {
+        Location {
             file: Some(self.file.clone()),
             line: (!self.is_drawn).then(|| path.find(&self.machine.text)),
             path,
@@ -267,11 +267,11 @@ pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
 fn warnings(one: &Loaded) -> Vec<Finding> {
     let finding = |warning: &crate::lang::Warning| {
         let (rule, severity) = match &warning.what {
-            Doubt::UnknownKey { .. } => (Rule::UnknownKey, Severity::Error),
-            Doubt::NoSuchState(_) => (Rule::Name, Severity::Error),
-            Doubt::DuplicateKey(_) | Doubt::NotSeata(_) | Doubt::Misleading(_) => {
-                (Rule::Doubtful, Severity::Warning)
-            }
+            WarningKind::UnknownKey { .. } => (Rule::UnknownKey, Severity::Error),
+            WarningKind::NoSuchState(_) => (Rule::Name, Severity::Error),
+            WarningKind::DuplicateKey(_)
+            | WarningKind::NotSeata(_)
+            | WarningKind::Misleading(_) => (Rule::Doubtful, Severity::Warning),
         };
         Finding {
             severity,

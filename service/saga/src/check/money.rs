@@ -6,13 +6,13 @@ use super::Rule;
 use super::explore::{Explorer, Sets};
 use super::outcome::Done;
 use super::program::Node;
-use super::world::World;
+use super::world::Scenario;
 use crate::engine::Status;
 use crate::lang::Money;
 
 impl Explorer<'_, '_> {
     /// What must be true before money is moved.
-    pub fn calls_money(&mut self, world: &World, node: Node) {
+    pub fn calls_money(&mut self, world: &Scenario, node: Node) {
         let name = self.program.name(node);
         let mark = world.marks[node];
         match self.program.money(node) {
@@ -56,14 +56,14 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn over(&mut self, world: &World) {
+    pub fn over(&mut self, world: &Scenario) {
         self.resting.push(self.at);
         self.at_rest(world, "", "the saga is over");
         self.comes_to(world, "");
     }
 
     /// Which credits there are at an end.
-    pub fn comes_to(&mut self, world: &World, by: &str) {
+    pub fn comes_to(&mut self, world: &Scenario, by: &str) {
         let credits = world.moved(self.program, Money::Credit);
         if !credits.is_empty() {
             let debits = world.moved(self.program, Money::Debit);
@@ -74,7 +74,7 @@ impl Explorer<'_, '_> {
     }
 
     /// Nothing more happens: all money must be somewhere.
-    pub fn at_rest(&mut self, world: &World, by: &str, when: &str) {
+    pub fn at_rest(&mut self, world: &Scenario, by: &str, when: &str) {
         if world.runs[0].status == Some(Status::Unknown)
             && world.is_past_pivot(self.program, 0)
             && when.starts_with("the machine")

@@ -4,12 +4,12 @@ use super::Rule;
 use super::explore::Explorer;
 use super::outcome::Done;
 use super::program::Node;
-use super::world::{At, World};
+use super::world::{At, Scenario};
 use crate::engine::Status;
 use crate::lang::{Machine, Money, Recover, Work};
 
 impl Explorer<'_, '_> {
-    pub fn trigger(&mut self, mut world: World, node: Node) {
+    pub fn trigger(&mut self, mut world: Scenario, node: Node) {
         let copy = self.program.copy_of(node);
         let name = self.program.name(node);
         let machine: &Machine = self.program.copies[copy].machine;
@@ -36,7 +36,7 @@ impl Explorer<'_, '_> {
     }
 
     /// The saga is compensated, and that is its end.
-    pub fn undo_all(&mut self, mut world: World, by: &str) {
+    pub fn undo_all(&mut self, mut world: Scenario, by: &str) {
         world.forks.clear();
         if self.undo(&mut world, 0, by).is_none() {
             return;
@@ -48,7 +48,7 @@ impl Explorer<'_, '_> {
     }
 
     /// Undoes what a copy did; `None` if that cannot be.
-    pub fn undo(&mut self, world: &mut World, copy: usize, by: &str) -> Option<()> {
+    pub fn undo(&mut self, world: &mut Scenario, copy: usize, by: &str) -> Option<()> {
         for node in self.program.nodes(copy) {
             if !matches!(
                 world.marks[node].record,
@@ -96,7 +96,7 @@ impl Explorer<'_, '_> {
         Some(())
     }
 
-    pub fn undone(&mut self, world: &mut World, node: Node, by: &str) -> Option<()> {
+    pub fn undone(&mut self, world: &mut Scenario, node: Node, by: &str) -> Option<()> {
         let mark = &mut world.marks[node];
         if matches!(mark.record, None | Some(Status::Failed)) {
             return Some(());
@@ -116,7 +116,7 @@ impl Explorer<'_, '_> {
     }
 
     /// Recovery of a saga that has stopped.
-    pub fn recover(&mut self, world: World) {
+    pub fn recover(&mut self, world: Scenario) {
         // Compensation has been looked at: it may come at any time.
         let ways = world.ways(self.program);
         if world.runs[0]
@@ -134,8 +134,8 @@ impl Explorer<'_, '_> {
         }
     }
 
-    pub fn forward(&mut self, mut world: World, copy: usize, by: String) {
-        let stuck = |explorer: &mut Self, world: World| match copy {
+    pub fn forward(&mut self, mut world: Scenario, copy: usize, by: String) {
+        let stuck = |explorer: &mut Self, world: Scenario| match copy {
             0 => {
                 if !world.ways(explorer.program).1 {
                     explorer.resting.push(explorer.at);

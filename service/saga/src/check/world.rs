@@ -62,7 +62,7 @@ pub(super) struct OpenFork {
 
 /// One point of one way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct World {
+pub(super) struct Scenario {
     pub at: At,
     pub marks: Vec<Mark>,
     pub runs: Vec<Run>,
@@ -76,7 +76,7 @@ pub(super) struct World {
 /// Longer values are not remembered.
 const VALUE_BYTES_MAX: usize = 256;
 
-impl World {
+impl Scenario {
     pub fn new(program: &Program<'_>) -> Self {
         let nothing = Mark {
             record: None,

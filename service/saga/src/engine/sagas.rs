@@ -14,7 +14,7 @@ use super::family::children_past_pivot;
 use super::operate;
 use super::saga::{Record, Saga};
 use super::slots::Slots;
-use super::step::{Flow, Step, World};
+use super::step::{Flow, Shared, Step};
 use super::timers::Timers;
 use crate::expr;
 use crate::lang::{self, Machine, Recover};
@@ -22,7 +22,7 @@ use crate::lang::{self, Machine, Recover};
 /// All sagas that live, and the machines that they run.
 #[derive(Debug)]
 pub struct Sagas {
-    pub(super) world: World,
+    pub(super) world: Shared,
     pub(super) machines: Vec<Defined>,
     /// The latest one of each tenant's names.
     pub(super) latest: BTreeMap<Arc<str>, BTreeMap<Arc<str>, MachineId>>,
@@ -47,7 +47,7 @@ impl Sagas {
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
-            world: World {
+            world: Shared {
                 config,
                 now_ms: 0,
                 wall_offset_ms: 0,

@@ -17,7 +17,7 @@ use crate::lang::{Choice, Machine, StateId, StateKind};
 
 /// What all sagas share.
 #[derive(Debug)]
-pub(super) struct World {
+pub(super) struct Shared {
     pub config: Config,
     pub now_ms: u64,
     /// Wall time minus `now_ms`.
@@ -29,7 +29,7 @@ pub(super) struct World {
     pub work: VecDeque<Work>,
 }
 
-impl World {
+impl Shared {
     /// Returns the current date. Timeouts use `now_ms` instead.
     pub fn date_ms(&self) -> u64 {
         self.now_ms.saturating_add_signed(self.wall_offset_ms)
@@ -85,7 +85,7 @@ pub(super) enum Flow {
 pub(super) struct Step<'a> {
     pub saga: &'a mut Saga,
     pub machine: &'a Machine,
-    pub world: &'a mut World,
+    pub world: &'a mut Shared,
     /// Nobody asked for what it does.
     pub is_automatic: bool,
     /// A saga that it started has called a credit, see [`super::recover`].

@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use super::command::SagaKey;
 use super::saga::{Saga, Waits};
 use super::sagas::Sagas;
-use super::step::World;
+use super::step::Shared;
 
 /// Timers that one [`super::Command::Tick`] serves; [`Sagas::due_ms`] tells whether there are more.
 const TIMERS_AT_ONCE: usize = 10_000;
@@ -87,7 +87,7 @@ impl Timers {
     }
 }
 
-impl World {
+impl Shared {
     /// Has a saga looked at then, or earlier.
     pub fn arm(&mut self, saga: &mut Saga, at_ms: u64) {
         if saga.armed_ms.is_some_and(|armed_ms| armed_ms <= at_ms) {

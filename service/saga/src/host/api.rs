@@ -130,7 +130,7 @@ async fn start(
     if body.id.is_empty() {
         return failed(StatusCode::BAD_REQUEST, "a saga needs an id");
     }
-    let patience = Duration::from_millis(body.wait_ms.min(WAIT_MOST_MS));
+    let timeout = Duration::from_millis(body.wait_ms.min(WAIT_MOST_MS));
     let start = Start {
         id: body.id,
         machine: body.machine,
@@ -138,7 +138,7 @@ async fn start(
         business_key: body.business_key,
         params: body.params,
     };
-    match hosts.start(start, patience).await {
+    match hosts.start(start, timeout).await {
         Ok(view) => Json(view).into_response(),
         Err(why) => error(&why),
     }

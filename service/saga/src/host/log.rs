@@ -56,7 +56,7 @@ impl From<Signal> for diwan_service_host::Signal<Sagas> {
 
 /// The answer to a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct CommandResult {
     /// Why it does nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
@@ -179,7 +179,7 @@ const DATED_SINCE: u32 = 3;
 
 impl Service for Sagas {
     type Command = Command;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = Call;
     /// The id of a saga that stopped or left.
     type Event = Arc<str>;
@@ -194,11 +194,11 @@ impl Service for Sagas {
         json::decode(entry)
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         json::encode(answers)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
@@ -206,7 +206,7 @@ impl Service for Sagas {
         DATED_SINCE
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> Answer {
+    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
         self.in_version(at.version.min(VERSION));
         self.in_leadership(at.epoch);
         self.set_wall_offset(at.date_offset_ms());
@@ -231,8 +231,8 @@ impl Service for Sagas {
             }
         }
         match reply {
-            Ok(_) => Answer::default(),
-            Err(why) => Answer {
+            Ok(_) => CommandResult::default(),
+            Err(why) => CommandResult {
                 exists: matches!(why, Refused::SagaExists(_)),
                 refused: Some(why.to_string()),
             },

@@ -71,7 +71,7 @@ const RAISED_WITHIN: Duration = Duration::from_secs(3);
 /// How long to wait before the log's version is looked at again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long the outcome of a call is submitted again, should nobody lead or the disk be full.
-const OUTCOME_PATIENCE: Duration = Duration::from_secs(3_600);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Who waits for sagas to stop.
 type Waiting = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
@@ -124,7 +124,7 @@ pub fn start(options: Options) -> Host {
         tokio::spawn(async move {
             let (call, outcome) = (id, outcome.await);
             let returned = Command::Returned { call, outcome };
-            host.submit_repeatedly(returned, OUTCOME_PATIENCE).await
+            host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
         });
     };
     let stopped = {
@@ -156,7 +156,7 @@ impl Host {
         Counts::new(&self.shared)
     }
 
-    async fn command(&self, command: Command) -> Result<log::Answer, HostError> {
+    async fn command(&self, command: Command) -> Result<log::CommandResult, HostError> {
         self.host
             .submit(command)
             .await
@@ -187,10 +187,10 @@ impl Host {
         self.carry_out(Command::Define { tenant, text }).await
     }
 
-    /// Starts a saga, unless it is there already, and waits until it has stopped, for `patience` at most.
+    /// Starts a saga, unless it is there already, and waits until it has stopped, for `timeout` at most.
     /// # Errors
     /// It cannot start, or the log did not take it.
-    pub async fn start(&self, start: Start, patience: Duration) -> Result<SagaView, HostError> {
+    pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
         let id: Arc<str> = start.id.as_str().into();
         // Before it starts: it may stop at once.
         let (tell, mut told) = oneshot::channel();
@@ -210,11 +210,11 @@ impl Host {
             })
             .await?;
         match answer {
-            log::Answer {
+            log::CommandResult {
                 refused: Some(why),
                 exists: false,
             } => return Err(HostError::Refused(why)),
-            log::Answer { exists: true, .. } => {
+            log::CommandResult { exists: true, .. } => {
                 // It may have stopped long ago.
                 if let Some(view) = self.get(&id)
                     && !view.is_running
@@ -222,9 +222,9 @@ impl Host {
                     return Ok(view);
                 }
             }
-            log::Answer { refused: None, .. } => {}
+            log::CommandResult { refused: None, .. } => {}
         }
-        let seen = match tokio::time::timeout(patience, &mut told).await {
+        let seen = match tokio::time::timeout(timeout, &mut told).await {
             Ok(_) => self.find(&id).await,
             Err(_) => {
                 let seen = tokio::time::timeout(LAG_MOST, self.seen(&id, told)).await;

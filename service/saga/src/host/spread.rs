@@ -116,7 +116,7 @@ impl Hosts {
     /// Starts a saga in its log; see [`Host::start`].
     /// # Errors
     /// It cannot start, or the log did not take it.
-    pub async fn start(&self, start: Start, patience: Duration) -> Result<SagaView, HostError> {
+    pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
         self.agree().await?;
         let key = start.business_key.as_ref();
         let host = key.map_or_else(|| self.of(&start.id), |key| self.of(key));
@@ -126,7 +126,7 @@ impl Hosts {
             let why = format!("saga `{id}` exists already, with another business key");
             return Err(HostError::Refused(why));
         }
-        host.start(start, patience).await
+        host.start(start, timeout).await
     }
 
     /// How many there are.

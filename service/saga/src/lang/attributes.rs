@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::place::Path;
-use super::{Doubt, Fault};
+use super::location::Path;
+use super::{Fault, WarningKind};
 use crate::expr::{Expr, Language, Template};
 
 /// An error before its file and line are known.
-pub(super) type Refusal = (Path, Fault);
+pub(super) type Rejection = (Path, Fault);
 
 /// What is found while reading, before its file and line are known.
-pub(super) type Doubts = Vec<(Path, Doubt)>;
+pub(super) type Warnings = Vec<(Path, WarningKind)>;
 
 /// One object and where it stands.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ pub(super) fn kind_of(value: &Value) -> &'static str {
     }
 }
 
-pub(super) fn wrong(path: &Path, expected: &'static str, value: &Value) -> Refusal {
+pub(super) fn wrong(path: &Path, expected: &'static str, value: &Value) -> Rejection {
     let found = kind_of(value);
     (path.clone(), Fault::Type { expected, found })
 }
 
 impl<'a> Object<'a> {
-    pub fn of(value: &'a Value, path: Path) -> Result<Self, Refusal> {
+    pub fn of(value: &'a Value, path: Path) -> Result<Self, Rejection> {
         match value {
             Value::Object(map) => Ok(Self { map, path }),
             other => Err(wrong(&path, "an object", other)),
@@ -50,7 +50,7 @@ impl<'a> Object<'a> {
         self.map.get(key).filter(|value| !value.is_null())
     }
 
-    pub fn text(&self, key: &str) -> Result<Option<&'a str>, Refusal> {
+    pub fn text(&self, key: &str) -> Result<Option<&'a str>, Rejection> {
         match self.get(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
@@ -59,28 +59,28 @@ impl<'a> Object<'a> {
     }
 
     /// A text that says something.
-    pub fn name(&self, key: &str) -> Result<Option<&'a str>, Refusal> {
+    pub fn name(&self, key: &str) -> Result<Option<&'a str>, Rejection> {
         Ok(self.text(key)?.filter(|text| !text.trim().is_empty()))
     }
 
-    pub fn must_name(&self, key: &'static str) -> Result<&'a str, Refusal> {
+    pub fn must_name(&self, key: &'static str) -> Result<&'a str, Rejection> {
         self.name(key)?
             .ok_or_else(|| (self.path.clone(), Fault::Missing(key)))
     }
 
     /// Seata takes anything but a boolean as nothing said (`AbstractTaskStateParser.java`).
-    pub fn flag(&self, key: &str, doubts: &mut Doubts) -> Option<bool> {
+    pub fn flag(&self, key: &str, doubts: &mut Warnings) -> Option<bool> {
         match self.get(key)? {
             Value::Bool(flag) => Some(*flag),
             _ => {
                 let what = "not a boolean: it counts as not said";
-                doubts.push((self.path.key(key), Doubt::Misleading(what)));
+                doubts.push((self.path.key(key), WarningKind::Misleading(what)));
                 None
             }
         }
     }
 
-    pub fn list(&self, key: &str) -> Result<Option<(&'a [Value], Path)>, Refusal> {
+    pub fn list(&self, key: &str) -> Result<Option<(&'a [Value], Path)>, Rejection> {
         match self.get(key) {
             None => Ok(None),
             Some(Value::Array(list)) => Ok(Some((list, self.path.key(key)))),
@@ -88,13 +88,13 @@ impl<'a> Object<'a> {
         }
     }
 
-    pub fn object(&self, key: &str) -> Result<Option<Object<'a>>, Refusal> {
+    pub fn object(&self, key: &str) -> Result<Option<Object<'a>>, Rejection> {
         self.get(key)
             .map(|value| Object::of(value, self.path.key(key)))
             .transpose()
     }
 
-    pub fn texts(&self, key: &str) -> Result<Option<Vec<Arc<str>>>, Refusal> {
+    pub fn texts(&self, key: &str) -> Result<Option<Vec<Arc<str>>>, Rejection> {
         let Some((list, path)) = self.list(key)? else {
             return Ok(None);
         };
@@ -109,7 +109,7 @@ impl<'a> Object<'a> {
         Ok(Some(texts))
     }
 
-    pub fn number(&self, key: &str) -> Result<Option<f64>, Refusal> {
+    pub fn number(&self, key: &str) -> Result<Option<f64>, Rejection> {
         match self.get(key) {
             None => Ok(None),
             Some(value) => match value.as_f64().filter(|number| *number >= 0.0) {
@@ -119,7 +119,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    pub fn count(&self, key: &str) -> Result<Option<u32>, Refusal> {
+    pub fn count(&self, key: &str) -> Result<Option<u32>, Rejection> {
         match self.get(key) {
             None => Ok(None),
             Some(value) => match value.as_u64().and_then(|count| u32::try_from(count).ok()) {
@@ -131,7 +131,7 @@ impl<'a> Object<'a> {
 }
 
 /// Reads an expression as it stands in Choice, Status and CompletionCondition.
-pub(super) fn expression(language: Language, text: &str, path: &Path) -> Result<Expr, Refusal> {
+pub(super) fn expression(language: Language, text: &str, path: &Path) -> Result<Expr, Rejection> {
     Expr::read(language, text).map_err(|why| {
         let text = text.chars().take(200).collect();
         (path.clone(), Fault::Expression { text, why })
@@ -143,7 +143,7 @@ pub(super) fn template(
     language: Language,
     value: &Value,
     path: &Path,
-) -> Result<Template, Refusal> {
+) -> Result<Template, Rejection> {
     match value {
         Value::String(text) if text.starts_with('$') => {
             Template::read(language, text).map_err(|why| {
@@ -163,7 +163,7 @@ pub(super) fn template(
             let parts = map
                 .iter()
                 .map(|(key, part)| Ok((key.clone(), template(language, part, &path.key(key))?)))
-                .collect::<Result<Vec<_>, Refusal>>()?;
+                .collect::<Result<Vec<_>, Rejection>>()?;
             Ok(Template::map(parts))
         }
         other => Ok(Template::Literal(other.clone())),

@@ -4,8 +4,8 @@
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Object, Refusal};
-use super::place::Path;
+use super::attributes::{Object, Rejection};
+use super::location::Path;
 use super::{Fault, STATES_MAX};
 
 pub(super) fn is_drawn(root: &Value) -> bool {
@@ -21,7 +21,7 @@ pub(crate) fn as_plain(text: &str) -> Option<(Value, bool)> {
     }
 }
 
-pub(super) fn plain(root: &Value) -> Result<Value, Refusal> {
+pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
     let root = Object::of(root, Path::root())?;
     let nodes = objects(&root, "nodes")?;
     // A Catch is a node, too, and a Start.
@@ -47,7 +47,7 @@ pub(super) fn plain(root: &Value) -> Result<Value, Refusal> {
     Ok(Value::Object(machine))
 }
 
-fn objects<'a>(root: &Object<'a>, key: &str) -> Result<Vec<Object<'a>>, Refusal> {
+fn objects<'a>(root: &Object<'a>, key: &str) -> Result<Vec<Object<'a>>, Rejection> {
     let Some((list, path)) = root.list(key)? else {
         return Ok(Vec::new());
     };
@@ -57,7 +57,7 @@ fn objects<'a>(root: &Object<'a>, key: &str) -> Result<Vec<Object<'a>>, Refusal>
         .collect()
 }
 
-fn drawing(object: &Object<'_>, why: impl Into<String>) -> Refusal {
+fn drawing(object: &Object<'_>, why: impl Into<String>) -> Rejection {
     (object.path.clone(), Fault::Designer(why.into()))
 }
 
@@ -65,7 +65,7 @@ fn add_node(
     node: &Object<'_>,
     machine: &mut Map<String, Value>,
     states: &mut Map<String, Value>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let properties = node.object("stateProps")?;
     let kind = node.text("stateType")?.unwrap_or_default();
     match kind {
@@ -107,8 +107,8 @@ fn add_edge(
     nodes: &[Object<'_>],
     machine: &mut Map<String, Value>,
     states: &mut Map<String, Value>,
-) -> Result<(), Refusal> {
-    let node = |key: &str| -> Result<Option<&Object<'_>>, Refusal> {
+) -> Result<(), Rejection> {
+    let node = |key: &str| -> Result<Option<&Object<'_>>, Rejection> {
         let Some(id) = edge.name(key)? else {
             return Ok(None);
         };
@@ -186,7 +186,10 @@ fn list_of<'a>(state: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut V
 }
 
 /// The task whose borders a Catch overlaps.
-fn touched<'a, 'b>(catch: &Object<'b>, nodes: &'a [Object<'b>]) -> Result<&'a Object<'b>, Refusal> {
+fn touched<'a, 'b>(
+    catch: &Object<'b>,
+    nodes: &'a [Object<'b>],
+) -> Result<&'a Object<'b>, Rejection> {
     let (x, y, width, height) = extent(catch)?;
     for node in nodes {
         if !matches!(node.text("stateType")?, Some("ServiceTask" | "ScriptTask")) {
@@ -206,7 +209,7 @@ fn touched<'a, 'b>(catch: &Object<'b>, nodes: &'a [Object<'b>]) -> Result<&'a Ob
 }
 
 /// Centre, width and height; the size is written as `110*48`.
-fn extent(node: &Object<'_>) -> Result<(f64, f64, f64, f64), Refusal> {
+fn extent(node: &Object<'_>) -> Result<(f64, f64, f64, f64), Rejection> {
     let place = |key: &'static str| {
         node.get(key)
             .and_then(Value::as_f64)

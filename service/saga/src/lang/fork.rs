@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Fault;
-use super::attributes::Refusal;
+use super::attributes::Rejection;
+use super::location::Path;
 use super::machine::{Machine, StateId, StateKind};
-use super::place::Path;
 use super::rules::successors;
 
 /// Finds where the branches of all forks meet.
-pub(super) fn pair(machine: &mut Machine) -> Result<(), Refusal> {
+pub(super) fn pair(machine: &mut Machine) -> Result<(), Rejection> {
     let mut forks = vec![None; machine.states.len()];
     let ids = (0_u16..).zip(&machine.states);
     let all: Vec<StateId> = ids
@@ -56,7 +56,7 @@ fn branches(
     machine: &Machine,
     id: StateId,
     open: &mut Vec<StateId>,
-) -> Result<(StateId, Vec<Vec<StateId>>), Refusal> {
+) -> Result<(StateId, Vec<Vec<StateId>>), Rejection> {
     let refuse = |why: String| {
         let path = Path::root().key("States").key(&machine.state(id).name);
         Err((path, Fault::Fork(why)))

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::place::Path;
+use super::location::Path;
 
 pub(super) const MACHINE: &[&str] = &[
     "Name",

@@ -89,7 +89,7 @@ impl fmt::Display for Path {
 
 /// File, line, column and path, as far as they are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     /// What the text was read from.
     pub file: Option<String>,
     /// Line and column, from 1.
@@ -98,7 +98,7 @@ pub struct Place {
     pub path: Path,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(file) = &self.file {
             write!(f, "{file}:")?;

@@ -5,22 +5,22 @@ mod designer;
 mod fork;
 mod keys;
 mod lenient;
+mod location;
 mod machine;
 mod parallel;
 mod parse;
-mod place;
 mod rules;
 mod state;
 mod task;
 
 pub(crate) use designer::as_plain;
+pub use location::{Location, Path};
 pub use machine::{
     Catch, Choice, Digest, Fork, Loop, Machine, Money, Recover, Retry, Script, Service, State,
     StateId, StateKind, StatusRule, StatusWhen, Task, Work,
 };
 pub(crate) use parse::load_as_of;
 pub use parse::{load, load_named};
-pub use place::{Path, Place};
 pub(crate) use rules::successors;
 
 /// The largest machine that is read.
@@ -33,7 +33,7 @@ pub const STATES_MAX: usize = 4_096;
 #[error("{place}: {what}")]
 pub struct LoadError {
     /// Where: file, line, column and path, as far as they are known.
-    pub place: Place,
+    pub place: Location,
     /// What is wrong.
     pub what: Box<Fault>,
 }
@@ -108,14 +108,14 @@ pub enum Fault {
 #[error("{place}: {what}")]
 pub struct Warning {
     /// Where.
-    pub place: Place,
+    pub place: Location,
     /// What.
-    pub what: Doubt,
+    pub what: WarningKind,
 }
 
 /// What is doubtful about a machine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Doubt {
+pub enum WarningKind {
     /// Seata ignores a key that it does not know, silently.
     #[error("unknown key `{key}` is ignored{}", nearest.map(|known| format!("; did you mean `{known}`?")).unwrap_or_default())]
     UnknownKey {
@@ -137,3 +137,11 @@ pub enum Doubt {
     #[error("{0}")]
     Misleading(&'static str),
 }
+
+/// The released name of [`Location`].
+#[deprecated = "renamed to `Location`"]
+pub type Place = Location;
+
+/// The released name of [`WarningKind`].
+#[deprecated = "renamed to `WarningKind`"]
+pub use WarningKind as Doubt;

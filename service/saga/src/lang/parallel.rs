@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::attributes::{Object, Refusal};
+use super::attributes::{Object, Rejection};
+use super::location::Path;
 use super::machine::Machine;
-use super::place::Path;
 use super::{Fault, STATES_MAX};
 
 /// What copies may come to, as text.
@@ -18,7 +18,7 @@ const COPIES_BYTES_MAX: usize = 8 << 20;
 pub(super) type Copies = BTreeMap<String, String>;
 
 /// A machine whose branches are written out, and what they are copies of; `None` if it has none.
-pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Refusal> {
+pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection> {
     let Some(Value::Object(states)) = root.get("States") else {
         return Ok(None);
     };

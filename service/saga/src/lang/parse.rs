@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Doubts, Object, Refusal, wrong};
+use super::attributes::{Object, Rejection, Warnings, wrong};
 use super::lenient::{Strict, line_and_column};
+use super::location::{Location, Path, duplicate_keys};
 use super::machine::{Digest, Machine, Recover, State, StateId, StateKind, Task, Work};
-use super::place::{Path, Place, duplicate_keys};
 use super::state::Names;
 use super::{
-    Doubt, Fault, LoadError, MACHINE_BYTES_MAX, STATES_MAX, Warning, designer, fork, keys,
+    Fault, LoadError, MACHINE_BYTES_MAX, STATES_MAX, Warning, WarningKind, designer, fork, keys,
     parallel, rules, state,
 };
 use crate::expr::{Dialect, Language, VERSION};
@@ -59,7 +59,7 @@ pub(crate) fn load_as_of(
     text: &str,
 ) -> Result<Machine, LoadError> {
     let has_java = log_version >= VERSION;
-    let place = |line, path| Place {
+    let place = |line, path| Location {
         file: file.map(Into::into),
         line,
         path,
@@ -92,7 +92,7 @@ pub(crate) fn load_as_of(
         let line = (!drawn).then(|| path.find(text));
         place(line, path)
     };
-    let mut doubts = Doubts::new();
+    let mut doubts = Warnings::new();
     let machine =
         read(&root, text, has_java, &mut doubts, &mut copies).map_err(|(path, what)| {
             LoadError {
@@ -111,7 +111,7 @@ pub(crate) fn load_as_of(
         .chain(
             duplicate_keys(strict.as_deref().unwrap_or(text))
                 .into_iter()
-                .map(|(path, key)| (path, Doubt::DuplicateKey(key))),
+                .map(|(path, key)| (path, WarningKind::DuplicateKey(key))),
         )
         .enumerate()
         .map(|(number, (path, what))| Warning {
@@ -129,9 +129,9 @@ fn read(
     root: &Value,
     text: &str,
     has_java: bool,
-    doubts: &mut Doubts,
+    doubts: &mut Warnings,
     copies: &mut parallel::Copies,
-) -> Result<Machine, Refusal> {
+) -> Result<Machine, Rejection> {
     let root = if designer::is_drawn(root) {
         Cow::Owned(designer::plain(root)?)
     } else {
@@ -203,15 +203,15 @@ fn read(
 
 pub(super) fn note_unknown(
     unknown: Vec<(Path, String, Option<&'static str>)>,
-    doubts: &mut Doubts,
+    doubts: &mut Warnings,
 ) {
     for (path, key, nearest) in unknown {
-        doubts.push((path, Doubt::UnknownKey { key, nearest }));
+        doubts.push((path, WarningKind::UnknownKey { key, nearest }));
     }
 }
 
 /// Machines name the beans of an application; which services they are a machine may say itself.
-fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, Refusal> {
+fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, Rejection> {
     let path = object.path.key("Extensions").key("services");
     match object.get("Extensions").and_then(|all| all.get("services")) {
         None | Some(Value::Null) => Ok(None),
@@ -224,7 +224,7 @@ fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, R
 }
 
 /// What expressions are written in. seata-go has nothing but CEL and so says nothing; here a machine says it.
-fn dialect(object: &Object<'_>) -> Result<Dialect, Refusal> {
+fn dialect(object: &Object<'_>) -> Result<Dialect, Rejection> {
     let said = object
         .get("Extensions")
         .and_then(|all| all.get("expression"));
@@ -239,7 +239,7 @@ fn dialect(object: &Object<'_>) -> Result<Dialect, Refusal> {
     }
 }
 
-fn recover(object: &Object<'_>, doubts: &mut Doubts) -> Result<Option<Recover>, Refusal> {
+fn recover(object: &Object<'_>, doubts: &mut Warnings) -> Result<Option<Recover>, Rejection> {
     let path = object.path.key("RecoverStrategy");
     let strategy = match object.name("RecoverStrategy")? {
         None => None,
@@ -247,7 +247,7 @@ fn recover(object: &Object<'_>, doubts: &mut Doubts) -> Result<Option<Recover>, 
         Some("Forward") => Some(Recover::Forward),
         Some("Pivot") => {
             let portable = "write `\"RecoverStrategy\": \"Forward\"` and `\"Extensions\": {\"recover\": \"Pivot\"}`";
-            doubts.push((path, Doubt::NotSeata(portable)));
+            doubts.push((path, WarningKind::NotSeata(portable)));
             Some(Recover::Pivot)
         }
         Some(other) => {
@@ -270,7 +270,7 @@ fn recover(object: &Object<'_>, doubts: &mut Doubts) -> Result<Option<Recover>, 
 }
 
 /// A sub-machine that names no compensation is compensated as a whole (`SubStateMachineParser.java`).
-fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Refusal> {
+fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
     let wanting: Vec<usize> = machine
         .states
         .iter()
@@ -306,7 +306,7 @@ fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Refusal> {
 }
 
 /// What can be compensated changes something; what compensates is for compensation (`StateMachineParserImpl.java`).
-fn mark_compensation(machine: &mut Machine) -> Result<(), Refusal> {
+fn mark_compensation(machine: &mut Machine) -> Result<(), Rejection> {
     let pairs: Vec<(usize, StateId)> = machine
         .states
         .iter()

@@ -2,11 +2,11 @@
 //! while they were resolved.
 
 use super::Fault;
-use super::attributes::Refusal;
+use super::attributes::Rejection;
+use super::location::Path;
 use super::machine::{Machine, State, StateId, StateKind, Work};
-use super::place::Path;
 
-pub(super) fn check(machine: &Machine) -> Result<(), Refusal> {
+pub(super) fn check(machine: &Machine) -> Result<(), Rejection> {
     finite_termination(machine)?;
     no_recursion(machine)
 }
@@ -29,7 +29,7 @@ pub(crate) fn successors(state: &State) -> Vec<StateId> {
 
 /// Every state that can be reached can reach an end. Seata looks for cycles without a way out, which is the same, but for a
 /// state that leads only to itself: that one it overlooks.
-fn finite_termination(machine: &Machine) -> Result<(), Refusal> {
+fn finite_termination(machine: &Machine) -> Result<(), Rejection> {
     let count = machine.states.len();
     let next: Vec<Vec<StateId>> = machine.states.iter().map(successors).collect();
     let mut before = vec![Vec::new(); count];
@@ -72,7 +72,7 @@ fn closure(
     seen
 }
 
-fn no_recursion(machine: &Machine) -> Result<(), Refusal> {
+fn no_recursion(machine: &Machine) -> Result<(), Rejection> {
     for state in &machine.states {
         if state.task().is_some_and(
             |task| matches!(&task.work, Work::SubMachine(name) if *name == machine.name),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::attributes::{Doubts, Object, Refusal, expression, template, wrong};
+use super::attributes::{Object, Rejection, Warnings, expression, template, wrong};
+use super::location::Path;
 use super::machine::{Choice, Fork, Money, Service, State, StateId, StateKind, Work};
 use super::parse::note_unknown;
-use super::place::Path;
-use super::{Doubt, Fault, keys, task};
+use super::{Fault, WarningKind, keys, task};
 use crate::expr::Language;
 
 /// What a state is read with: the states that there are, and what expressions are written in.
@@ -22,7 +22,7 @@ pub(super) struct Names<'a> {
 }
 
 impl Names<'_> {
-    pub fn find(self, name: &str, path: &Path) -> Result<StateId, Refusal> {
+    pub fn find(self, name: &str, path: &Path) -> Result<StateId, Rejection> {
         self.by_name
             .get(name)
             .copied()
@@ -30,7 +30,7 @@ impl Names<'_> {
     }
 
     /// The state that an attribute names; an empty name is none.
-    pub fn of(self, object: &Object<'_>, key: &str) -> Result<Option<StateId>, Refusal> {
+    pub fn of(self, object: &Object<'_>, key: &str) -> Result<Option<StateId>, Rejection> {
         object
             .name(key)?
             .map(|name| self.find(name, &object.path.key(key)))
@@ -42,8 +42,8 @@ pub(super) fn read(
     name: &str,
     object: &Object<'_>,
     names: Names<'_>,
-    doubts: &mut Doubts,
-) -> Result<State, Refusal> {
+    doubts: &mut Warnings,
+) -> Result<State, Rejection> {
     let kind = object.must_name("Type")?;
     let unknown = keys::unknown(object.map, &keys::of_state(kind), &object.path);
     let next = names.of(object, "Next")?;
@@ -71,7 +71,7 @@ pub(super) fn read(
         "Choice" => {
             if next.is_some() {
                 let what = "a Choice with `Next` always goes there, whatever it chooses";
-                doubts.push((object.path.key("Next"), Doubt::Misleading(what)));
+                doubts.push((object.path.key("Next"), WarningKind::Misleading(what)));
             }
             StateKind::Choice(choice(object, names, doubts)?)
         }
@@ -100,7 +100,7 @@ pub(super) fn read(
     })
 }
 
-fn money(extensions: &Object<'_>, names: Names<'_>) -> Result<Option<Money>, Refusal> {
+fn money(extensions: &Object<'_>, names: Names<'_>) -> Result<Option<Money>, Rejection> {
     let path = extensions.path.key("effect");
     let effect = match extensions.get("effect") {
         None => return Ok(None),
@@ -120,8 +120,8 @@ fn service(
     state: &str,
     object: &Object<'_>,
     names: Names<'_>,
-    doubts: &mut Doubts,
-) -> Result<Work, Refusal> {
+    doubts: &mut Warnings,
+) -> Result<Work, Rejection> {
     let name = object.text("ServiceName")?.unwrap_or_default();
     let meant = names
         .services
@@ -131,7 +131,7 @@ fn service(
     for key in ["ServiceName", "ServiceMethod"] {
         if object.name(key)?.is_none() {
             let what = "a ServiceTask without `ServiceName` and `ServiceMethod` cannot be called";
-            doubts.push((object.path.clone(), Doubt::Misleading(what)));
+            doubts.push((object.path.clone(), WarningKind::Misleading(what)));
             break;
         }
     }
@@ -147,7 +147,7 @@ fn service(
     })))
 }
 
-fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Refusal> {
+fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Rejection> {
     let language = object.name("ScriptType")?.unwrap_or("groovy");
     if language != "groovy" {
         let path = object.path.key("ScriptType");
@@ -165,7 +165,7 @@ fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Refusa
 }
 
 /// Where the branches meet is found when all states are known.
-fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork, Refusal> {
+fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork, Rejection> {
     let path = object.path.key("Branches");
     let branches = object
         .texts("Branches")?
@@ -193,7 +193,11 @@ fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork
     })
 }
 
-fn choice(object: &Object<'_>, names: Names<'_>, doubts: &mut Doubts) -> Result<Choice, Refusal> {
+fn choice(
+    object: &Object<'_>,
+    names: Names<'_>,
+    doubts: &mut Warnings,
+) -> Result<Choice, Rejection> {
     let (list, path) = object
         .list("Choices")?
         .ok_or_else(|| (object.path.clone(), Fault::Missing("Choices")))?;

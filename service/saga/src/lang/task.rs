@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::attributes::{Doubts, Object, Refusal, expression, template, wrong};
+use super::attributes::{Object, Rejection, Warnings, expression, template, wrong};
+use super::location::Path;
 use super::machine::{Catch, Loop, Retry, StatusRule, StatusWhen, Task, Work};
 use super::parse::note_unknown;
-use super::place::Path;
 use super::state::Names;
-use super::{Doubt, Fault, keys};
+use super::{Fault, WarningKind, keys};
 use crate::engine::Status;
 use crate::expr::{Dialect, Language, Template};
 
@@ -43,8 +43,8 @@ pub(super) fn read(
     work: Work,
     object: &Object<'_>,
     names: Names<'_>,
-    doubts: &mut Doubts,
-) -> Result<Box<Task>, Refusal> {
+    doubts: &mut Warnings,
+) -> Result<Box<Task>, Rejection> {
     let mut task = Task::new(work);
     let compensation = object.name("CompensateState")?;
     task.compensate = compensation.and_then(|name| names.by_name.get(name).copied());
@@ -52,7 +52,7 @@ pub(super) fn read(
     if let (Some(name), true) = (compensation, is_missing) {
         // Seata loads it, and takes the state for compensated. Here compensation stops at it.
         let path = object.path.key("CompensateState");
-        doubts.push((path, Doubt::NoSuchState(name.into())));
+        doubts.push((path, WarningKind::NoSuchState(name.into())));
     }
     if !matches!(task.work, Work::Script(_)) {
         // A script changes nothing (`ScriptTaskStateParser.java`); and what the flags say of a CompensateSubMachine, too.
@@ -91,7 +91,7 @@ pub(super) fn read(
 pub(super) fn output(
     object: &Object<'_>,
     names: Names<'_>,
-) -> Result<Vec<(Arc<str>, Template)>, Refusal> {
+) -> Result<Vec<(Arc<str>, Template)>, Rejection> {
     let Some(output) = object.object("Output")? else {
         return Ok(Vec::new());
     };
@@ -113,8 +113,8 @@ pub(super) fn output(
 fn each<T>(
     object: &Object<'_>,
     key: &str,
-    mut read: impl FnMut(&Object<'_>) -> Result<T, Refusal>,
-) -> Result<Vec<T>, Refusal> {
+    mut read: impl FnMut(&Object<'_>) -> Result<T, Rejection>,
+) -> Result<Vec<T>, Rejection> {
     let Some((list, path)) = object.list(key)? else {
         return Ok(Vec::new());
     };
@@ -124,7 +124,7 @@ fn each<T>(
         .collect()
 }
 
-fn retry(object: &Object<'_>, doubts: &mut Doubts) -> Result<Retry, Refusal> {
+fn retry(object: &Object<'_>, doubts: &mut Warnings) -> Result<Retry, Rejection> {
     note_unknown(
         keys::unknown(object.map, &[keys::RETRY], &object.path),
         doubts,
@@ -139,7 +139,7 @@ fn retry(object: &Object<'_>, doubts: &mut Doubts) -> Result<Retry, Refusal> {
     })
 }
 
-fn catch(object: &Object<'_>, names: Names<'_>, doubts: &mut Doubts) -> Result<Catch, Refusal> {
+fn catch(object: &Object<'_>, names: Names<'_>, doubts: &mut Warnings) -> Result<Catch, Rejection> {
     note_unknown(
         keys::unknown(object.map, &[keys::CATCH], &object.path),
         doubts,
@@ -154,8 +154,8 @@ fn catch(object: &Object<'_>, names: Names<'_>, doubts: &mut Doubts) -> Result<C
 fn status(
     rules: &Object<'_>,
     names: Names<'_>,
-    doubts: &mut Doubts,
-) -> Result<Vec<StatusRule>, Refusal> {
+    doubts: &mut Warnings,
+) -> Result<Vec<StatusRule>, Rejection> {
     let mut read = Vec::with_capacity(rules.map.len());
     for (when, value) in rules.map {
         let path = rules.path.key(when);
@@ -170,7 +170,7 @@ fn status(
             None if names.language.dialect == Dialect::Cel => {
                 // seata-go reads no Status of a machine's file at all, so there are words of all kinds.
                 let what = "not a status (SU, FA, UN): this Status does not count";
-                doubts.push((path, Doubt::Misleading(what)));
+                doubts.push((path, WarningKind::Misleading(what)));
                 return Ok(Vec::new());
             }
             None => {
@@ -196,8 +196,8 @@ fn status_when(
     when: &str,
     path: &Path,
     names: Names<'_>,
-    doubts: &mut Doubts,
-) -> Result<StatusWhen, Refusal> {
+    doubts: &mut Warnings,
+) -> Result<StatusWhen, Rejection> {
     let Some((class, exact)) = exception_class(when) else {
         return Ok(StatusWhen::Expr(expression(names.language, when, path)?));
     };
@@ -209,7 +209,10 @@ fn status_when(
         return Ok(StatusWhen::Exception(class.into()));
     }
     if !exact {
-        doubts.push((path.clone(), Doubt::NotSeata("write `$Exception{...}`")));
+        doubts.push((
+            path.clone(),
+            WarningKind::NotSeata("write `$Exception{...}`"),
+        ));
     }
     Ok(StatusWhen::Exception(class.into()))
 }
@@ -229,7 +232,7 @@ fn exception_class(text: &str) -> Option<(&str, bool)> {
 }
 
 /// A loop without a collection is none (`LoopTaskUtils.java`).
-fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Refusal> {
+fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Rejection> {
     let Some(collection) = object.name("Collection")? else {
         return Ok(None);
     };

@@ -12,12 +12,12 @@ use serde_json::{Map, Value, json};
 pub const TENANT: &str = "t";
 
 /// What the participant does with a call; `None` is no answer.
-pub type Answer = Box<dyn FnMut(&Call) -> Option<Outcome>>;
+pub type Participant = Box<dyn FnMut(&Call) -> Option<Outcome>>;
 
 pub struct World {
     pub sagas: Sagas,
     pub now_ms: u64,
-    pub answer: Answer,
+    pub answer: Participant,
     /// `time method arguments`, one for each call.
     pub calls: Vec<String>,
     /// The calls that got no answer.

@@ -15,10 +15,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::http::Place;
-use super::{ChangeError, Jobs, PATIENCE};
+use super::http::Endpoint;
+use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::Timing;
-use crate::state::{Command, Job, Refusal, Run, RunState, Scheduler, Spec};
+use crate::state::{Command, Job, Rejection, Run, RunState, Scheduler, Spec};
 
 /// Due times that are shown of a job.
 const SHOWN: usize = 5;
@@ -57,7 +57,9 @@ struct Problem(StatusCode, String);
 impl From<ChangeError> for Problem {
     fn from(error: ChangeError) -> Self {
         let status = match &error {
-            ChangeError::Refused(Refusal::NoJob(_) | Refusal::NoRun(_)) => StatusCode::NOT_FOUND,
+            ChangeError::Refused(Rejection::NoJob(_) | Rejection::NoRun(_)) => {
+                StatusCode::NOT_FOUND
+            }
             ChangeError::Refused(_) => StatusCode::CONFLICT,
             ChangeError::Invalid(_) | ChangeError::Schedule(_) => StatusCode::BAD_REQUEST,
             ChangeError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -157,14 +159,14 @@ async fn list(State(jobs): State<Jobs>) -> Result<Response, Problem> {
 
 async fn read(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>) -> Answer {
     let job = jobs.look(|all| all.job(&name).cloned());
-    let job = job.ok_or_else(|| ChangeError::from(Refusal::NoJob(name)))?;
+    let job = job.ok_or_else(|| ChangeError::from(Rejection::NoJob(name)))?;
     Ok(Json(job_json(&job)))
 }
 
 /// The newest first.
 async fn scripts(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>) -> Answer {
     let scripts = jobs.look(|all| all.job(&name).map(|job| job.scripts()));
-    let scripts = scripts.ok_or_else(|| ChangeError::from(Refusal::NoJob(name)))?;
+    let scripts = scripts.ok_or_else(|| ChangeError::from(Rejection::NoJob(name)))?;
     let scripts: Vec<_> = scripts.iter().rev().map(|one| &**one).collect();
     Ok(Json(json!({ "scripts": scripts })))
 }
@@ -183,7 +185,7 @@ fn check(name: &str, spec: &Spec, now_ms: u64) -> Result<(), ChangeError> {
     if spec.children.len() > CHILDREN_MAX {
         return invalid("children: 100 at most");
     }
-    if let Some(Err(why)) = spec.alarm.as_deref().map(Place::new) {
+    if let Some(Err(why)) = spec.alarm.as_deref().map(Endpoint::new) {
         return Err(ChangeError::Invalid(format!("alarm: {why}")));
     }
     if serde_json::to_vec(spec).map_or(0, |spec| spec.len()) > SPEC_BYTES_MAX {
@@ -221,7 +223,7 @@ async fn put(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>, body: 
         paused,
     };
     jobs.change(command).await?;
-    jobs.host.read(PATIENCE).await;
+    jobs.host.read(SUBMIT_TIMEOUT).await;
     read(State(jobs), Path(Named { name })).await
 }
 
@@ -295,12 +297,12 @@ async fn why(
     Path(Named { name }): Path<Named>,
     Query(At { time }): Query<At>,
 ) -> Answer {
-    jobs.host.read(PATIENCE).await;
+    jobs.host.read(SUBMIT_TIMEOUT).await;
     Ok(Json(super::why::why(&jobs, &name, time).await?))
 }
 
 async fn kill(jobs: &Jobs, name: String) -> Result<Value, ChangeError> {
-    jobs.host.read(PATIENCE).await;
+    jobs.host.read(SUBMIT_TIMEOUT).await;
     let job = jobs.look(|all| all.job(&name).map(|job| job.id));
     let running: std::collections::BTreeSet<_> = scan_runs(jobs, 0, false)
         .filter(|run| run.state.is_open() && Some(run.job) == job)

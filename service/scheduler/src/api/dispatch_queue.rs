@@ -9,18 +9,21 @@ use tokio::sync::oneshot;
 use crate::state::{Route, RunState, Trigger};
 
 /// The line, which is a job and, where the route spreads its runs, an executor; when a run is to be sent; the run.
-type Place = ((i32, u64), u64, u64);
+type QueueKey = ((i32, u64), u64, u64);
 
 #[derive(Default)]
 struct Runs {
     /// Those that this node looks after.
     all: HashSet<u64>,
     /// Those that no executor has yet. One that waits for its turn is told whether the one before found nobody.
-    lines: BTreeMap<Place, Option<oneshot::Sender<bool>>>,
+    lines: BTreeMap<QueueKey, Option<oneshot::Sender<bool>>>,
 }
 
 impl Runs {
-    fn first(&mut self, line: (i32, u64)) -> Option<(&Place, &mut Option<oneshot::Sender<bool>>)> {
+    fn first(
+        &mut self,
+        line: (i32, u64),
+    ) -> Option<(&QueueKey, &mut Option<oneshot::Sender<bool>>)> {
         let first = self.lines.range_mut((line, 0, 0)..).next();
         first.filter(|(place, _)| place.0 == line)
     }
@@ -33,10 +36,10 @@ pub(super) struct Lines(Arc<Mutex<Runs>>);
 /// A run that this node looks after, until this is dropped.
 pub(super) struct Mark {
     lines: Lines,
-    place: Place,
+    place: QueueKey,
 }
 
-fn place(trigger: &Trigger) -> Place {
+fn place(trigger: &Trigger) -> QueueKey {
     let run = &trigger.run;
     let is_spread = match trigger.spec.route {
         Route::First | Route::Last | Route::ConsistentHash | Route::Failover | Route::Busyover => {

@@ -8,7 +8,7 @@ use hyper::Request;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::http::{CallError, Client, Place};
+use super::http::{CallError, Client, Endpoint};
 use super::xxl_admin::TOKEN;
 use crate::state::{Block, Trigger};
 
@@ -53,7 +53,7 @@ impl Caller {
 
     /// POSTs to somebody who is no executor.
     pub(super) async fn post(&self, url: &str, body: &Value) -> Result<(), CallError> {
-        let place = Place::new(url).map_err(CallError::NotSent)?;
+        let place = Endpoint::new(url).map_err(CallError::NotSent)?;
         let path = match &*place.path {
             "" => "/",
             path => path,
@@ -85,7 +85,7 @@ impl Caller {
         trace: Option<String>,
         body: &impl Serialize,
     ) -> Result<Reply, CallError> {
-        let place = Place::new(address).map_err(CallError::NotSent)?;
+        let place = Endpoint::new(address).map_err(CallError::NotSent)?;
         let path = format!("{}/{what}", place.path);
         let mut request = Request::post(path).header(TOKEN, &*self.token);
         if let Some(trace) = trace {

@@ -41,7 +41,7 @@ pub(super) enum CallError {
 
 /// Where somebody is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Place {
+pub(super) struct Endpoint {
     is_secure: bool,
     /// With its port.
     host: String,
@@ -49,7 +49,7 @@ pub(super) struct Place {
     pub(super) path: String,
 }
 
-impl Place {
+impl Endpoint {
     /// `http://HOST:PORT/PATH`, of which some executors leave out the scheme, or `https://`.
     pub(super) fn new(address: &str) -> Result<Self, String> {
         let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
@@ -110,7 +110,7 @@ impl Peer {
 #[derive(Clone)]
 pub(super) struct Client {
     shares: Shares,
-    peers: Arc<Mutex<HashMap<Place, Arc<Peer>>>>,
+    peers: Arc<Mutex<HashMap<Endpoint, Arc<Peer>>>>,
     /// Whom to trust: the system's authorities, once somebody has to be, unless it was said before.
     trust: Arc<OnceLock<Result<ClientTls, String>>>,
     /// Peers that were not trusted, or did not speak TLS.
@@ -141,7 +141,7 @@ impl Client {
         }
     }
 
-    fn peer(&self, place: &Place) -> Arc<Peer> {
+    fn peer(&self, place: &Endpoint) -> Arc<Peer> {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = peers.get(place) {
             return peer.clone();
@@ -157,7 +157,7 @@ impl Client {
         peer
     }
 
-    async fn connect(&self, place: &Place) -> io::Result<Connection> {
+    async fn connect(&self, place: &Endpoint) -> io::Result<Connection> {
         let stream = TcpStream::connect(&place.host).await?;
         let _ = stream.set_nodelay(true);
         if !place.is_secure {
@@ -175,7 +175,7 @@ impl Client {
     /// Sends a request and reads so many bytes of its answer at most.
     pub(super) async fn exchange(
         &self,
-        place: &Place,
+        place: &Endpoint,
         request: Builder,
         body: &impl Serialize,
         bytes_max: usize,
@@ -248,16 +248,16 @@ mod tests {
             ("https://h/hook?to=me", true, "h:443", "/hook?to=me"),
         ] {
             let (host, path) = (host.into(), path.into());
-            let place = Place {
+            let place = Endpoint {
                 is_secure,
                 host,
                 path,
             };
-            assert_eq!(Place::new(address), Ok(place));
+            assert_eq!(Endpoint::new(address), Ok(place));
         }
-        assert_eq!(Place::new("https://[::1]:1/").unwrap().name(), "::1");
+        assert_eq!(Endpoint::new("https://[::1]:1/").unwrap().name(), "::1");
         for wrong in ["https://", "http://", "", "http://a b", "ftp://h"] {
-            assert!(Place::new(wrong).is_err(), "{wrong}");
+            assert!(Endpoint::new(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -3,9 +3,9 @@
 mod admin;
 mod alarm;
 mod callback;
+mod dispatch_queue;
 mod executor;
 mod http;
-mod line;
 mod send;
 mod shares;
 mod watch;
@@ -23,26 +23,26 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::schedule::ScheduleError;
-use crate::state::{Answer, Command, Effect, Refusal, Scheduler};
+use crate::state::{Command, CommandResult, Effect, Rejection, Scheduler};
+use dispatch_queue::Lines;
 use executor::Caller;
 use http::Client;
-use line::Lines;
 
 pub use executor::traceparent;
 pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 
 /// How long an operator's change waits for a leader.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const MARK_PAUSE: Duration = Duration::from_millis(20);
 /// How long what the leader has found out is offered to the log.
-const OUTCOME_PATIENCE: Duration = Duration::from_secs(24 * 3_600);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// Why a change has not been made, as far as is known.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// It does not fit what is there.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// The job cannot be.
     #[error("{0}")]
     Invalid(String),
@@ -119,7 +119,7 @@ impl Jobs {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
-        Ok(self.host.submit_once(command, PATIENCE).await??)
+        Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
     /// Looks at everything; the log waits as long.
@@ -149,6 +149,6 @@ impl Jobs {
 }
 
 /// Brings to the log what the leader has found out.
-async fn submit(host: &Host<Scheduler>, command: Command) -> Result<Answer, SubmitError> {
-    host.submit_repeatedly(command, OUTCOME_PATIENCE).await
+async fn submit(host: &Host<Scheduler>, command: Command) -> Result<CommandResult, SubmitError> {
+    host.submit_repeatedly(command, OUTCOME_TIMEOUT).await
 }

@@ -6,9 +6,9 @@ use diwan_service_host::Host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::dispatch_queue::Mark;
 use super::executor::{Caller, Reply};
 use super::http::CallError;
-use super::line::Mark;
 use super::submit;
 use super::watch::SentRun;
 use crate::state::{Block, Command, LATE_MS, Outcome, Route, RunState, Scheduler, Trigger};

@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::dispatch_queue::Mark;
 use super::executor::Caller;
-use super::line::Mark;
 use super::submit;
 use crate::state::{Command, Outcome, Run, RunState, Scheduler};
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::admin::shown;
 use super::{ChangeError, Jobs};
 use crate::schedule::Timing;
-use crate::state::{Job, Reason, Refusal, Run, RunState, Why};
+use crate::state::{Job, Reason, Rejection, Run, RunState, Why};
 
 /// Pages of the archive that are looked through.
 const PAGES_MAX: usize = 100;
@@ -84,7 +84,7 @@ fn of_runs(runs: &[Run]) -> (&'static str, String) {
 /// There is no such job.
 pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Value, ChangeError> {
     let (job, why) = jobs.look(|all| (all.job(name).cloned(), all.why(name, time)));
-    let job = job.ok_or_else(|| Refusal::NoJob(name.to_owned()))?;
+    let job = job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
     let runs: Vec<Run> = match &why {
         Ok(Why::Runs(runs)) => runs.iter().map(|run| (**run).clone()).collect(),
         Ok(Why::NotYet) => Vec::new(),

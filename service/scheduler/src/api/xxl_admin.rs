@@ -15,14 +15,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::http::Place;
+use super::http::Endpoint;
 use super::{Jobs, callback};
 use crate::state::Command;
 
 /// The header with the access token, in both directions.
 pub const TOKEN: &str = "xxl-job-access-token";
 /// Python's executor waits for 10 s and takes a refusal for a reason to report a failure; Java's gives up after 3 s and comes again.
-const PATIENCE: Duration = Duration::from_secs(8);
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(8);
 /// Java sends what has gathered while nobody listened all at once, up to 50 KB a run.
 pub const CALLBACK_BYTES_MAX: usize = 64 << 20;
 /// Of what is said of a run.
@@ -86,7 +86,7 @@ async fn submit(jobs: &Jobs, mut commands: impl Iterator<Item = Command>) -> Res
     loop {
         for command in commands.by_ref().take(SUBMITTED_MAX - submitted.len()) {
             let host = jobs.host.clone();
-            submitted.spawn(async move { host.submit_repeatedly(command, PATIENCE).await });
+            submitted.spawn(async move { host.submit_repeatedly(command, CALLBACK_TIMEOUT).await });
         }
         let Some(answer) = submitted.join_next().await else {
             return reply(200, None);
@@ -123,7 +123,7 @@ fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
     if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
         return Err("registryKey, registryValue: up to 255 bytes, and not empty".into());
     }
-    Place::new(&address).map_err(|why| format!("registryValue: {why}"))?;
+    Endpoint::new(&address).map_err(|why| format!("registryValue: {why}"))?;
     Ok(match is_there {
         true => Command::Register { app, address },
         false => Command::Deregister { app, address },

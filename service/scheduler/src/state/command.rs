@@ -127,11 +127,11 @@ pub enum Command {
 }
 
 /// What came of a command: the run or job that it concerns, else 0.
-pub type Answer = Result<u64, Refusal>;
+pub type CommandResult = Result<u64, Rejection>;
 
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// There is no such job.
     #[error("there is no job {0:?}")]
     NoJob(String),

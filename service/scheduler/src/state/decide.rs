@@ -8,8 +8,8 @@ use diwan_service_host::Output;
 use super::requests::Request;
 use super::scheduler::{CLOCK_SINCE, Head, VERSION_3, send};
 use super::{
-    AHEAD_MS, Answer, DueTimes, Effect, Job, LATE_MS, Misfire, OPEN_MAX, Reason, Refusal, Route,
-    Run, RunState, Scheduler,
+    AHEAD_MS, CommandResult, DueTimes, Effect, Job, LATE_MS, Misfire, OPEN_MAX, Reason, Rejection,
+    Route, Run, RunState, Scheduler,
 };
 use crate::schedule::PlanRequest;
 
@@ -265,7 +265,7 @@ impl Scheduler {
         request_id: Option<String>,
         at: LogTime,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         let now_ms = self.head.now_ms;
         let job = self.named(name)?;
         let (id, open) = (job.id, job.open);
@@ -280,7 +280,7 @@ impl Scheduler {
             return Ok(run.id);
         }
         if open >= OPEN_MAX || self.is_full() {
-            return Err(Refusal::TooManyRuns(open));
+            return Err(Rejection::TooManyRuns(open));
         }
         let new = NewRun {
             params,
@@ -288,7 +288,7 @@ impl Scheduler {
             ..NewRun::due(now_ms)
         };
         let run = self.fire(id, &new, output);
-        let run = run.ok_or_else(|| Refusal::NoJob(name.to_owned()))?;
+        let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
         if let Some(request_id) = new.request_id.filter(|_| self.head.version >= VERSION_3) {
             self.requests.add(Request::new(id, &request_id, run, at));
         }

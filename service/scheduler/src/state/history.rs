@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::job::Rare;
-use super::{Job, Refusal, Run, Scheduler};
+use super::{Job, Rejection, Run, Scheduler};
 
 /// Gaps that are remembered of a job.
 const GAPS_MAX: usize = 50;
@@ -80,8 +80,10 @@ impl Scheduler {
     /// What became of a job at a time.
     /// # Errors
     /// There is no such job.
-    pub fn why(&self, name: &str, at_ms: u64) -> Result<Why, Refusal> {
-        let job = self.job(name).ok_or_else(|| Refusal::NoJob(name.into()))?;
+    pub fn why(&self, name: &str, at_ms: u64) -> Result<Why, Rejection> {
+        let job = self
+            .job(name)
+            .ok_or_else(|| Rejection::NoJob(name.into()))?;
         let runs = self.runs_of(job.id, 0).filter(|run| run.due_ms == at_ms);
         let runs: Vec<Arc<Run>> = runs.cloned().collect();
         let holds = |gap: &&Gap| (gap.from_ms..=gap.until_ms.unwrap_or(u64::MAX)).contains(&at_ms);

@@ -18,7 +18,7 @@ mod snapshot;
 mod templates;
 
 pub use alarm::Alarm;
-pub use command::{Answer, Command, Effect, Refusal, Trigger};
+pub use command::{Command, CommandResult, Effect, Rejection, Trigger};
 pub use due_times::DueTimes;
 pub use executors::Executor;
 pub use history::{Gap, Reason, Why};

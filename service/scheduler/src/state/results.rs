@@ -7,8 +7,8 @@ use diwan_service_host::{Ended, Output};
 
 use super::decide::NewRun;
 use super::{
-    AHEAD_MS, Answer, ENDED_KEPT, OPEN_MAX, OnUnknown, Outcome, Refusal, Run, RunState, Scheduler,
-    Spec,
+    AHEAD_MS, CommandResult, ENDED_KEPT, OPEN_MAX, OnUnknown, Outcome, Rejection, Run, RunState,
+    Scheduler, Spec,
 };
 
 /// Whether there is another attempt.
@@ -28,12 +28,12 @@ impl Scheduler {
         state: RunState,
         outcome: Outcome,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         let now_ms = self.head.now_ms;
-        let run = self.run_mut(id).ok_or(Refusal::NoRun(id))?;
+        let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let was = run.state;
         if !was.is_open() && (was != RunState::Unknown || state == RunState::Unknown) {
-            return Err(Refusal::NoRun(id));
+            return Err(Rejection::NoRun(id));
         }
         run.state = state;
         run.outcome = Some(outcome);
@@ -43,7 +43,7 @@ impl Scheduler {
             _ => run.spec.take(),
         };
         let spec = spec.unwrap_or_default();
-        let run = self.run(id).ok_or(Refusal::NoRun(id))?.clone();
+        let run = self.run(id).ok_or(Rejection::NoRun(id))?.clone();
         let message = run.outcome.as_ref().map_or("", |outcome| &outcome.message);
         let totals = &mut self.head.totals;
         *match state {
@@ -156,7 +156,7 @@ impl Scheduler {
         runs.map(|run| run.id).collect()
     }
 
-    pub(super) fn kill(&mut self, name: &str, output: &mut Output<Self>) -> Answer {
+    pub(super) fn kill(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
         let id = self.named(name)?.id;
         let runs = self.open_runs_of(id, |_| true);
         for run in &runs {

@@ -17,8 +17,8 @@ use super::jobs::Jobs;
 use super::requests::Requests;
 use super::templates::Templates;
 use super::{
-    Alarm, Answer, Command, Effect, Executor, Job, JobPages, Reason, Refusal, Run, RunState, Spec,
-    Trigger, snapshot,
+    Alarm, Command, CommandResult, Effect, Executor, Job, JobPages, Reason, Rejection, Run,
+    RunState, Spec, Trigger, snapshot,
 };
 
 /// From this version of the log on its leader says what its wall clock shows, and snapshots are short.
@@ -195,10 +195,10 @@ impl Scheduler {
         self.open() >= OPEN_ALL_MAX
     }
 
-    pub(super) fn named(&mut self, name: &str) -> Result<&mut Job, Refusal> {
+    pub(super) fn named(&mut self, name: &str) -> Result<&mut Job, Rejection> {
         let id = self.jobs.named(name).map(|job| job.id);
         let job = id.and_then(|id| self.jobs.get_mut(id));
-        job.ok_or_else(|| Refusal::NoJob(name.to_owned()))
+        job.ok_or_else(|| Rejection::NoJob(name.to_owned()))
     }
 
     pub(super) fn run_mut(&mut self, id: u64) -> Option<&mut Run> {
@@ -227,9 +227,9 @@ impl Scheduler {
         spec: Spec,
         paused: Option<bool>,
         output: &mut Output<Self>,
-    ) -> Answer {
+    ) -> CommandResult {
         if self.is_cycle(&name, &spec.children) {
-            return Err(Refusal::Cycle(name));
+            return Err(Rejection::Cycle(name));
         }
         let now_ms = self.head.now_ms;
         let id = match self.jobs.named(&name) {
@@ -297,14 +297,14 @@ impl Scheduler {
         }
     }
 
-    fn rest(&mut self, name: &str, is_paused: bool, output: &mut Output<Self>) -> Answer {
+    fn rest(&mut self, name: &str, is_paused: bool, output: &mut Output<Self>) -> CommandResult {
         let id = self.named(name)?.id;
         self.pause(id, is_paused);
         self.plan(id, output);
         Ok(0)
     }
 
-    fn remove(&mut self, name: &str) -> Answer {
+    fn remove(&mut self, name: &str) -> CommandResult {
         let id = self.named(name)?.id;
         self.take_back(id);
         self.jobs.remove(id);
@@ -327,7 +327,7 @@ const RUNS_PER_MS_MAX: u64 = 200;
 
 impl Service for Scheduler {
     type Command = Command;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = Effect;
     type Event = ();
 
@@ -348,15 +348,15 @@ impl Service for Scheduler {
         json::decode(content)
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         json::encode(answers)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 
-    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> Answer {
+    fn apply(&mut self, at: Context, command: Command, output: &mut Output<Self>) -> CommandResult {
         let wall_ms = match command {
             Command::Time { epoch, wall_ms } if epoch == at.epoch => Some(wall_ms),
             _ => None,
@@ -409,9 +409,9 @@ impl Service for Scheduler {
                     // Its result came first.
                     Some(ended) if !ended.state.is_open() => {
                         ended.executor = Some(executor);
-                        Err(Refusal::NoRun(run))
+                        Err(Rejection::NoRun(run))
                     }
-                    _ => Err(Refusal::NoRun(run)),
+                    _ => Err(Rejection::NoRun(run)),
                 }
             }
             Command::Refused {
@@ -423,7 +423,7 @@ impl Service for Scheduler {
                     one.executor = executor;
                     self.end(run, RunState::Failed, outcome, output)
                 }
-                _ => Err(Refusal::NoRun(run)),
+                _ => Err(Rejection::NoRun(run)),
             },
             Command::Skipped {
                 run,
@@ -434,7 +434,7 @@ impl Service for Scheduler {
                     one.executor = Some(executor);
                     self.end(run, RunState::Skipped, outcome, output)
                 }
-                _ => Err(Refusal::NoRun(run)),
+                _ => Err(Rejection::NoRun(run)),
             },
             Command::Result { run, outcome } => {
                 self.reinstate(run);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Handle;
 use super::peers::PeerResponse;
 use super::queue::ReplyTo;
-use crate::state::{Answer, Branch, Coordinator, Decision, Global, Kind, Operate};
+use crate::state::{Branch, CommandResult, Coordinator, Decision, Global, Kind, Operate};
 
 /// A transaction that was told in vain so often is listed as stuck.
 const STUCK_TRIES: u32 = 3;
@@ -375,7 +375,7 @@ impl Handle {
     }
 
     /// Carries an operation out, wherever the node is that leads.
-    async fn carry_out(&self, kind: Kind) -> Result<Answer, String> {
+    async fn carry_out(&self, kind: Kind) -> Result<CommandResult, String> {
         let (tell, told) = tokio::sync::oneshot::channel();
         let _ = self.tasks.send(Box::new(move |queue| {
             let reply = Box::new(move |content| drop(tell.send(content)));

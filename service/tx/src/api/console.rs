@@ -160,8 +160,8 @@ async fn watch(
     State(console): State<Console>,
     Form(terms): Form<HashMap<String, String>>,
 ) -> StatusCode {
-    let patience = terms.get("timeout").and_then(|ms| ms.parse().ok());
-    let patience = patience.map_or(WATCH, Duration::from_millis).min(WATCH);
+    let timeout = terms.get("timeout").and_then(|ms| ms.parse().ok());
+    let timeout = timeout.map_or(WATCH, Duration::from_millis).min(WATCH);
     let known: Vec<u64> = terms
         .iter()
         .filter(|(name, _)| *name != "timeout")
@@ -170,7 +170,7 @@ async fn watch(
     let mut leadership = console.handle.leadership();
     let changed = leadership
         .wait_for(|now| now.leader.is_some() && known.iter().any(|term| *term != now.epoch));
-    match tokio::time::timeout(patience, changed).await {
+    match tokio::time::timeout(timeout, changed).await {
         Ok(_) => StatusCode::OK,
         Err(_) => StatusCode::NOT_MODIFIED,
     }

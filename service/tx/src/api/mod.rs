@@ -28,11 +28,11 @@ use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
 use crate::state::{Shared, Signal};
-use peers::{PeerRequest, PeerResponse, Ports, Question};
+use peers::{PeerOperation, PeerRequest, PeerResponse, Ports};
 use queue::RequestQueue;
 
 /// A node that does not say where its ports are within this is not named.
-const WHERE_PATIENCE: Duration = Duration::from_millis(500);
+const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Carries a batch to the log. It is told the answers, or why there are none, on any thread.
 pub type Proposer = Arc<dyn Fn(Bytes, Proposed) + Send + Sync>;
@@ -61,8 +61,8 @@ pub struct Options {
     pub barrier: Barrier,
     /// The other nodes; None for one that is alone.
     pub nodes: Option<peers::Nodes>,
-    /// For so long a request waits that is answered only with what was decided; see [`DECISION_PATIENCE`].
-    pub decision_patience: Duration,
+    /// For so long a request waits that is answered only with what was decided; see [`DECISION_TIMEOUT`].
+    pub decision_timeout: Duration,
 }
 
 /// Clients are heard every 5 s; those that are not for three times as long are gone, as for Seata's server.
@@ -75,7 +75,7 @@ pub fn server_options() -> ServerOptions {
 }
 
 /// Nearly as long as clients wait for an answer.
-pub const DECISION_PATIENCE: Duration = Duration::from_secs(25);
+pub const DECISION_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub use peers::{Caller, Nodes, TX_CLASS};
 
@@ -130,10 +130,10 @@ impl Handle {
             let others = nodes.all.borrow().clone();
             for other in others.into_iter().filter(|other| *other != nodes.name) {
                 let said = PeerRequest {
-                    kind: Some(Question::Ports(true)),
+                    kind: Some(PeerOperation::Ports(true)),
                 };
                 let called = (nodes.call)(&other, said.encode_to_vec().into());
-                let answered = tokio::time::timeout(WHERE_PATIENCE, called).await;
+                let answered = tokio::time::timeout(PORTS_TIMEOUT, called).await;
                 let answered = answered.ok().and_then(Result::ok);
                 let answered = answered.and_then(|content| PeerResponse::decode(&content[..]).ok());
                 all.extend(answered.and_then(|answered| Some((other, answered.ports?))));

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::call::CallResult;
 use super::queue::{ReplyTo, RequestQueue};
-use crate::state::{Answer, Operation};
+use crate::state::{CommandResult, Operation};
 
 /// The class under which nodes speak.
 pub const TX_CLASS: &str = "diwan.tx";
@@ -36,12 +36,12 @@ pub struct Nodes {
 /// From one node to another.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PeerRequest {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4")]
-    pub(super) kind: Option<Question>,
+    #[prost(oneof = "PeerOperation", tags = "1, 2, 3, 4")]
+    pub(super) kind: Option<PeerOperation>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Question {
+pub(super) enum PeerOperation {
     /// To the one that leads.
     #[prost(message, tag = "1")]
     Operation(Operation),
@@ -122,7 +122,7 @@ impl Call {
 pub(super) struct PeerResponse {
     /// To an operation or to what was read.
     #[prost(message, optional, tag = "1")]
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<CommandResult>,
     /// To a call: where the branch is.
     #[prost(uint32, optional, tag = "2")]
     pub(super) status: Option<u32>,
@@ -177,9 +177,9 @@ pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
         .ok()
         .and_then(|said| said.kind);
     match said {
-        Some(Question::Operation(operation)) => queue.submit(operation, ReplyTo::Peer(to)),
-        Some(Question::Read(read)) => queue.read(read, ReplyTo::Peer(to)),
-        Some(Question::Call(call)) => {
+        Some(PeerOperation::Operation(operation)) => queue.submit(operation, ReplyTo::Peer(to)),
+        Some(PeerOperation::Read(read)) => queue.read(read, ReplyTo::Peer(to)),
+        Some(PeerOperation::Call(call)) => {
             let branch_type = u8::try_from(call.branch_type).ok();
             let end = BranchEnd {
                 xid: call.xid,
@@ -205,7 +205,7 @@ pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
                 ),
             }
         }
-        Some(Question::Ports(_)) => reply(
+        Some(PeerOperation::Ports(_)) => reply(
             to,
             &PeerResponse {
                 ports: Some(queue.ports.clone()),

@@ -13,13 +13,15 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use super::call::{CallResult, Channel, Resources};
-use super::peers::{self, Call, PeerRequest, PeerResponse, Ports, Question, Read, Reply};
-use super::request::{Refusal, Responder, Shape, message};
+use super::peers::{self, Call, PeerOperation, PeerRequest, PeerResponse, Ports, Read, Reply};
+use super::request::{Rejection, Responder, Shape, message};
 use super::{Barrier, Leadership, Options, Proposer, Task};
-use crate::state::{Answer, Coordinator, Effect, Ended, Global, Kind, Operation, Shared, Signal};
+use crate::state::{
+    CommandResult, Coordinator, Effect, Ended, Global, Kind, Operation, Shared, Signal,
+};
 
 /// How long to retry while there is no leader. Clients give up after 30 s.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait between tries.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How often it is looked whether something is due.
@@ -59,7 +61,7 @@ pub(super) struct RequestQueue {
     shared: Shared,
     propose: Proposer,
     barrier: Barrier,
-    decision_patience: Duration,
+    decision_timeout: Duration,
     nodes: Option<peers::Nodes>,
     tasks: mpsc::UnboundedSender<Task>,
     /// What xids begin with.
@@ -97,7 +99,7 @@ impl RequestQueue {
             shared: options.shared,
             propose: options.propose,
             barrier: options.barrier,
-            decision_patience: options.decision_patience,
+            decision_timeout: options.decision_timeout,
             nodes: options.nodes,
             tasks,
             label: format!("{}:", options.advertise),
@@ -188,13 +190,13 @@ impl RequestQueue {
             self.refuse(reply_to, "too many requests wait for their answers", false);
             return None;
         }
-        let patience = match &reply_to {
-            ReplyTo::Client(_, shape) if shape.refusal() == Refusal::Silence => {
-                self.decision_patience
+        let timeout = match &reply_to {
+            ReplyTo::Client(_, shape) if shape.refusal() == Rejection::Silence => {
+                self.decision_timeout
             }
-            _ => PATIENCE,
+            _ => SUBMIT_TIMEOUT,
         };
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         Some(PendingRequest { reply_to, deadline })
     }
 
@@ -206,7 +208,7 @@ impl RequestQueue {
             self.batch.borrow_mut().push((operation, request));
             self.waking.notify_one();
         } else {
-            self.forward(Question::Operation(operation), request);
+            self.forward(PeerOperation::Operation(operation), request);
         }
     }
 
@@ -222,12 +224,12 @@ impl RequestQueue {
             self.reads.borrow_mut().push((read, request));
             self.waking.notify_one();
         } else {
-            self.forward(Question::Read(read), request);
+            self.forward(PeerOperation::Read(read), request);
         }
     }
 
     /// To the node that leads; what another node has forwarded goes back instead, and its own efforts go to nobody else.
-    fn forward(self: &Rc<Self>, question: Question, request: PendingRequest) {
+    fn forward(self: &Rc<Self>, question: PeerOperation, request: PendingRequest) {
         match request.reply_to {
             ReplyTo::Own | ReplyTo::Peer(_) => {
                 return self.refuse(request.reply_to, "this node does not lead", false);
@@ -267,17 +269,17 @@ impl RequestQueue {
     /// Something was not carried out, or that is unknown: it is tried again if that does no harm.
     fn not_done(
         self: &Rc<Self>,
-        question: Question,
+        question: PeerOperation,
         request: PendingRequest,
         why: &str,
         unknown: bool,
     ) {
         let harmless = match &question {
-            Question::Operation(operation) => !matches!(
+            PeerOperation::Operation(operation) => !matches!(
                 operation.kind,
                 Some(Kind::Begin(_) | Kind::Register(_)) | None
             ),
-            Question::Read(_) | Question::Call(_) | Question::Ports(_) => true,
+            PeerOperation::Read(_) | PeerOperation::Call(_) | PeerOperation::Ports(_) => true,
         };
         match unknown && !harmless {
             true => self.refuse(request.reply_to, why, true),
@@ -285,7 +287,7 @@ impl RequestQueue {
         }
     }
 
-    fn later(self: &Rc<Self>, question: Question, request: PendingRequest, why: &str) {
+    fn later(self: &Rc<Self>, question: PeerOperation, request: PendingRequest, why: &str) {
         if Instant::now() > request.deadline {
             return self.refuse(request.reply_to, why, false);
         }
@@ -293,9 +295,9 @@ impl RequestQueue {
         tokio::task::spawn_local(async move {
             tokio::time::sleep(PAUSE).await;
             match question {
-                Question::Operation(operation) => queue.dispatch(operation, request),
-                Question::Read(read) => queue.dispatch_read(read, request),
-                Question::Call(_) | Question::Ports(_) => {}
+                PeerOperation::Operation(operation) => queue.dispatch(operation, request),
+                PeerOperation::Read(read) => queue.dispatch_read(read, request),
+                PeerOperation::Call(_) | PeerOperation::Ports(_) => {}
             }
         });
     }
@@ -315,21 +317,21 @@ impl RequestQueue {
             ReplyTo::Client(responder, shape) => {
                 tracing::warn!(why, unknown, "a request is not carried out");
                 let status = match shape.refusal() {
-                    Refusal::Silence => return responder.end_connection(),
-                    Refusal::Status(status) => status.byte().into(),
+                    Rejection::Silence => return responder.end_connection(),
+                    Rejection::Status(status) => status.byte().into(),
                 };
-                let answer = Answer {
+                let answer = CommandResult {
                     refused: Some(why.to_owned()),
                     code: ExceptionCode::FailedStore.byte().into(),
                     status,
-                    ..Answer::default()
+                    ..CommandResult::default()
                 };
                 responder.send(message(&shape, &answer, &self.label));
             }
         }
     }
 
-    fn finish(&self, reply_to: ReplyTo, answer: Answer) {
+    fn finish(&self, reply_to: ReplyTo, answer: CommandResult) {
         self.unanswered.set(self.unanswered.get() - 1);
         match reply_to {
             ReplyTo::Own => {}
@@ -411,7 +413,7 @@ impl RequestQueue {
                 let why = error.to_string();
                 let requests = self.proposed.borrow_mut().remove(&number);
                 for (operation, request) in requests.unwrap_or_default() {
-                    self.not_done(Question::Operation(operation), request, &why, unknown);
+                    self.not_done(PeerOperation::Operation(operation), request, &why, unknown);
                 }
                 self.ticking.set(false);
             }
@@ -423,30 +425,35 @@ impl RequestQueue {
                             let answer = self.answer_read(&read);
                             self.finish(request.reply_to, answer);
                         }
-                        false => self.later(Question::Read(read), request, "nobody leads"),
+                        false => self.later(PeerOperation::Read(read), request, "nobody leads"),
                     }
                 }
             }
         }
     }
 
-    fn answer_read(&self, read: &Read) -> Answer {
+    fn answer_read(&self, read: &Read) -> CommandResult {
         let state = self.shared.lock();
         match &read.rows {
-            None => Answer {
+            None => CommandResult {
                 status: state.status(read.transaction).byte().into(),
-                ..Answer::default()
+                ..CommandResult::default()
             },
-            Some(rows) => Answer {
+            Some(rows) => CommandResult {
                 id: state
                     .is_lockable(&rows.resource, &rows.lock_key, read.transaction)
                     .into(),
-                ..Answer::default()
+                ..CommandResult::default()
             },
         }
     }
 
-    fn answered(self: &Rc<Self>, operation: Operation, request: PendingRequest, answer: Answer) {
+    fn answered(
+        self: &Rc<Self>,
+        operation: Operation,
+        request: PendingRequest,
+        answer: CommandResult,
+    ) {
         let Some(Kind::Commit(transaction) | Kind::Rollback(transaction)) = operation.kind else {
             return self.finish(request.reply_to, answer);
         };
@@ -477,7 +484,7 @@ impl RequestQueue {
         self: &Rc<Self>,
         transaction: i64,
         request: PendingRequest,
-        mut answer: Answer,
+        mut answer: CommandResult,
     ) {
         let Some(archive) = self.shared.archive().cloned() else {
             return self.finish(request.reply_to, answer);
@@ -524,7 +531,7 @@ impl RequestQueue {
                 // Whoever waits asks the one that leads now.
                 let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
                 for (operation, request) in waiting.into_values().flatten() {
-                    self.later(Question::Operation(operation), request, "nobody leads");
+                    self.later(PeerOperation::Operation(operation), request, "nobody leads");
                 }
             }
             Signal::Effects(effects) => self.perform(effects),
@@ -583,7 +590,7 @@ impl RequestQueue {
                 let others = nodes.all.borrow().clone();
                 for other in others.iter().filter(|other| **other != nodes.name) {
                     let message = PeerRequest {
-                        kind: Some(Question::Call(Call::new(commit, &end, &client))),
+                        kind: Some(PeerOperation::Call(Call::new(commit, &end, &client))),
                     };
                     let called = (nodes.call)(other, message.encode_to_vec().into()).await;
                     let answered = called
@@ -667,9 +674,9 @@ impl RequestQueue {
     }
 }
 
-fn decided(status: GlobalStatus) -> Answer {
-    Answer {
+fn decided(status: GlobalStatus) -> CommandResult {
+    CommandResult {
         status: status.byte().into(),
-        ..Answer::default()
+        ..CommandResult::default()
     }
 }

@@ -12,7 +12,7 @@ use diwan_seata::{
 use super::call::{Asking, Client};
 use super::peers::{Read, Rows};
 use super::queue::{ReplyTo, RequestQueue};
-use crate::state::{Answer, Begin, GlobalReport, Kind, Register, Report, whole_lock_key};
+use crate::state::{Begin, CommandResult, GlobalReport, Kind, Register, Report, whole_lock_key};
 
 /// Who is to be answered.
 pub(super) enum Responder {
@@ -71,7 +71,7 @@ impl Responder {
 
 /// What a client is told when its request did not come into the log, or nobody knows whether it did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     /// Nothing: its connection ends, and it asks again.
     Silence,
     /// A failure with this status.
@@ -95,19 +95,19 @@ impl Shape {
     /// What Seata's client makes of a failure decides. Sources, all of apache/incubator-seata:
     /// tm/src/main/java/org/apache/seata/tm/DefaultTransactionManager.java, tm/.../tm/api/TransactionalTemplate.java,
     /// rm/src/main/java/org/apache/seata/rm/AbstractResourceManager.java, rm-datasource/.../DataSourceManager.java.
-    pub(super) fn refusal(self) -> Refusal {
+    pub(super) fn refusal(self) -> Rejection {
         match self {
             // It looks at the status alone, and takes all for a success that does not say `TimeoutRollback...` or `Finished`.
-            Self::Commit => Refusal::Silence,
+            Self::Commit => Rejection::Silence,
             // It looks at nothing. A saga whose end is not known here is compensated when its time is over.
-            Self::GlobalReport => Refusal::Silence,
+            Self::GlobalReport => Rejection::Silence,
             // It looks at the status alone. Whatever comes of this request, the transaction is rolled back when its time is over.
-            Self::Rollback => Refusal::Status(GlobalStatus::Rollbacking),
+            Self::Rollback => Rejection::Status(GlobalStatus::Rollbacking),
             // Asked for by handlers of failures, which ask again until it is an end.
-            Self::Status => Refusal::Status(GlobalStatus::UnKnown),
+            Self::Status => Rejection::Status(GlobalStatus::UnKnown),
             // For these the failure itself counts: the client throws, or tries again.
             Self::Begin | Self::Register | Self::Report | Self::LockQuery => {
-                Refusal::Status(GlobalStatus::UnKnown)
+                Rejection::Status(GlobalStatus::UnKnown)
             }
         }
     }
@@ -210,10 +210,10 @@ fn transaction(xid: &str) -> i64 {
 /// A request that is refused before anybody else sees it.
 fn refuse(responder: Responder, shape: Shape, why: String, label: &str) {
     tracing::warn!(why, "a request is refused");
-    let answer = Answer {
+    let answer = CommandResult {
         refused: Some(why),
         code: ExceptionCode::FailedToAddBranch.byte().into(),
-        ..Answer::default()
+        ..CommandResult::default()
     };
     responder.send(message(&shape, &answer, label));
 }
@@ -246,7 +246,7 @@ fn not_committed(status: GlobalStatus) -> GlobalStatus {
 }
 
 /// An answer as clients want it.
-pub(super) fn message(shape: &Shape, answer: &Answer, label: &str) -> Spoken {
+pub(super) fn message(shape: &Shape, answer: &CommandResult, label: &str) -> Spoken {
     let code = u8::try_from(answer.code).ok();
     let outcome = Outcome {
         failure: answer.refused.clone(),

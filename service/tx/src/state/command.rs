@@ -221,12 +221,12 @@ impl Decision {
 pub struct Answers {
     /// One for each operation.
     #[prost(message, repeated, tag = "1")]
-    pub answers: Vec<Answer>,
+    pub answers: Vec<CommandResult>,
 }
 
 /// The answer to an operation.
 #[derive(Clone, PartialEq, Message)]
-pub struct Answer {
+pub struct CommandResult {
     /// Why it was refused; none if it was not.
     #[prost(string, optional, tag = "1")]
     pub refused: Option<String>,
@@ -244,7 +244,7 @@ pub struct Answer {
     pub waiting: bool,
 }
 
-impl Answer {
+impl CommandResult {
     pub(super) fn id(id: i64) -> Self {
         Self {
             id,

@@ -9,7 +9,7 @@ use diwan_seata::{BranchEnd, BranchStatus, BranchType, ExceptionCode, GlobalStat
 use serde_json::Value;
 
 use super::command::{
-    Answer, Begin, Decision, GlobalReport, Kind, Operate, Operation, Register, Report,
+    Begin, CommandResult, Decision, GlobalReport, Kind, Operate, Operation, Register, Report,
 };
 use super::global::{Branch, Global, Origin, TO_BE_CALLED};
 use super::locks::{Locks, Owner};
@@ -143,7 +143,7 @@ impl Coordinator {
     }
 
     /// Carries out an operation at a time of the log, in microseconds.
-    pub fn apply(&mut self, operation: Operation, now_us: u64) -> Answer {
+    pub fn apply(&mut self, operation: Operation, now_us: u64) -> CommandResult {
         self.now_us = self.now_us.max(now_us);
         match operation.kind {
             Some(Kind::Begin(begin)) => self.begin(begin),
@@ -154,24 +154,24 @@ impl Coordinator {
             Some(Kind::GlobalReport(report)) => self.global_report(&report),
             Some(Kind::Ended(ended)) => {
                 self.call_ended(&ended);
-                Answer::default()
+                CommandResult::default()
             }
             Some(Kind::Tick(_)) => {
                 self.tick();
-                Answer::default()
+                CommandResult::default()
             }
             Some(Kind::Operate(operate)) => self.operate(&operate),
             Some(Kind::TryNow(id)) => {
                 if self.waits(id) {
                     self.try_again(id);
                 }
-                Answer::default()
+                CommandResult::default()
             }
             Some(Kind::Restored(wall_ms)) => {
                 self.last_id = self.last_id.max(first_id(wall_ms));
-                Answer::default()
+                CommandResult::default()
             }
-            None => Answer::refusal(
+            None => CommandResult::refusal(
                 ExceptionCode::Unknown,
                 "an operation of another version of Diwan".to_owned(),
             ),
@@ -268,11 +268,11 @@ impl Coordinator {
         self.last_id
     }
 
-    fn begin(&mut self, begin: Begin) -> Answer {
+    fn begin(&mut self, begin: Begin) -> CommandResult {
         let limit = self.config.transactions_max;
         if self.globals.len() >= limit {
             let why = format!("{limit} transactions are open");
-            return Answer::refusal(ExceptionCode::BeginFailed, why);
+            return CommandResult::refusal(ExceptionCode::BeginFailed, why);
         }
         self.begun += 1;
         let id = self.next_id();
@@ -286,10 +286,10 @@ impl Coordinator {
         let global = Global::begin(id, origin, begin.timeout_ms, self.now_us, date_ms);
         self.due.insert((global.due_us, id));
         self.globals.insert(id, Arc::new(global));
-        Answer::id(id)
+        CommandResult::id(id)
     }
 
-    fn register(&mut self, register: Register) -> Answer {
+    fn register(&mut self, register: Register) -> CommandResult {
         let id = register.transaction;
         let Some(global) = self.globals.get(&id) else {
             return not_there(id);
@@ -301,7 +301,7 @@ impl Coordinator {
         // A saga adds steps while it is compensated.
         if branch_type != BranchType::Saga && global.status != GlobalStatus::Begin {
             let why = format!("transaction {} is {}", global.xid(), global.status);
-            return Answer::refusal(ExceptionCode::GlobalTransactionNotActive, why);
+            return CommandResult::refusal(ExceptionCode::GlobalTransactionNotActive, why);
         }
         let Config {
             branches_max,
@@ -344,12 +344,12 @@ impl Coordinator {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.branches.push(branch);
         }
-        Answer::id(branch_id)
+        CommandResult::id(branch_id)
     }
 
     /// Clients wait for a row and try again, unless its owner is being rolled back and waits for them: they hold the database's own
     /// lock if they do not commit by themselves.
-    fn refuse_locks(&self, owner: Owner, application_data: &str) -> Answer {
+    fn refuse_locks(&self, owner: Owner, application_data: &str) -> CommandResult {
         let xid = self
             .globals
             .get(&owner.transaction)
@@ -370,22 +370,22 @@ impl Coordinator {
             true => ExceptionCode::LockKeyConflictFailFast,
             false => ExceptionCode::LockKeyConflict,
         };
-        Answer::refusal(code, why)
+        CommandResult::refusal(code, why)
     }
 
-    fn report(&mut self, report: Report) -> Answer {
+    fn report(&mut self, report: Report) -> CommandResult {
         let id = report.transaction;
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return not_there(id);
         };
         let Some(branch) = global.branch(report.branch) else {
             let why = format!("transaction {id} has no branch {}", report.branch);
-            return Answer::refusal(ExceptionCode::BranchTransactionNotExist, why);
+            return CommandResult::refusal(ExceptionCode::BranchTransactionNotExist, why);
         };
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(BranchStatus::from_byte) else {
             let why = format!("a branch has no status {}", report.status);
-            return Answer::refusal(ExceptionCode::BranchReportFailed, why);
+            return CommandResult::refusal(ExceptionCode::BranchReportFailed, why);
         };
         if !report.application_data.is_empty() {
             branch.application_data = report.application_data.into();
@@ -394,58 +394,60 @@ impl Coordinator {
         if branch.call == TO_BE_CALLED {
             branch.status = status;
         }
-        Answer::default()
+        CommandResult::default()
     }
 
-    fn commit(&mut self, id: i64) -> Answer {
+    fn commit(&mut self, id: i64) -> CommandResult {
         let Some(global) = self.globals.get(&id) else {
-            return Answer::status(GlobalStatus::Finished);
+            return CommandResult::status(GlobalStatus::Finished);
         };
         match global.status {
             GlobalStatus::Begin if global.deadline_us() < self.now_us => {
                 self.decide(id, GlobalStatus::TimeoutRollbacking);
-                Answer::status(GlobalStatus::TimeoutRollbacking)
+                CommandResult::status(GlobalStatus::TimeoutRollbacking)
             }
             GlobalStatus::Begin if global.is_at() => {
                 self.decide(id, GlobalStatus::AsyncCommitting);
-                Answer::status(GlobalStatus::Committed)
+                CommandResult::status(GlobalStatus::Committed)
             }
             GlobalStatus::Begin => self.decide_and_wait(id, GlobalStatus::Committing),
-            GlobalStatus::AsyncCommitting => Answer::status(GlobalStatus::Committed),
-            status => Answer::status(status),
+            GlobalStatus::AsyncCommitting => CommandResult::status(GlobalStatus::Committed),
+            status => CommandResult::status(status),
         }
     }
 
-    fn rollback(&mut self, id: i64) -> Answer {
+    fn rollback(&mut self, id: i64) -> CommandResult {
         match self.globals.get(&id).map(|global| global.status) {
-            None => Answer::status(GlobalStatus::Finished),
+            None => CommandResult::status(GlobalStatus::Finished),
             Some(GlobalStatus::Begin) => self.decide_and_wait(id, GlobalStatus::Rollbacking),
-            Some(status) => Answer::status(status),
+            Some(status) => CommandResult::status(status),
         }
     }
 
-    fn decide_and_wait(&mut self, id: i64, status: GlobalStatus) -> Answer {
+    fn decide_and_wait(&mut self, id: i64, status: GlobalStatus) -> CommandResult {
         self.decide(id, status);
         match self.globals.get(&id).is_some() {
-            true => Answer::waiting(status),
+            true => CommandResult::waiting(status),
             // Nobody had to be told.
-            false if status == GlobalStatus::Committing => Answer::status(GlobalStatus::Committed),
-            false => Answer::status(GlobalStatus::Rollbacked),
+            false if status == GlobalStatus::Committing => {
+                CommandResult::status(GlobalStatus::Committed)
+            }
+            false => CommandResult::status(GlobalStatus::Rollbacked),
         }
     }
 
-    fn global_report(&mut self, report: &GlobalReport) -> Answer {
+    fn global_report(&mut self, report: &GlobalReport) -> CommandResult {
         let id = report.transaction;
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(GlobalStatus::from_byte) else {
             let why = format!("a transaction has no status {}", report.status);
-            return Answer::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+            return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
         };
         let Some(global) = self.globals.get(&id) else {
-            return Answer::status(status);
+            return CommandResult::status(status);
         };
         if !global.is_saga() {
-            return Answer::status(global.status);
+            return CommandResult::status(global.status);
         }
         match status {
             GlobalStatus::Committed => self.end(id, GlobalStatus::Committed),
@@ -461,7 +463,7 @@ impl Coordinator {
                 }
             }
         }
-        Answer::status(status)
+        CommandResult::status(status)
     }
 
     fn tick(&mut self) {
@@ -476,7 +478,7 @@ impl Coordinator {
         }
     }
 
-    fn operate(&mut self, operate: &Operate) -> Answer {
+    fn operate(&mut self, operate: &Operate) -> CommandResult {
         let id = operate.transaction;
         let Some(global) = self.globals.get(&id) else {
             return not_there(id);
@@ -486,7 +488,7 @@ impl Coordinator {
         match Decision::from_number(operate.decision) {
             Some(Decision::Retry) if status == GlobalStatus::Begin => {
                 let why = format!("transaction {id} is not decided yet");
-                return Answer::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
             }
             Some(Decision::Retry) => self.decide_again(id, commits),
             Some(Decision::Commit) if status == GlobalStatus::Begin => {
@@ -505,14 +507,14 @@ impl Coordinator {
                 | Decision::StartBranch,
             ) if status == GlobalStatus::Begin => {
                 let why = format!("transaction {id} is not decided yet");
-                return Answer::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
             }
             Some(Decision::Stop) if global.is_stuck() => {
                 let why = format!(
                     "nothing is done about transaction {id}: it is {}",
                     status.name()
                 );
-                return Answer::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
+                return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
             }
             Some(Decision::Stop) => self.stop(id, commits),
             Some(
@@ -532,16 +534,16 @@ impl Coordinator {
                 let (resource, row) = (&operate.resource, &operate.row);
                 if !self.locks.has(resource, row, id) {
                     let why = format!("transaction {id} has not locked row {row} of {resource}");
-                    return Answer::refusal(ExceptionCode::Unknown, why);
+                    return CommandResult::refusal(ExceptionCode::Unknown, why);
                 }
                 self.free_row(id, resource, row);
             }
             None => {
                 let why = "a decision of another version of Diwan".to_owned();
-                return Answer::refusal(ExceptionCode::Unknown, why);
+                return CommandResult::refusal(ExceptionCode::Unknown, why);
             }
         }
-        Answer::status(self.status(id))
+        CommandResult::status(self.status(id))
     }
 
     /// What stands in a snapshot comes back.
@@ -615,15 +617,15 @@ fn commits_by_itself(application_data: &str) -> bool {
 }
 
 /// Whether an operator may decide about one branch alone, or why not.
-fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), Answer> {
+fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), CommandResult> {
     let id = global.id;
     if global.is_saga() {
         let why = "the branches of a saga are its engine's".to_owned();
-        return Err(Answer::refusal(ExceptionCode::Unknown, why));
+        return Err(CommandResult::refusal(ExceptionCode::Unknown, why));
     }
     let Some(found) = global.branches.iter().find(|one| one.id == branch) else {
         let why = format!("transaction {id} has no branch {branch}, or it was told");
-        return Err(Answer::refusal(
+        return Err(CommandResult::refusal(
             ExceptionCode::BranchTransactionNotExist,
             why,
         ));
@@ -635,18 +637,18 @@ fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), A
         _ => return Ok(()),
     };
     let why = format!("branch {branch} of transaction {id} {why}");
-    Err(Answer::refusal(ExceptionCode::Unknown, why))
+    Err(CommandResult::refusal(ExceptionCode::Unknown, why))
 }
 
-fn not_there(id: i64) -> Answer {
-    Answer::refusal(
+fn not_there(id: i64) -> CommandResult {
+    CommandResult::refusal(
         ExceptionCode::GlobalTransactionNotExist,
         format!("there is no transaction {id}, or it has finished"),
     )
 }
 
-fn refuse_branch(why: &str) -> Answer {
-    Answer::refusal(
+fn refuse_branch(why: &str) -> CommandResult {
+    CommandResult::refusal(
         ExceptionCode::FailedToAddBranch,
         format!("the branch is refused: {why}"),
     )

@@ -8,7 +8,7 @@ use diwan_seata::GlobalStatus;
 use diwan_service_host::{Context, Ended, Output, Service, State};
 use prost::Message;
 
-use super::command::{Answer, Answers, Batch, Kind, Operation};
+use super::command::{Answers, Batch, CommandResult, Kind, Operation};
 use super::coordinator::{Coordinator, Effect};
 use super::global::Global;
 
@@ -47,7 +47,7 @@ const DATED_SINCE: u32 = 2;
 
 impl Service for Coordinator {
     type Command = Operation;
-    type Answer = Answer;
+    type Response = CommandResult;
     type Effect = Effect;
     type Event = ();
 
@@ -67,15 +67,20 @@ impl Service for Coordinator {
         Batch::decode(entry).unwrap_or_default().operations
     }
 
-    fn encode_answers(answers: &[Answer]) -> Bytes {
+    fn encode_answers(answers: &[CommandResult]) -> Bytes {
         encode_field(answers)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Answer> {
+    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
         Answers::decode(content).unwrap_or_default().answers
     }
 
-    fn apply(&mut self, at: Context, operation: Operation, output: &mut Output<Self>) -> Answer {
+    fn apply(
+        &mut self,
+        at: Context,
+        operation: Operation,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
         self.date_offset_ms = at.date_offset_ms();
         let answer = self.apply(operation, at.now.0);
         for effect in self.effects.drain(..) {

@@ -19,8 +19,8 @@ struct Client(TcpStream);
 impl Client {
     fn connect(coordinator: &Handle) -> Self {
         let stream = TcpStream::connect(coordinator.addr()).unwrap();
-        let patience = Some(Duration::from_secs(20));
-        stream.set_read_timeout(patience).unwrap();
+        let timeout = Some(Duration::from_secs(20));
+        stream.set_read_timeout(timeout).unwrap();
         Self(stream)
     }
 
@@ -39,8 +39,8 @@ impl Client {
     }
 
     /// What comes that is no pong, if it comes soon.
-    fn receive_within(&mut self, patience: Duration) -> Option<Spoken> {
-        self.0.set_read_timeout(Some(patience)).unwrap();
+    fn receive_within(&mut self, timeout: Duration) -> Option<Spoken> {
+        self.0.set_read_timeout(Some(timeout)).unwrap();
         let mut buffer = [0; 4096];
         let count = self.0.read(&mut buffer).unwrap_or(0);
         let mut input = &buffer[..count];
@@ -167,7 +167,7 @@ fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Proposer) -> Handle {
         propose: log(machine),
         barrier: Arc::new(|done| done(true)),
         nodes: None,
-        decision_patience: Duration::from_millis(200),
+        decision_timeout: Duration::from_millis(200),
     })
     .unwrap()
 }

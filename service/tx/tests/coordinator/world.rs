@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 
 use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use diwan_tx::state::{
-    Answer, Begin, Config, Coordinator, Decision, Effect, Ended, Kind, Operate, Register, Report,
+    Begin, CommandResult, Config, Coordinator, Decision, Effect, Ended, Kind, Operate, Register,
+    Report,
 };
 
 pub(crate) const SECOND: u64 = 1_000_000;
@@ -37,7 +38,7 @@ impl World {
         }
     }
 
-    pub(crate) fn apply(&mut self, kind: Kind) -> Answer {
+    pub(crate) fn apply(&mut self, kind: Kind) -> CommandResult {
         let answer = self.state.apply(kind.into(), self.now_us);
         let effects = self.state.effects();
         self.perform(effects);
@@ -85,7 +86,7 @@ impl World {
         branch_type: BranchType,
         resource: &str,
         lock_key: &str,
-    ) -> Answer {
+    ) -> CommandResult {
         self.apply(Kind::Register(Register {
             transaction,
             branch_type: branch_type.byte().into(),
@@ -96,7 +97,12 @@ impl World {
         }))
     }
 
-    pub(crate) fn operate(&mut self, transaction: i64, decision: Decision, branch: i64) -> Answer {
+    pub(crate) fn operate(
+        &mut self,
+        transaction: i64,
+        decision: Decision,
+        branch: i64,
+    ) -> CommandResult {
         self.apply(Kind::Operate(Operate {
             transaction,
             decision: decision as u32,
@@ -106,7 +112,7 @@ impl World {
     }
 
     /// The branch says that its first phase has failed.
-    pub(crate) fn fail(&mut self, transaction: i64, branch: i64) -> Answer {
+    pub(crate) fn fail(&mut self, transaction: i64, branch: i64) -> CommandResult {
         self.apply(Kind::Report(Report {
             transaction,
             branch,
@@ -170,11 +176,11 @@ impl World {
     }
 }
 
-pub(crate) fn status(answer: &Answer) -> GlobalStatus {
+pub(crate) fn status(answer: &CommandResult) -> GlobalStatus {
     GlobalStatus::from_byte(u8::try_from(answer.status).unwrap()).unwrap()
 }
 
-pub(crate) fn code(answer: &Answer) -> ExceptionCode {
+pub(crate) fn code(answer: &CommandResult) -> ExceptionCode {
     assert!(answer.refused.is_some());
     ExceptionCode::from_byte(u8::try_from(answer.code).unwrap()).unwrap()
 }

@@ -2,10 +2,10 @@
 //! full, nodes die, and stop for longer than their lease while others take over.
 
 mod model;
-mod world;
+mod simulation;
 
 pub use model::Model;
-pub use world::run;
+pub use simulation::run;
 
 /// What is broken on purpose, to see that it is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use diwan_external_protocol::{
 };
 
 use super::{Flaw, Model, Options};
-use crate::client::{Ask, History};
+use crate::client::{History, PendingOperation};
 use crate::machine::{self, Machine};
 use crate::random::Random;
 use crate::report::{Counts, Report, Violation};
@@ -25,7 +25,7 @@ const LEASE: Duration = Duration::from_secs(1);
 /// A request without a reply is given up after this.
 const TIMEOUT_MICROS: u64 = 500_000;
 /// A client waits so long for an answer.
-const PATIENCE_MICROS: u64 = 4_000_000;
+const CLIENT_TIMEOUT_MICROS: u64 = 4_000_000;
 const SNAPSHOT_LOG_BYTES: u64 = 2_500;
 const PIECE_BYTES: usize = 200;
 const KEEP_BLOCKS: u64 = 4;
@@ -90,7 +90,7 @@ struct Alive {
     ends: bool,
 }
 
-struct World {
+struct Simulation {
     options: Options,
     random: Random,
     now: u64,
@@ -105,7 +105,7 @@ struct World {
     disturbed_until: u64,
     nodes: Vec<Node>,
     last_leader: usize,
-    asks: BTreeMap<u64, Ask>,
+    asks: BTreeMap<u64, PendingOperation>,
     next_ask: u64,
     history: History,
     leaders: BTreeMap<u64, usize>,
@@ -122,7 +122,7 @@ struct World {
 
 /// Lives through one world.
 pub fn run(options: &Options) -> Report {
-    let mut world = World::new(*options);
+    let mut world = Simulation::new(*options);
     world.live();
     Report {
         seed: options.seed,
@@ -133,7 +133,7 @@ pub fn run(options: &Options) -> Report {
     }
 }
 
-impl World {
+impl Simulation {
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
         let drift = if options.flaw == Some(Flaw::ShortLeases) {
@@ -296,7 +296,7 @@ impl World {
         let mut config = Config::new(LOG, &format!("node {node}"), seed);
         config.lease = LEASE;
         config.poll = Duration::from_millis(100);
-        config.patience = Duration::from_millis(30 * node as u64);
+        config.wait_max = Duration::from_millis(30 * node as u64);
         config.lease_reads =
             self.options.seed.is_multiple_of(3) || self.options.flaw == Some(Flaw::ShortLeases);
         config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;

@@ -36,7 +36,7 @@ struct Node<S: Replicated> {
 
 /// What becomes of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum ProposalOutcome {
     /// It is committed, applied and answered.
     Answered,
     /// Its leader dies before anybody else has it.
@@ -207,18 +207,18 @@ impl<S: Replicated> Group<S> {
     }
 
     /// Proposes to the leader. The answer, if there is one.
-    pub fn propose(&mut self, now_us: u64, data: Bytes, fate: Fate) -> Option<Bytes> {
+    pub fn propose(&mut self, now_us: u64, data: Bytes, fate: ProposalOutcome) -> Option<Bytes> {
         let leader = self.leader?;
-        if matches!(fate, Fate::Answered | Fate::Unknown) {
+        if matches!(fate, ProposalOutcome::Answered | ProposalOutcome::Unknown) {
             self.append(leader, now_us, data.clone());
         }
         match fate {
-            Fate::Answered => Some(self.apply(leader, self.log.len())),
-            Fate::Lost | Fate::Unknown => {
+            ProposalOutcome::Answered => Some(self.apply(leader, self.log.len())),
+            ProposalOutcome::Lost | ProposalOutcome::Unknown => {
                 self.crash(leader);
                 None
             }
-            Fate::Early => {
+            ProposalOutcome::Early => {
                 let answer = self.nodes[leader].machine.apply(Command {
                     index: self.log.len() as u64 + 1,
                     epoch: self.epoch,

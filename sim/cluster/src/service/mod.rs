@@ -10,7 +10,7 @@ use bytes::Bytes;
 use diwan_log::{LogTime, StateMachine};
 use diwan_service_host::{Service, Signal, Signals, State};
 
-pub use group::{Fate, Group, NODES, Replicated};
+pub use group::{Group, NODES, ProposalOutcome, Replicated};
 
 use crate::{Counts, Random, Report, Violation};
 
@@ -44,7 +44,7 @@ pub trait Script {
     fn answered(
         &mut self,
         command: &<Self::Service as Service>::Command,
-        answer: <Self::Service as Service>::Answer,
+        answer: <Self::Service as Service>::Response,
     );
     /// Carries an effect out in the world; the command that says what came of it. An effect may come more than once.
     fn perform(
@@ -93,7 +93,7 @@ enum Event<S: Service> {
     Tick,
 }
 
-struct World<P: Script> {
+struct Simulation<P: Script> {
     random: Random,
     group: Group<Scripted<P>>,
     now_us: u64,
@@ -108,7 +108,7 @@ struct World<P: Script> {
 
 /// Lives through one world. The same seed always gives the same report.
 pub fn live<P: Script + Clone>(seed: u64, mut script: P) -> Report {
-    let mut world = World {
+    let mut world = Simulation {
         random: Random::new(seed),
         group: Group::new(Scripted(script.clone()), true),
         now_us: BEGINNING_US,
@@ -134,7 +134,7 @@ pub fn live<P: Script + Clone>(seed: u64, mut script: P) -> Report {
     }
 }
 
-impl<P: Script> World<P> {
+impl<P: Script> Simulation<P> {
     fn after(&mut self, us: u64, event: Event<P::Service>) {
         self.number += 1;
         self.events.insert((self.now_us + us, self.number), event);
@@ -257,12 +257,12 @@ impl<P: Script> World<P> {
         }
         let leader = self.group.leader()?;
         let fate = match self.is_faulty() {
-            true if self.random.permille(30) => Fate::Lost,
-            true if self.random.permille(30) => Fate::Unknown,
-            _ => Fate::Answered,
+            true if self.random.permille(30) => ProposalOutcome::Lost,
+            true if self.random.permille(30) => ProposalOutcome::Unknown,
+            _ => ProposalOutcome::Answered,
         };
         let answer = self.group.propose(self.now_us, entry, fate);
-        if fate == Fate::Answered {
+        if fate == ProposalOutcome::Answered {
             let follower = self.random.below(NODES as u64) as usize;
             let entries = self.random.below(20) as usize;
             self.group.follow(follower, entries);

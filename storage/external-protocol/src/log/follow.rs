@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::lead::Lead;
-use super::{Ask, Leadership, Log, LogError, Role, Step};
+use super::{Leadership, Log, LogError, RequestKind, Role, Step};
 use crate::block::Block;
 use crate::record::{Owner, Position, RecordError, Snapshot};
 use crate::{Head, Request};
@@ -62,7 +62,7 @@ impl Log {
             }
         );
         if (due || uncertain || self.arriving() || self.reads.are_waiting())
-            && self.ask(Ask::Look, |_| Request::Look).is_some()
+            && self.ask(RequestKind::Look, |_| Request::Look).is_some()
         {
             self.follow.look = false;
             self.follow.looked = self.now;
@@ -74,12 +74,15 @@ impl Log {
                 Some(restore) => {
                     let (snapshot, piece) = (restore.snapshot.id, restore.pieces.len());
                     let piece = u32::try_from(piece).unwrap_or(u32::MAX);
-                    self.ask(Ask::GetPiece, |_| Request::GetPiece { snapshot, piece });
+                    self.ask(RequestKind::GetPiece, |_| Request::GetPiece {
+                        snapshot,
+                        piece,
+                    });
                 }
                 None if self.follow.gap.is_none() => {
                     let (from, bytes_max) = (self.position.next, READ_BYTES);
                     if self
-                        .ask(Ask::Tail, |_| Request::Read { from, bytes_max })
+                        .ask(RequestKind::Tail, |_| Request::Read { from, bytes_max })
                         .is_some()
                     {
                         self.follow.tail_from = from;
@@ -89,7 +92,7 @@ impl Log {
             }
         }
         if self.take_at().is_some_and(|at| self.now >= at)
-            && self.may_ask(Ask::Take)
+            && self.may_ask(RequestKind::Take)
             && let Some(head) = &self.head
         {
             let seen = head.seen;
@@ -106,7 +109,7 @@ impl Log {
                 asked: self.now,
                 looking: None,
             };
-            self.ask(Ask::Take, |_| Request::Take { seen, owner });
+            self.ask(RequestKind::Take, |_| Request::Take { seen, owner });
         }
     }
 
@@ -128,10 +131,10 @@ impl Log {
             return None;
         }
         let wait = match &self.owner {
-            None => self.config.patience,
+            None => self.config.wait_max,
             // It was this node's: before it started again, or before it lost sight of the engine.
             Some(owner) if owner.name == self.config.node => Duration::ZERO,
-            Some(owner) => owner.lease.max(self.config.lease) + self.config.patience,
+            Some(owner) => owner.lease.max(self.config.lease) + self.config.wait_max,
         };
         Some((self.changed + wait).max(self.resting.unwrap_or_default()))
     }

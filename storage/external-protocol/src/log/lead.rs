@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Ask, Leadership, Log, Outcome, Refusal, Role, Step};
+use super::{Leadership, Log, Outcome, Rejection, RequestKind, Role, Step};
 use crate::block::{BLOCK_BYTES, Block, COMMAND_BYTES};
 use crate::{Failure, Request, Seen};
 
@@ -127,7 +127,7 @@ impl Log {
     /// Proposes a command; a [`Step`] with its `ticket` tells how it ended.
     /// # Errors
     /// It was not carried out and never will be.
-    pub fn propose(&mut self, ticket: u64, data: Bytes) -> Result<(), Refusal> {
+    pub fn propose(&mut self, ticket: u64, data: Bytes) -> Result<(), Rejection> {
         let limit = self.command_bytes_max();
         let bytes = data.len();
         let no_space = self.no_space_until.is_some_and(|until| self.now < until);
@@ -138,9 +138,9 @@ impl Log {
         };
         match () {
             () if !lead.serves() || leaves => Err(self.not_leader()),
-            () if bytes > limit => Err(Refusal::TooLarge { bytes, limit }),
-            () if no_space => Err(Refusal::NoSpace),
-            () if lead.queue_bytes + bytes > queue_bytes_max => Err(Refusal::Busy),
+            () if bytes > limit => Err(Rejection::TooLarge { bytes, limit }),
+            () if no_space => Err(Rejection::NoSpace),
+            () if lead.queue_bytes + bytes > queue_bytes_max => Err(Rejection::Busy),
             () => {
                 lead.queue_bytes += bytes;
                 lead.queue.push_back((ticket, data));
@@ -149,9 +149,9 @@ impl Log {
         }
     }
 
-    fn not_leader(&self) -> Refusal {
+    fn not_leader(&self) -> Rejection {
         let other = self.owner.as_ref().filter(|it| it.name != self.config.node);
-        Refusal::NotLeader {
+        Rejection::NotLeader {
             leader: other.map(|owner| owner.name.clone()),
         }
     }
@@ -215,12 +215,12 @@ impl Log {
         if let Some(flight) = &lead.flight {
             let (number, block) = (flight.block.number, flight.bytes.clone());
             match flight.want {
-                Want::Append => self.ask(Ask::Append, |term| Request::Append {
+                Want::Append => self.ask(RequestKind::Append, |term| Request::Append {
                     term,
                     number,
                     block,
                 }),
-                Want::Verify { .. } => self.ask(Ask::Verify, |_| Request::Read {
+                Want::Verify { .. } => self.ask(RequestKind::Verify, |_| Request::Read {
                     from: number,
                     bytes_max: 1,
                 }),
@@ -231,9 +231,9 @@ impl Log {
             };
         }
         if leaves && idle {
-            self.ask(Ask::Resign, |term| Request::Resign { term });
+            self.ask(RequestKind::Resign, |term| Request::Resign { term });
         } else if beats {
-            self.ask(Ask::Beat, |term| Request::Beat { term });
+            self.ask(RequestKind::Beat, |term| Request::Beat { term });
         }
     }
 
@@ -385,7 +385,7 @@ impl Log {
         }
         lead.stage = Stage::Deposed;
         let waits = matches!(&lead.flight, Some(flight) if flight.want == Want::Append);
-        if waits && !self.is_asked(Ask::Append) {
+        if waits && !self.is_asked(RequestKind::Append) {
             self.append_refused();
         }
     }

@@ -30,7 +30,7 @@ pub struct Config {
     /// How often the log is looked at where nothing tells that it changed.
     pub poll: Duration,
     /// How much longer than the lease this node leaves a log to others: so that they do not all take it at once.
-    pub patience: Duration,
+    pub wait_max: Duration,
     /// Whether this node answers reads without asking the engine while it owns the log and nobody can have taken it.
     pub lease_reads: bool,
     /// The most bytes of a block.
@@ -57,7 +57,7 @@ impl Config {
             node: node.to_owned(),
             lease: Duration::from_secs(3),
             poll: Duration::from_millis(250),
-            patience: Duration::ZERO,
+            wait_max: Duration::ZERO,
             lease_reads: false,
             block_bytes_max: crate::VALUE_BYTES_MAX,
             queue_bytes_max: 64 << 20,
@@ -146,7 +146,7 @@ pub enum Leadership {
 
 /// Why a proposal is not taken. Nothing was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     /// This node does not lead.
     NotLeader {
         /// Who does, as far as it knows.
@@ -255,7 +255,7 @@ pub struct Status {
 
 /// What is asked of the engine. At most one of each kind is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Ask {
+enum RequestKind {
     Look,
     Take,
     Beat,
@@ -271,7 +271,7 @@ enum Ask {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
-    ask: Ask,
+    ask: RequestKind,
     /// The term in which it was asked; 0 if none.
     term: u64,
     at: Duration,
@@ -328,7 +328,7 @@ pub struct Log {
     trouble: Option<String>,
     next_ask: u64,
     asked: BTreeMap<u64, PendingRequest>,
-    pauses: BTreeMap<Ask, Pause>,
+    pauses: BTreeMap<RequestKind, Pause>,
     drawn: u64,
     requests: Vec<(u64, Request)>,
     steps: Vec<Step>,
@@ -413,26 +413,26 @@ impl Log {
     fn replied(&mut self, id: u64, asked: PendingRequest, reply: Reply) {
         let leads = self.term() == asked.term && asked.term != 0;
         match (asked.ask, reply) {
-            (Ask::Look, Reply::Head(head)) => self.looked(id, head),
-            (Ask::Take, Reply::Taken { term }) => self.taken(term),
-            (Ask::Take, Reply::Refused) => {
+            (RequestKind::Look, Reply::Head(head)) => self.looked(id, head),
+            (RequestKind::Take, Reply::Taken { term }) => self.taken(term),
+            (RequestKind::Take, Reply::Refused) => {
                 self.role = Role::Following;
                 self.follow.look = true;
             }
-            (Ask::Tail, Reply::Blocks(blocks)) => self.tail(&blocks),
-            (Ask::GetPiece, Reply::Piece(piece)) => self.piece(piece),
-            (Ask::Resign, Reply::Done | Reply::Refused) if leads => self.resigned(),
+            (RequestKind::Tail, Reply::Blocks(blocks)) => self.tail(&blocks),
+            (RequestKind::GetPiece, Reply::Piece(piece)) => self.piece(piece),
+            (RequestKind::Resign, Reply::Done | Reply::Refused) if leads => self.resigned(),
             // What an earlier leadership asked for.
             _ if !leads => {}
-            (Ask::Append, Reply::Done) => self.appended(asked.at),
-            (Ask::Append, Reply::Refused) => self.append_refused(),
-            (Ask::Verify, Reply::Blocks(blocks)) => self.verified(blocks.first()),
-            (Ask::PutPiece, Reply::Done) => self.piece_put(),
-            (Ask::Seal, Reply::Done) => self.sealed(),
-            (Ask::Seal, Reply::Refused) => self.seal_unknown(),
-            (Ask::Clean, Reply::Cleaned { more }) => self.cleaned(more),
-            (Ask::Clean, Reply::Refused) => self.upload = None,
-            (Ask::Beat, Reply::Done) => self.signed(asked.at),
+            (RequestKind::Append, Reply::Done) => self.appended(asked.at),
+            (RequestKind::Append, Reply::Refused) => self.append_refused(),
+            (RequestKind::Verify, Reply::Blocks(blocks)) => self.verified(blocks.first()),
+            (RequestKind::PutPiece, Reply::Done) => self.piece_put(),
+            (RequestKind::Seal, Reply::Done) => self.sealed(),
+            (RequestKind::Seal, Reply::Refused) => self.seal_unknown(),
+            (RequestKind::Clean, Reply::Cleaned { more }) => self.cleaned(more),
+            (RequestKind::Clean, Reply::Refused) => self.upload = None,
+            (RequestKind::Beat, Reply::Done) => self.signed(asked.at),
             (_, Reply::Refused) => self.deposed(),
             (ask, reply) => {
                 let what = format!("the engine's client answered {reply:?} to {ask:?}");
@@ -447,17 +447,19 @@ impl Log {
         }
         let leads = self.term() == asked.term && asked.term != 0;
         match asked.ask {
-            Ask::Look => self.reads_not_confirmed(),
-            Ask::Take => match (&mut self.role, &failure) {
+            RequestKind::Look => self.reads_not_confirmed(),
+            RequestKind::Take => match (&mut self.role, &failure) {
                 (Role::Taking { looking, .. }, Failure::Unknown(_) | Failure::NoSpace(_)) => {
                     *looking = Some(id);
                 }
                 (role, _) => *role = Role::Following,
             },
-            Ask::Append if leads => self.not_appended(failure),
-            Ask::Beat if leads && matches!(failure, Failure::NoSpace(_)) => self.not_signed(),
-            Ask::Seal if leads => self.seal_unknown(),
-            Ask::Resign if leads => self.resigned(),
+            RequestKind::Append if leads => self.not_appended(failure),
+            RequestKind::Beat if leads && matches!(failure, Failure::NoSpace(_)) => {
+                self.not_signed()
+            }
+            RequestKind::Seal if leads => self.seal_unknown(),
+            RequestKind::Resign if leads => self.resigned(),
             _ => {}
         }
     }
@@ -516,7 +518,7 @@ impl Log {
             since_snapshot: self.since_snapshot,
             waiting: lead.map_or((0, 0), |lead| lead.waiting()),
             no_space: self.no_space_until.is_some(),
-            is_refused: [Ask::Append, Ask::Beat]
+            is_refused: [RequestKind::Append, RequestKind::Beat]
                 .iter()
                 .any(|ask| self.pauses.contains_key(ask)),
             trouble: self.trouble.clone(),
@@ -543,7 +545,7 @@ impl Log {
     }
 
     /// Asks the engine, unless something of the kind is under way or rests.
-    fn ask(&mut self, ask: Ask, request: impl FnOnce(u64) -> Request) -> Option<u64> {
+    fn ask(&mut self, ask: RequestKind, request: impl FnOnce(u64) -> Request) -> Option<u64> {
         if !self.may_ask(ask) {
             return None;
         }
@@ -562,12 +564,12 @@ impl Log {
         Some(id)
     }
 
-    fn may_ask(&self, ask: Ask) -> bool {
+    fn may_ask(&self, ask: RequestKind) -> bool {
         let rests = self.pauses.get(&ask).is_some_and(|it| it.until > self.now);
         !rests && !self.is_asked(ask)
     }
 
-    fn is_asked(&self, ask: Ask) -> bool {
+    fn is_asked(&self, ask: RequestKind) -> bool {
         self.asked.values().any(|asked| asked.ask == ask)
     }
 

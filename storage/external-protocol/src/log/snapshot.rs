@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::follow::checksum_of;
-use super::{Ask, Log, Role, Step};
+use super::{Log, RequestKind, Role, Step};
 use crate::Request;
 use crate::record::{Position, Snapshot};
 
@@ -89,7 +89,7 @@ impl Log {
             }) => match pieces.get(*done as usize).cloned() {
                 Some(data) => {
                     let (snapshot, piece) = (snapshot.id, *done);
-                    self.ask(Ask::PutPiece, |term| Request::PutPiece {
+                    self.ask(RequestKind::PutPiece, |term| Request::PutPiece {
                         term,
                         snapshot,
                         piece,
@@ -114,7 +114,7 @@ impl Log {
                 Some(_) => self.follow.look = true,
                 None => {
                     let (snapshot, over) = (snapshot.to_string(), over.clone());
-                    self.ask(Ask::Seal, |term| Request::Seal {
+                    self.ask(RequestKind::Seal, |term| Request::Seal {
                         term,
                         over,
                         snapshot,
@@ -124,7 +124,11 @@ impl Log {
             Some(Upload::Cleaning(snapshot)) => {
                 let (keep, next) = (snapshot.id, snapshot.position.next);
                 let below = next.saturating_sub(self.config.keep_blocks);
-                self.ask(Ask::Clean, |term| Request::Clean { term, keep, below });
+                self.ask(RequestKind::Clean, |term| Request::Clean {
+                    term,
+                    keep,
+                    below,
+                });
             }
             Some(Upload::Writing(_)) => {}
         }

@@ -5,9 +5,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_runtime::{Host, LogOptions, LogStatus, Options};
+use diwan_external::{Host, LogOptions, LogStatus, Options};
 use diwan_log::Event;
-use diwan_log::provider::{Guest, Kind};
+use diwan_log::provider::{ExternalLog, Kind};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
@@ -59,7 +59,7 @@ async fn commit(host: &Host, name: &str) -> Bytes {
     panic!("nothing is committed in {name}: {:?}", host.status());
 }
 
-fn log(host: &Host, name: &str) -> Rc<dyn Guest> {
+fn log(host: &Host, name: &str) -> Rc<dyn ExternalLog> {
     host.logs().find(|(it, _)| *it == name).unwrap().1
 }
 

@@ -1,5 +1,5 @@
 //! Clients of real engines.
-#![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
+#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod host;
 mod proxy;
@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_external::{Address, Client, CopyError, copy};
 use diwan_external_protocol::{Block, Failure, Position, Reply, Request, Seen, Snapshot, contract};
-use diwan_external_runtime::{Address, Client, CopyError, copy};
 use proxy::Proxy;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use support::{Etcd, PgBouncer, Postgres};

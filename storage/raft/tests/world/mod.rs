@@ -37,8 +37,8 @@ struct Member {
 #[derive(Default)]
 pub(crate) struct World {
     /// Old bugs that are present.
-    #[cfg(feature = "museum")]
-    pub(crate) bugs: diwan_raft::museum::Bugs,
+    #[cfg(feature = "seeded-bugs")]
+    pub(crate) bugs: diwan_raft::seeded_bugs::Bugs,
     /// The first thing that must never be, seen from outside.
     pub(crate) wrong: Option<String>,
     /// What was applied, by whom first.
@@ -332,14 +332,14 @@ impl World {
 
     fn start(&mut self, name: u16) {
         let now_ms = self.now_ms;
-        #[cfg(feature = "museum")]
+        #[cfg(feature = "seeded-bugs")]
         let bugs = self.bugs;
         let member = self.member(name);
         member.lives += 1;
         let mut config = Config::new(member.id.clone(), member.initial.clone());
         config.seed = u64::from(name) * 1000 + member.lives;
         config.clock_drift_permille = 10;
-        #[cfg(feature = "museum")]
+        #[cfg(feature = "seeded-bugs")]
         {
             config.bugs = bugs;
         }

@@ -18,7 +18,7 @@ use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{ClusterToken, GroupOptions, NodeHandle, NodeMetrics, NodeOptions};
 
 /// Long enough for anything that happens at all.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn token(secret: &str) -> Option<ClusterToken> {
     Some(ClusterToken::new(secret.as_bytes()).unwrap())
@@ -102,7 +102,7 @@ impl Node {
                 return;
             }
             let id = &self.id;
-            assert!(began.elapsed() < PATIENCE, "{id}: {what}: {metrics:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{id}: {what}: {metrics:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -128,7 +128,7 @@ pub async fn commit(nodes: &[Node], group: &str) -> u64 {
                 return String::from_utf8(answer.into()).unwrap().parse().unwrap();
             }
         }
-        assert!(began.elapsed() < PATIENCE, "nobody commits");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "nobody commits");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -140,7 +140,7 @@ pub fn raw(addr: SocketAddr, options: ClientOptions) -> Client {
 
 pub async fn call(client: &Client, class: &str, content: &[u8]) -> Result<OwnedFrame, CallError> {
     let peer = client.peer();
-    peer.call(PATIENCE, |frame, id| {
+    peer.call(WAIT_TIMEOUT, |frame, id| {
         let mut writer = FrameWriter::begin(frame, Head::request(id, 1, 3000), class.as_bytes());
         writer.content().extend_from_slice(content);
         writer.finish().unwrap();

@@ -1,5 +1,7 @@
 //! `#[derive(Hessian)]`: `Encode`, `Decode` and `JavaType` for Rust types that stand for Java classes.
 
+#![warn(missing_docs)]
+
 mod attributes;
 mod enums;
 mod names;

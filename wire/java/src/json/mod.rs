@@ -6,19 +6,19 @@ mod to_java;
 use std::collections::HashSet;
 use std::fmt::Write;
 
-use diwan::hessian::{Kind, Value, ValueRef};
+use diwan_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
-pub(crate) use to_java::{Guess, guess, to_value};
+pub use to_java::{ConversionError, Guess, guess, to_value};
 
 /// JSON of a value. Objects carry `$class`; what JSON cannot say is written as in arguments; a value that contains
 /// itself appears once, then as `{"$cycle": class}`.
-pub(crate) fn from_value(value: &Value<'_>) -> Json {
+pub fn from_value(value: &Value<'_>) -> Json {
     from_node(value.root(), &mut Open::new(true))
 }
 
 /// The same in the forms that releases without [`known`] can send again.
-pub(crate) fn from_value_as_before(value: &Value<'_>) -> Json {
+pub fn from_value_as_before(value: &Value<'_>) -> Json {
     from_node(value.root(), &mut Open::new(false))
 }
 
@@ -231,7 +231,7 @@ mod tests {
     use crate::types::Types;
 
     fn to_value(json: &Json, declared: Option<&str>) -> Result<(Value<'static>, String), String> {
-        super::to_value(json, declared, &Types::default())
+        super::to_value(json, declared, &Types::default()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -339,8 +339,8 @@ mod tests {
     #[test]
     fn what_does_not_fit_a_class_names_class_and_field() {
         let mut types = Types::default();
-        let jar = include_bytes!("../../tests/data/shop.jar");
-        types.add_jar("shop.jar", jar, &[]).unwrap();
+        let jar = include_bytes!("../../../../bin/diwan/tests/data/shop.jar");
+        types.add_jar(jar, &[]).unwrap();
         let class = "com.shop.facade.Types$Order";
         let of = |text: &str| {
             let json = serde_json::from_str(text).unwrap();
@@ -370,7 +370,7 @@ mod tests {
             ("7", "7 is no com.shop.facade.Types$Order"),
         ] {
             let error = of(text).unwrap_err();
-            assert!(error.contains(problem), "{text}: {error}");
+            assert!(error.to_string().contains(problem), "{text}: {error}");
         }
     }
 }

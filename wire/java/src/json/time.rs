@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use diwan::hessian::{Value, ValueRef};
+use diwan_hessian::{Value, ValueRef};
 
 /// Key, class, handle.
 const CLASSES: [(&str, &str, &str); 14] = [
@@ -37,7 +37,7 @@ const CLASSES: [(&str, &str, &str); 14] = [
 const PACKAGE: &str = "com.caucho.hessian.io.java8.";
 
 /// The class that a key such as `$localDate` stands for.
-pub(crate) fn class_of(key: &str) -> Option<&'static str> {
+pub fn class_of(key: &str) -> Option<&'static str> {
     let found = CLASSES.iter().find(|(known, ..)| *known == key);
     found.map(|(_, class, _)| *class)
 }

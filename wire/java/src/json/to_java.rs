@@ -1,18 +1,23 @@
 //! Values of Java from JSON: what is declared decides, then what is known of classes, then what the JSON looks like.
 
-use diwan::hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
+use diwan_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
 use serde_json::{Map, Number, Value as Json};
 
 use super::time;
 use crate::types::{Types, of_type, raw};
 
+/// A JSON value does not fit its Java type. The message names the field.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConversionError(String);
+
 /// A value of a declared type, or of the type that the JSON suggests, with the signature for it.
-pub(crate) fn to_value(
+pub fn to_value(
     json: &Json,
     declared: Option<&str>,
     types: &Types,
-) -> Result<(Value<'static>, String), String> {
-    let value = convert(json, declared, types)?;
+) -> Result<(Value<'static>, String), ConversionError> {
+    let value = convert(json, declared, types).map_err(ConversionError)?;
     let signature = match declared {
         Some(declared) => raw(declared).to_owned(),
         None => guess(json).signature().to_owned(),
@@ -22,7 +27,7 @@ pub(crate) fn to_value(
 
 /// What a value without a declared type looks like.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Guess {
+pub enum Guess {
     Null,
     Bool,
     Int,
@@ -37,7 +42,7 @@ pub(crate) enum Guess {
 
 impl Guess {
     /// The type that is sought first.
-    pub(crate) fn signature(&self) -> &str {
+    pub fn signature(&self) -> &str {
         match self {
             Self::Null => "java.lang.Object",
             Self::Bool => "boolean",
@@ -52,7 +57,7 @@ impl Guess {
     }
 }
 
-pub(crate) fn guess(json: &Json) -> Guess {
+pub fn guess(json: &Json) -> Guess {
     match json {
         Json::Null => Guess::Null,
         Json::Bool(_) => Guess::Bool,

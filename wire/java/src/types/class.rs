@@ -190,7 +190,7 @@ fn one(text: &str, depth: usize) -> Option<(String, &str)> {
         '[' => {
             let (element, rest) = one(rest, depth + 1)?;
             // Without the types in it: an array is said by its class.
-            Some((diwan::hessian::array_of(super::raw(&element)), rest))
+            Some((diwan_hessian::array_of(super::raw(&element)), rest))
         }
         'L' => {
             let end = rest.find([';', '<'])?;

@@ -5,15 +5,16 @@ mod class;
 mod jar;
 
 use std::collections::{BTreeMap, HashSet};
-use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+pub use jar::JarError;
+
 /// Classes by name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Types {
+pub struct Types {
     classes: BTreeMap<String, Class>,
     /// `class.field`, and the type that a server wanted there.
     #[serde(skip)]
@@ -37,7 +38,7 @@ const WANTED: [(&str, &str); 7] = [
 /// What is known of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Class {
+pub struct Class {
     #[serde(skip_serializing_if = "Option::is_none")]
     extends: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -51,12 +52,12 @@ pub(crate) struct Class {
 }
 
 /// A type without the types in it.
-pub(crate) fn raw(of: &str) -> &str {
+pub fn raw(of: &str) -> &str {
     of.split_once('<').map_or(of, |(raw, _)| raw).trim()
 }
 
 /// The type at a place between the angle brackets.
-pub(crate) fn of_type(of: &str, index: usize) -> Option<&str> {
+pub fn of_type(of: &str, index: usize) -> Option<&str> {
     let inner = of.split_once('<')?.1.strip_suffix('>')?;
     let (mut depth, mut start, mut place) = (0_usize, 0, 0);
     for (at, c) in inner.char_indices().chain([(inner.len(), ',')]) {
@@ -73,37 +74,13 @@ pub(crate) fn of_type(of: &str, index: usize) -> Option<&str> {
 
 /// Classes do not extend each other deeper.
 const PARENTS_MAX: usize = 64;
-/// The largest file with types.
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 impl Types {
-    /// Reads what `diwan saga types` has written.
-    pub(crate) fn read(path: &Path) -> Result<Self, String> {
-        let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-        let size = std::fs::metadata(path)
-            .map_err(|error| failed(&error))?
-            .len();
-        if size > FILE_BYTES_MAX {
-            return Err(failed(&"too large for types"));
-        }
-        let text = std::fs::read(path).map_err(|error| failed(&error))?;
-        serde_json::from_slice(&text).map_err(|error| {
-            failed(&format!(
-                "{error}; `diwan saga types app.jar` writes such a file"
-            ))
-        })
-    }
-
     /// Adds the classes of a jar that are in one of the packages, or all.
-    pub(crate) fn add_jar(
-        &mut self,
-        path: &str,
-        jar: &[u8],
-        packages: &[String],
-    ) -> Result<(), String> {
+    pub fn add_jar(&mut self, jar: &[u8], packages: &[String]) -> Result<(), JarError> {
         let add = &mut |name: &str, bytes: &[u8]| {
             let (name, class) =
-                class::read(bytes).ok_or_else(|| format!("{name}: it is no class"))?;
+                class::read(bytes).ok_or_else(|| JarError::NotAClass(name.to_owned()))?;
             let is_wanted =
                 packages.is_empty() || packages.iter().any(|of| name.starts_with(of.as_str()));
             if is_wanted && class != Class::default() {
@@ -112,10 +89,10 @@ impl Types {
             }
             Ok(())
         };
-        jar::classes(jar, add).map_err(|why| format!("{path}: {why}"))
+        jar::classes(jar, add)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn class_count(&self) -> usize {
         self.classes.len()
     }
 
@@ -127,13 +104,13 @@ impl Types {
     }
 
     /// What a class extends.
-    pub(crate) fn parents(&self, class: &str) -> impl Iterator<Item = &str> {
+    pub fn parents(&self, class: &str) -> impl Iterator<Item = &str> {
         self.lineage(class)
             .filter_map(|class| class.extends.as_deref())
     }
 
     /// The type of a field, if it is known.
-    pub(crate) fn field(&self, class: &str, name: &str) -> Option<&str> {
+    pub fn field(&self, class: &str, name: &str) -> Option<&str> {
         let of = self.lineage(class).find_map(|class| class.fields.get(name));
         let learnt = || {
             let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +120,7 @@ impl Types {
     }
 
     /// A list of objects goes into a field of which nothing is known: a server takes maps there, and its program stumbles over them later.
-    pub(crate) fn warn_of_maps(&self, class: &str, field: &str) {
+    pub fn warn_of_maps(&self, class: &str, field: &str) {
         let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
         let name = format!("{class}.{field}");
         if learnt.len() < LEARNT_MAX && !learnt.contains_key(&name) {
@@ -156,7 +133,7 @@ impl Types {
     }
 
     /// Learns from a server that could not read an argument, and has carried nothing out, which type a field has. Whether that is new.
-    pub(crate) fn learn(&self, refusal: &str) -> bool {
+    pub fn learn(&self, refusal: &str) -> bool {
         let Some((_, said)) = refusal.split_once("DeserializationException: ") else {
             return false;
         };
@@ -172,19 +149,19 @@ impl Types {
     }
 
     /// The constants of an enum.
-    pub(crate) fn constants(&self, class: &str) -> Option<&[String]> {
+    pub fn constants(&self, class: &str) -> Option<&[String]> {
         let class = self.classes.get(class)?;
         (!class.constants.is_empty()).then_some(&class.constants)
     }
 
     /// Whether it is a known class whose objects have fields.
-    pub(crate) fn is_object(&self, class: &str) -> bool {
+    pub fn is_object(&self, class: &str) -> bool {
         let mut lineage = self.lineage(class);
         lineage.any(|class| !class.fields.is_empty())
     }
 
     /// The arguments' types of the methods with this name.
-    pub(crate) fn methods(&self, interface: &str, name: &str) -> Vec<&[String]> {
+    pub fn methods(&self, interface: &str, name: &str) -> Vec<&[String]> {
         let methods = self
             .classes
             .get(interface)

@@ -1,6 +1,5 @@
 //! The messages of the gRPC clients, package `apache.rocketmq.v2`, without lite topics.
 //! Source: apache/rocketmq-apis:apache/rocketmq/v2/{definition,service}.proto
-#![allow(missing_docs, reason = "the names are the protocol's")]
 #![allow(clippy::large_enum_variant, reason = "there is one at a time")]
 
 mod definition;

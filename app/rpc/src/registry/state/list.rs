@@ -53,7 +53,7 @@ pub(in super::super) type Instances = Vec<String>;
 
 /// What becomes of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum PushOutcome {
     Outdated,
     Taken,
     /// Not believed yet, the first of its kind.
@@ -122,9 +122,9 @@ impl ServiceList {
         instances: Instances,
         rule: &GuardRule,
         now: Duration,
-    ) -> Fate {
+    ) -> PushOutcome {
         match self.segments.get(segment) {
-            Some((known, _)) if *known >= version => return Fate::Outdated,
+            Some((known, _)) if *known >= version => return PushOutcome::Outdated,
             _ => self
                 .segments
                 .insert(segment.to_owned(), (version, instances)),
@@ -139,14 +139,14 @@ impl ServiceList {
             self.settled = true;
             self.held = None;
             self.believed = Some(list);
-            return Fate::Taken;
+            return PushOutcome::Taken;
         }
         let until = self.held.as_ref().map_or(now + doubts, |(_, until)| *until);
         let told = self.held.is_some();
         self.held = Some((list, until));
         match kept {
-            Some(kept) if !told => Fate::HeldBack { kept, came },
-            _ => Fate::Waits,
+            Some(kept) if !told => PushOutcome::HeldBack { kept, came },
+            _ => PushOutcome::Waits,
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::super::event::RegistryEvent;
-use super::list::{Fate, GuardRule, Instances, Passed, ServiceList};
+use super::list::{GuardRule, Instances, Passed, PushOutcome, ServiceList};
 use super::registration::RegistId;
 
 /// A list as consumers are to see it.
@@ -95,14 +95,14 @@ impl ServiceLists {
         let service = service.clone();
         let version = told.version;
         match list.push(&told.segment, version, told.instances, &self.guard, now) {
-            Fate::Outdated => events.push(RegistryEvent::PushOutdated { service, version }),
-            Fate::HeldBack { kept, came } => events.push(RegistryEvent::ListHeldBack {
+            PushOutcome::Outdated => events.push(RegistryEvent::PushOutdated { service, version }),
+            PushOutcome::HeldBack { kept, came } => events.push(RegistryEvent::ListHeldBack {
                 service,
                 kept,
                 came,
             }),
-            Fate::Waits => {}
-            Fate::Taken => self.keep(id),
+            PushOutcome::Waits => {}
+            PushOutcome::Taken => self.keep(id),
         }
         self.touch(id);
         true

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::client::{Lists, RegistryOptions, random};
 use super::super::dial::{Dial, Step};
-use super::super::display::Display;
 use super::super::driver::{ABANDONED_CHECK, Input};
 use super::super::event::{RegistryEvent, RegistryStats};
+use super::super::provider_lists::Display;
 use super::super::servers::resolve;
 use super::super::state::RegistId;
 use super::ZooKeeper;

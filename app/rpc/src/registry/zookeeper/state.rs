@@ -412,7 +412,7 @@ impl State {
         match self.link {
             Link::Away => self.heard_or_expired(now),
             Link::Greeting | Link::Open if self.silence_ends() <= now => {
-                return Err(Broken::Silent(self.patience()));
+                return Err(Broken::Silent(self.wait_max()));
             }
             Link::Open if self.ping_at() <= now => {
                 self.greeted = now;
@@ -518,7 +518,7 @@ impl State {
     }
 
     /// A server that says nothing for so long is given up while there is time for another (`ClientCnxn.readTimeout`).
-    fn patience(&self) -> Duration {
+    fn wait_max(&self) -> Duration {
         self.timeout() * 2 / 3
     }
 
@@ -529,7 +529,7 @@ impl State {
         } else {
             self.heard
         };
-        since + self.patience()
+        since + self.wait_max()
     }
 
     fn ping_at(&self) -> Duration {

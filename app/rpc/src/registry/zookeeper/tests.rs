@@ -473,9 +473,9 @@ fn pings_keep_a_session_and_silence_ends_a_connection() {
     let mut world = World::new();
     world.state.opened(world.now);
     world.state.packets();
-    let patience = world.state.next_deadline().unwrap();
-    assert_eq!(patience - world.now, Duration::from_secs(6));
-    assert!(world.state.advance(patience).is_err());
+    let wait_max = world.state.next_deadline().unwrap();
+    assert_eq!(wait_max - world.now, Duration::from_secs(6));
+    assert!(world.state.advance(wait_max).is_err());
 }
 
 #[test]

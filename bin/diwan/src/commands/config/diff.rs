@@ -16,7 +16,7 @@ use crate::operator::{Node, cell, fetch, list};
 #[derive(Args)]
 #[group(skip)]
 #[command(group(ArgGroup::new("of").required(true).args(["name", "namespaces", "files"])))]
-pub(super) struct DiffArguments {
+pub(crate) struct DiffArguments {
     /// A configuration
     #[arg(requires = "from")]
     name: Option<String>,

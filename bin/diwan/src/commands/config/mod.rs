@@ -1,8 +1,7 @@
 //! `diwan config`: configurations, through a node's administration.
 
 mod diff;
-pub(super) mod transfer;
-mod users;
+pub(super) mod users;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,11 +11,12 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use diwan_config::api::export_format;
 use hyper::Method;
 use serde_json::{Value, json};
 
+use crate::commands::Operate;
 use crate::operator::{self, Node, cell, encoded, list, span};
-use crate::server::command::Operate;
 use crate::table::table;
 
 const HELP: &str = "\
@@ -39,7 +39,7 @@ Apollo's clients a name is APPLICATION/CLUSTER/NAMESPACE.
 Exit codes: 0 done, 1 refused or not answered, 2 command line; of `diff`, 1 if there is a difference.";
 
 #[derive(Args)]
-pub(super) struct ConfigArguments {
+pub(crate) struct ConfigArguments {
     #[command(flatten)]
     node: Node,
     /// Wait for the answer for so long
@@ -316,10 +316,17 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
         } => {
             let bytes =
                 std::fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
-            let entries = transfer::read(&bytes, transfer::BYTES_MAX)
+            let entries = export_format::read(&bytes, export_format::BYTES_MAX)
                 .map_err(|why| format!("{}: {why}", file.display()))?;
             let items = fetch(Method::GET, &listing(namespace), None)?;
-            let known = transfer::known(&entries, &items, namespace);
+            let stored: Vec<String> = list(&items["items"])
+                .iter()
+                .map(|item| cell(&item["name"]))
+                .collect();
+            let names = entries
+                .iter()
+                .map(|entry| format!("{namespace}/{}/{}", entry.group, entry.data_id));
+            let known: Vec<String> = names.filter(|name| stored.contains(name)).collect();
             if *existing == Existing::Abort && !known.is_empty() {
                 return Err(format!(
                     "nothing is published, for these are there: {}; see --existing",
@@ -350,7 +357,7 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
             {
                 whole.push(fetch(Method::GET, &path(&cell(&item["name"])), None)?);
             }
-            let archive = transfer::write(&whole).map_err(|error| error.to_string())?;
+            let archive = export_format::write(&whole).map_err(|error| error.to_string())?;
             std::fs::write(file, archive)
                 .map_err(|error| format!("{}: {error}", file.display()))?;
             match arguments.node.json {

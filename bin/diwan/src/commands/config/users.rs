@@ -4,9 +4,9 @@ use clap::Subcommand;
 use hyper::Method;
 use serde_json::{Value, json};
 
+use crate::commands::user::password;
 use crate::operator::{cell, encoded, list};
 use crate::table::table;
-use crate::user::password;
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use diwan_db::{
     LogFuture, LogReply, LogRequest, LogStore, NODE_CLASS, SharedLogs, read_reply, write_request,
 };
-use diwan_external_runtime::{Address, Client, Failure};
+use diwan_external::{Address, Client, Failure};
 use diwan_raft::PeerId;
 use diwan_runtime::{CliClient, ServiceError};
 use tokio::sync::Mutex;
@@ -51,7 +51,7 @@ impl LogStore for Engine {
 
 /// Nodes with the role `db`; `configuration` is a node's own file, which names the cluster's token and TLS.
 pub(super) fn nodes(nodes: &[PeerId], configuration: Option<&Path>) -> Result<SharedLogs, Error> {
-    let security = configuration.map(crate::server::security).transpose();
+    let security = configuration.map(diwan_node::security).transpose();
     let security = security
         .map_err(|error| error.to_string())?
         .unwrap_or_default();

@@ -10,15 +10,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_db::{Problem, Proxy, Settings, StartOptions};
-use diwan_external_runtime::Address;
+use diwan_db::{Diagnostic, Proxy, Settings, StartOptions};
+use diwan_external::Address;
 use diwan_net::ServerTls;
 use diwan_raft::PeerId;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::server::command::Operate;
-use crate::server::ports::listen;
+use crate::commands::Operate;
+use diwan_node::ports::listen;
 
 const HELP: &str = "\
 Puts one address in front of MySQL or MariaDB servers. Clients log in with users of the proxy's own.
@@ -99,7 +99,7 @@ impl Operate for DbArguments {
     }
 }
 
-fn load(path: &Path, pools: bool) -> Result<(Settings, Vec<Problem>), Vec<Problem>> {
+fn load(path: &Path, pools: bool) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     let (settings, problems) = diwan_db::load(path)?;
     Ok((if pools { settings.pooled() } else { settings }, problems))
 }
@@ -186,7 +186,7 @@ async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error>
     if let Some(admin) = arguments.admin {
         let listener = TcpListener::bind(admin).await.map_err(named(admin))?;
         let router = admin::router(proxy.clone());
-        tokio::spawn(crate::listener::serve(listener, router));
+        tokio::spawn(diwan_http::server::serve(listener, router));
     }
     if let Some(config) = arguments.config.clone() {
         tokio::spawn(reload(

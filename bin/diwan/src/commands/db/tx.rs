@@ -14,7 +14,7 @@ use crate::table::table;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
-pub(super) struct TxArguments {
+pub(crate) struct TxArguments {
     #[command(subcommand)]
     action: TxAction,
     /// Administration of the proxy

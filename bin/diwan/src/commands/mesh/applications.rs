@@ -158,5 +158,5 @@ pub(super) async fn serve(applications: Applications) {
     if took_over {
         services.publish_again();
     }
-    crate::listener::serve(listener, local_api(Arc::new(services))).await;
+    diwan_http::server::serve(listener, local_api(Arc::new(services))).await;
 }

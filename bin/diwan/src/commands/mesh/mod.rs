@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_mesh::{Mesh, Problem, Question, check, why};
+use diwan_mesh::{Diagnostic, Mesh, RouteQuery, check, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -88,7 +88,7 @@ pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Er
                 Some((key, value)) => (key.to_owned(), value.to_owned()),
                 None => ("method".to_owned(), word.clone()),
             });
-            let question = Question {
+            let question = RouteQuery {
                 protocol: protocol.clone(),
                 target: target.clone(),
                 headers: headers.collect(),
@@ -121,7 +121,7 @@ pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Er
 /// The last spans reach their node within this, or are lost.
 const TRACES_WITHIN: Duration = Duration::from_secs(2);
 
-fn warn(problems: &[Problem]) {
+fn warn(problems: &[Diagnostic]) {
     for problem in problems {
         if problem.fatal {
             tracing::error!("{problem}");
@@ -158,7 +158,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
     tokio::spawn(async move {
         while level.changed().await.is_ok() {
             let wanted = *level.borrow_and_update();
-            crate::logs::change(match wanted.level {
+            diwan_node::logging::change(match wanted.level {
                 _ if wanted.is_off => "off",
                 "FATAL" => "error",
                 other => other,
@@ -174,7 +174,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
         tracing::error!("signals cannot be waited for");
         return ExitCode::FAILURE;
     };
-    let mut lifeline = lifeline.then(crate::server::end_of_input);
+    let mut lifeline = lifeline.then(diwan_node::end_of_input);
     loop {
         tokio::select! {
             () = ended(&mut lifeline) => break,

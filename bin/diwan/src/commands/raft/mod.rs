@@ -1,7 +1,6 @@
 //! `diwan raft`: what an operator does with a group. It speaks the messages of JRaft's command-line service, so that it works
 //! with JRaft's nodes as well.
 
-pub(crate) mod operation;
 mod status;
 
 use std::collections::BTreeMap;
@@ -19,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::operator::{cells, http};
 use crate::table::table;
-use operation::{Answer, Operation, RESET_WARNING};
+use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -185,7 +184,7 @@ pub(crate) fn run(arguments: RaftArguments) -> Result<ExitCode, Box<dyn std::err
 
 async fn carry_out(arguments: RaftArguments) -> Result<Outcome, String> {
     let RaftArguments { target, command } = arguments;
-    let security = target.config.as_deref().map(crate::server::security);
+    let security = target.config.as_deref().map(diwan_node::security);
     let security = security.transpose().map_err(|error| error.to_string())?;
     let security = security.unwrap_or_default();
     let client = CliClient::new(target.timeout(), security.token, security.tls.as_ref());
@@ -266,7 +265,7 @@ struct Operator {
 /// JRaft's `EACCES`.
 const ACCESS_DENIED: ErrorCode = ErrorCode::Other(1016);
 /// A group without a leader gets one within this, or has none.
-const LEADER_PATIENCE: Duration = Duration::from_secs(3);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Operator {
@@ -319,7 +318,7 @@ impl Operator {
                 Ok(leader) => return Ok(leader),
                 // An election takes a moment.
                 Err(CliError::NoLeader { may_pass: true, .. })
-                    if began.elapsed() < LEADER_PATIENCE =>
+                    if began.elapsed() < LEADER_TIMEOUT =>
                 {
                     tokio::time::sleep(RETRY_INTERVAL).await
                 }
@@ -328,7 +327,11 @@ impl Operator {
         }
     }
 
-    async fn at(&mut self, member: &PeerId, operation: &Operation) -> Result<Answer, CliError> {
+    async fn at(
+        &mut self,
+        member: &PeerId,
+        operation: &Operation,
+    ) -> Result<MemberResponse, CliError> {
         let message = operation.message(&self.target.group, member);
         let answer = match self.client.ask(member, &message).await {
             Err(CliError::Refused {
@@ -342,7 +345,7 @@ impl Operator {
             answer => answer?,
         };
         let class = answer.class();
-        Answer::of(answer).ok_or_else(|| CliError::NoAnswer {
+        MemberResponse::of(answer).ok_or_else(|| CliError::NoAnswer {
             peer: member.clone(),
             what: format!("it answers {class}"),
         })
@@ -353,7 +356,7 @@ impl Operator {
         &self,
         member: &PeerId,
         (name, parameters): (&str, BTreeMap<String, String>),
-    ) -> Result<Answer, CliError> {
+    ) -> Result<MemberResponse, CliError> {
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let (target, peer) = (&self.target, member.clone());
         let mut path = format!(
@@ -366,7 +369,7 @@ impl Operator {
         }
         let (admin, timeout) = (target.admin[0], target.timeout());
         match http::try_send(Method::POST, admin, &path, String::new(), timeout).await {
-            Ok(Ok(result)) => Ok(Answer::of_change(&result)),
+            Ok(Ok(result)) => Ok(MemberResponse::of_change(&result)),
             Ok(Err(error)) => Err(CliError::Refused {
                 peer,
                 code: serde_json::from_value(error["code"].clone())
@@ -385,14 +388,17 @@ impl Operator {
     }
 
     /// Asks the leader, and says which one it was.
-    async fn at_leader(&mut self, operation: &Operation) -> Result<(PeerId, Answer), String> {
+    async fn at_leader(
+        &mut self,
+        operation: &Operation,
+    ) -> Result<(PeerId, MemberResponse), String> {
         let began = Instant::now();
         loop {
             let leader = self.leader().await?;
             match self.at(&leader, operation).await {
                 Ok(answer) => return Ok((leader, answer)),
                 Err(CliError::Refused { code, .. })
-                    if began.elapsed() < LEADER_PATIENCE && may_ask_again(operation, code) =>
+                    if began.elapsed() < LEADER_TIMEOUT && may_ask_again(operation, code) =>
                 {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
@@ -403,7 +409,7 @@ impl Operator {
 
     async fn change(&mut self, operation: Operation) -> Result<Outcome, String> {
         Ok(match self.at_leader(&operation).await?.1 {
-            Answer::Changed {
+            MemberResponse::Changed {
                 what,
                 before,
                 after,
@@ -417,7 +423,7 @@ impl Operator {
 
     async fn list(&mut self, alive: bool) -> Result<(PeerId, Vec<String>, Vec<String>), String> {
         match self.at_leader(&Operation::Peers { alive }).await? {
-            (leader, Answer::Members { peers, learners }) => Ok((leader, peers, learners)),
+            (leader, MemberResponse::Members { peers, learners }) => Ok((leader, peers, learners)),
             (leader, _) => Err(format!("{leader} does not name its members")),
         }
     }
@@ -497,7 +503,7 @@ impl Operator {
             .at_leader(&Operation::TransferLeader(to.clone()))
             .await?;
         let began = Instant::now();
-        while began.elapsed() < LEADER_PATIENCE {
+        while began.elapsed() < LEADER_TIMEOUT {
             let now = self.leader().await?;
             if now != before {
                 return match to.filter(|to| *to != now) {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::server::command::Operate;
+use crate::commands::Operate;
 
 const HELP: &str = "\
 Examples:
@@ -29,7 +29,7 @@ Examples:
 Exit codes of `check`: 0 accepted, with warnings or without; 1 refused; 2 command line, or a file that cannot be read.";
 
 #[derive(Args)]
-pub(super) struct SagaArguments {
+pub(crate) struct SagaArguments {
     #[command(flatten)]
     at: operate::At,
     #[command(subcommand)]

@@ -22,7 +22,7 @@ pub(super) struct At {
 }
 
 #[derive(Args)]
-pub(super) struct ListArguments {
+pub(crate) struct ListArguments {
     /// Only those that did not end well: they are tried again, or wait for a decision
     #[arg(long)]
     stuck: bool,
@@ -41,13 +41,13 @@ pub(super) struct ListArguments {
 }
 
 #[derive(Args)]
-pub(super) struct OneArguments {
+pub(crate) struct OneArguments {
     /// The saga's id
     id: String,
 }
 
 #[derive(Args)]
-pub(super) struct DefineArguments {
+pub(crate) struct DefineArguments {
     /// The machine, in Seata's state language
     file: String,
     /// Whose it is

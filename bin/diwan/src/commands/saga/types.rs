@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::types::Types;
+use diwan_java::Types;
 
 pub(super) const HELP: &str = "\
 A machine says what a step takes as JSON. What its fields are in Java, money or a double, an enum or a text, the classes say: this reads them
@@ -37,9 +37,11 @@ pub(super) fn run(arguments: &TypesArguments) -> Result<ExitCode, Box<dyn std::e
                 return Ok(ExitCode::from(2));
             }
         };
-        types.add_jar(path, &jar, &arguments.package)?;
+        types
+            .add_jar(&jar, &arguments.package)
+            .map_err(|error| format!("{path}: {error}"))?;
     }
-    if types.len() == 0 {
+    if types.class_count() == 0 {
         return Err("no such class is in these jars".into());
     }
     println!("{}", serde_json::to_string_pretty(&types)?);

@@ -76,7 +76,7 @@ impl Command {
 
 /// The log's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Book {
+pub(super) struct DecisionLog {
     pub(super) name: u64,
     /// How often it has been opened.
     pub(super) epoch: u64,
@@ -87,7 +87,7 @@ pub(super) struct Book {
     pub(super) decisions: BTreeMap<TransactionId, Bytes>,
 }
 
-impl Book {
+impl DecisionLog {
     pub(super) fn apply(&mut self, command: Command) {
         match command {
             Command::Open { name } => {
@@ -184,16 +184,16 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_written_is_read(all in proptest::collection::vec(commands(), 0..30), cut: prop::sample::Index) {
-            let mut book = Book::default();
+            let mut book = DecisionLog::default();
             for command in all {
                 prop_assert_eq!(Command::read(command.write()), Ok(command.clone()));
                 book.apply(command);
             }
             let pieces = book.write();
-            prop_assert_eq!(Book::read(&pieces), Ok(book));
+            prop_assert_eq!(DecisionLog::read(&pieces), Ok(book));
             // Cut off between two decisions, it reads as a shorter one: checksums of pieces are their keeper's.
             let all = pieces.concat();
-            let _ = Book::read(&[Bytes::copy_from_slice(&all[..cut.index(all.len())])]);
+            let _ = DecisionLog::read(&[Bytes::copy_from_slice(&all[..cut.index(all.len())])]);
         }
 
         #[test]
@@ -203,13 +203,13 @@ mod tests {
                 let written = command.write();
                 prop_assert_eq!(&written[..], &bytes[..written.len()]);
             }
-            let _ = Book::read(&[bytes]);
+            let _ = DecisionLog::read(&[bytes]);
         }
     }
 
     #[test]
     fn the_first_name_stays_and_openings_are_counted() {
-        let mut book = Book::default();
+        let mut book = DecisionLog::default();
         for name in [7, 8, 9] {
             book.apply(Command::Open { name });
         }

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Config, Failure, Leadership, Log, Outcome, Refusal, Reply, Step};
+use diwan_external_protocol::{Config, Failure, Leadership, Log, Outcome, Rejection, Reply, Step};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::book::{Book, Command};
+use super::decision_log::{Command, DecisionLog};
 use super::store::SharedLogs;
 use crate::xa::decisions::{LogError, LogReply, Number, Opened, Request, Writer};
 
@@ -38,7 +38,7 @@ enum Waiting {
 
 /// What an opened log knows.
 struct Opening {
-    book: Book,
+    book: DecisionLog,
     used_until_ms: u64,
 }
 
@@ -47,7 +47,7 @@ struct Driver {
     name: String,
     log: Log,
     began: Instant,
-    book: Book,
+    book: DecisionLog,
     /// The name that the log gets if it has none.
     first_name: u64,
     /// Whose log it was, if somebody is to be replaced.
@@ -89,7 +89,7 @@ pub(in crate::xa) async fn open(
         name,
         log: Log::new(config, Duration::ZERO),
         began: Instant::now(),
-        book: Book::default(),
+        book: DecisionLog::default(),
         // A branch tells by its log's name whose it is.
         first_name: random() & !u64::from(WORKER_MASK) | u64::from(worker),
         former_owner,
@@ -197,10 +197,10 @@ impl Driver {
             Err(refusal) => {
                 if let Waiting::Reply(reply) = waiting {
                     let why = match refusal {
-                        Refusal::NotLeader { .. } => "another proxy has it".to_owned(),
-                        Refusal::Busy => "too much is waiting".to_owned(),
-                        Refusal::NoSpace => "its keeper has no space".to_owned(),
-                        Refusal::TooLarge { bytes, limit } => {
+                        Rejection::NotLeader { .. } => "another proxy has it".to_owned(),
+                        Rejection::Busy => "too much is waiting".to_owned(),
+                        Rejection::NoSpace => "its keeper has no space".to_owned(),
+                        Rejection::TooLarge { bytes, limit } => {
                             format!("a decision of {bytes} bytes, {limit} are the most")
                         }
                     };
@@ -241,7 +241,7 @@ impl Driver {
                 }
             }
             Step::Restore { pieces, .. } => {
-                self.book = Book::read(&pieces).map_err(|error| error.to_string())?;
+                self.book = DecisionLog::read(&pieces).map_err(|error| error.to_string())?;
             }
             Step::Ended { ticket, outcome } => {
                 if let Some(Waiting::Reply(reply)) = self.waiting.remove(&ticket) {
@@ -319,7 +319,7 @@ mod tests {
 
     use super::super::{LogFuture, LogStore};
     use super::*;
-    use crate::xa::{Decisions, Fate, Participant};
+    use crate::xa::{Decisions, Participant, Resolution};
     use crate::{NodeLogs, read_reply, write_request};
 
     struct Node(NodeLogs);
@@ -394,6 +394,13 @@ mod tests {
         let undecided = taken(&logs).await.begin().id;
         let next = taken(&logs).await;
         let fates = [before.id, after.id, undecided].map(|id| next.fate(id));
-        assert_eq!(fates, [Fate::Commit, Fate::Unknown, Fate::Rollback]);
+        assert_eq!(
+            fates,
+            [
+                Resolution::Commit,
+                Resolution::Unknown,
+                Resolution::Rollback
+            ]
+        );
     }
 }

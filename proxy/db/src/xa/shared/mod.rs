@@ -4,7 +4,7 @@
 //! - Each proxy has a log of its own, by its number, and another one takes the log only when its owner is silent. So proxies never wait
 //!   for each other, and what a dead one has decided cannot change any more when somebody finishes it.
 
-mod book;
+mod decision_log;
 mod driver;
 mod store;
 

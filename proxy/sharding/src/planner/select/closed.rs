@@ -1,7 +1,7 @@
 //! Whether each shard's answer is its own part of the whole one.
 
 use super::refuse;
-use crate::Refusal;
+use crate::Rejection;
 use crate::names::{Block, MemberKind, Names, Role};
 use crate::syntax::{Body, Expression, ExpressionKind, Query, Select};
 
@@ -10,7 +10,7 @@ pub(in crate::planner) fn check_rows(
     names: &Names<'_, '_>,
     query: &Query,
     root: usize,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     closed(names)?;
     let Body::Select(select) = &query.first else {
         return refuse(
@@ -30,7 +30,7 @@ pub(in crate::planner) fn check_rows(
 }
 
 /// Derived tables must be divided over the shards as their tables are: a group or a LIMIT of several shards is none of one.
-pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Refusal> {
+pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection> {
     for (at, block) in names.blocks.iter().enumerate() {
         let (Role::Derived, Some(select), Some(query)) = (block.role, block.select, block.query)
         else {
@@ -111,7 +111,7 @@ pub(super) fn covers<'e>(
     values: impl Iterator<Item = &'e Expression>,
 ) -> bool {
     let MemberKind::Table {
-        place: crate::names::Place::Sharded(_),
+        place: crate::names::TableLocation::Sharded(_),
         ..
     } = names.members[root].kind
     else {

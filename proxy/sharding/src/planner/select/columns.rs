@@ -1,10 +1,10 @@
 //! Columns of the answer by which rows are put in order, and those that are added for it.
 
 use super::{Builder, refuse};
-use crate::Refusal;
+use crate::Rejection;
 use crate::constant::Literal;
 use crate::lexer::Kind;
-use crate::merge::{Function, Grouping, Place, SortKey, Weight};
+use crate::merge::{ColumnPosition, Function, Grouping, SortKey, Weight};
 use crate::names::MemberKind;
 use crate::rewrite::{Bit, Edit};
 use crate::schema::Class;
@@ -12,29 +12,34 @@ use crate::syntax::{Column, Expression, ExpressionKind, Item, ItemValue, Order, 
 
 impl<'r> Builder<'r, '_, '_> {
     /// The column of an item: from the start, or from the end behind a `*`.
-    pub(super) fn place(&self, item: usize) -> Option<Place> {
+    pub(super) fn place(&self, item: usize) -> Option<ColumnPosition> {
         let is_all = |item: &Item| matches!(item.value, ItemValue::All(_));
         if !self.select.items[..item].iter().any(is_all) {
-            return Some(Place::Start(item));
+            return Some(ColumnPosition::Start(item));
         }
         let rest = &self.select.items[item..];
         // Resolved once it is known how many columns are added.
-        (!rest.iter().any(is_all)).then(|| Place::End(rest.len() - 1))
+        (!rest.iter().any(is_all)).then(|| ColumnPosition::End(rest.len() - 1))
     }
 
     /// Adds a column; gives a place that counts from the last client's column.
-    pub(super) fn derive(&mut self, name: &str, number: usize, mut value: Vec<Bit>) -> Place {
+    pub(super) fn derive(
+        &mut self,
+        name: &str,
+        number: usize,
+        mut value: Vec<Bit>,
+    ) -> ColumnPosition {
         value.insert(0, Bit::Text(" , ".to_owned()));
         value.push(Bit::Text(format!(" AS {name}_{number}")));
         self.derived.push(value);
-        Place::End(usize::MAX - self.derived.len() + 1)
+        ColumnPosition::End(usize::MAX - self.derived.len() + 1)
     }
 
     /// Places are final once all columns are added.
     pub(super) fn finish_derived(&mut self) {
         let count = self.derived.len();
-        let fix = |place: &mut Place| {
-            if let Place::End(at) = place {
+        let fix = |place: &mut ColumnPosition| {
+            if let ColumnPosition::End(at) = place {
                 *at = match *at > usize::MAX / 2 {
                     true => count - 1 - (usize::MAX - *at),
                     false => *at + count,
@@ -129,7 +134,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Adds the sort key of a text, which only a server knows.
-    pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Refusal> {
+    pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Rejection> {
         let class = self.class(value);
         let (start, end) = match class {
             Some(Class::Text {
@@ -206,7 +211,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Whether a `*` has the column.
-    pub(super) fn in_star(&self, column: &Column) -> Option<Place> {
+    pub(super) fn in_star(&self, column: &Column) -> Option<ColumnPosition> {
         let (member, name) = self.names.column(self.block, column)?;
         let qualifier = &self.names.members[member].name;
         let has = |item: &Item| match &item.value {
@@ -240,7 +245,7 @@ impl<'r> Builder<'r, '_, '_> {
             == 1;
         let is_clear = is_only || table.is_some();
         (is_known && is_clear && self.select.items.iter().any(has))
-            .then_some(Place::Name(table, name))
+            .then_some(ColumnPosition::Name(table, name))
     }
 
     /// The place of a sort key, which is added if the answer lacks it.
@@ -251,7 +256,7 @@ impl<'r> Builder<'r, '_, '_> {
         number: &mut usize,
         may_add: bool,
         is_group: bool,
-    ) -> Result<SortKey, Refusal> {
+    ) -> Result<SortKey, Rejection> {
         let value = &order.value;
         let descending = order.descending;
         if matches!(value.kind, ExpressionKind::Constant(at) if self.names.lexed.parameter(at).is_some())
@@ -272,13 +277,13 @@ impl<'r> Builder<'r, '_, '_> {
                 .select
                 .items
                 .get(position)
-                .filter(|_| self.place(position) == Some(Place::Start(position)));
+                .filter(|_| self.place(position) == Some(ColumnPosition::Start(position)));
             let weight = match item.map(|item| &item.value) {
                 Some(ItemValue::Expression(value)) => self.weight(value)?,
                 _ => None,
             };
             return Ok(SortKey {
-                place: Place::Start(position),
+                place: ColumnPosition::Start(position),
                 weight,
                 descending,
             });
@@ -338,7 +343,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Servers do not agree on what a name means that several columns have.
-    fn check_name(&self, value: &Expression, is_group: bool) -> Result<(), Refusal> {
+    fn check_name(&self, value: &Expression, is_group: bool) -> Result<(), Rejection> {
         let ExpressionKind::Column(column) = &value.kind else {
             return Ok(());
         };
@@ -380,7 +385,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// A column that is added cannot use another one's alias.
-    pub(super) fn check_aliases(&self, value: &Expression) -> Result<(), Refusal> {
+    pub(super) fn check_aliases(&self, value: &Expression) -> Result<(), Rejection> {
         if let ExpressionKind::Column(column) = &value.kind {
             let name = self.names.lexed.name(column.name);
             let is_alias = |item: &Item| {

@@ -1,10 +1,10 @@
 //! Numbers and conditions of aggregates that can be computed once these are merged.
 
 use super::{Builder, refuse};
-use crate::Refusal;
+use crate::Rejection;
 use crate::constant::Literal;
 use crate::key::Key;
-use crate::merge::{Formula, Function, Operation, Place};
+use crate::merge::{ColumnPosition, Formula, Function, Operation};
 use crate::rewrite::Bit;
 use crate::schema::Class;
 use crate::syntax::{
@@ -373,15 +373,15 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Adds the columns that a formula needs.
-    pub(super) fn with_columns(&mut self, draft: Draft<'r>) -> Result<Formula, Refusal> {
+    pub(super) fn with_columns(&mut self, draft: Draft<'r>) -> Result<Formula, Rejection> {
         draft.map(&mut |leaf| self.leaf(leaf))
     }
 
-    fn leaf(&mut self, leaf: Leaf<'r>) -> Result<Place, Refusal> {
+    fn leaf(&mut self, leaf: Leaf<'r>) -> Result<ColumnPosition, Rejection> {
         if let Some(place) = leaf.whole.and_then(|whole| self.selected(whole)) {
             return Ok(place);
         }
-        let is_it = |(text, function, _): &&(Vec<Bit>, Option<Function>, Place)| {
+        let is_it = |(text, function, _): &&(Vec<Bit>, Option<Function>, ColumnPosition)| {
             *text == leaf.text && *function == leaf.function
         };
         if let Some((_, _, place)) = self.needed.iter().find(is_it) {
@@ -402,7 +402,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// The column of the answer that is merged to just this value.
-    fn selected(&self, whole: &Expression) -> Option<Place> {
+    fn selected(&self, whole: &Expression) -> Option<ColumnPosition> {
         let text = self.text(whole.span);
         let is_it = |value: &ItemValue| match value {
             ItemValue::Expression(value) if self.text(value.span) == text => {
@@ -423,7 +423,7 @@ impl<'r> Builder<'r, '_, '_> {
         &mut self,
         function: Function,
         argument: &Expression,
-    ) -> Result<Function, Refusal> {
+    ) -> Result<Function, Rejection> {
         if matches!(&argument.kind, ExpressionKind::Column(column) if self.is_two_things(column)) {
             return refuse(
                 format!(

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use super::formula::Names;
 use super::{Builder, Mode, refuse};
-use crate::Refusal;
+use crate::Rejection;
 use crate::lexer::Kind;
-use crate::merge::{Function, Grouping, Place, SortKey};
+use crate::merge::{ColumnPosition, Function, Grouping, SortKey};
 use crate::rewrite::{Bit, Edit};
 use crate::syntax::{Call, Expression, ExpressionKind, ItemValue, has_aggregate};
 
@@ -37,7 +37,9 @@ impl<'r> Builder<'r, '_, '_> {
             () if is("AVG") && call.distinct => Function::AverageDistinct,
             () if is("COUNT") => Function::Count,
             () if is("SUM") => Function::Sum,
-            () if is("AVG") => Function::Average(Place::Start(0), Place::Start(0)),
+            () if is("AVG") => {
+                Function::Average(ColumnPosition::Start(0), ColumnPosition::Start(0))
+            }
             () if is("MIN") => Function::Min(None),
             () if is("MAX") => Function::Max(None),
             () if is("BIT_AND") => Function::And,
@@ -61,7 +63,7 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
-    pub(super) fn order(&mut self, is_distinct: bool) -> Result<(), Refusal> {
+    pub(super) fn order(&mut self, is_distinct: bool) -> Result<(), Rejection> {
         let mut number = 0;
         let query = self.query;
         for order in &query.order {
@@ -72,7 +74,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// Equal rows are next to each other once they are ordered by all columns.
-    pub(super) fn distinct(&mut self) -> Result<(), Refusal> {
+    pub(super) fn distinct(&mut self) -> Result<(), Rejection> {
         let mut keys = Vec::new();
         let mut missing = Vec::new();
         let select = self.select;
@@ -165,7 +167,7 @@ impl<'r> Builder<'r, '_, '_> {
         &mut self,
         value: &Expression,
         function: Function,
-    ) -> Result<Function, Refusal> {
+    ) -> Result<Function, Rejection> {
         Ok(match function {
             Function::Min(_) => Function::Min(self.weight(value)?),
             Function::Max(_) => Function::Max(self.weight(value)?),
@@ -196,7 +198,7 @@ impl<'r> Builder<'r, '_, '_> {
         })
     }
 
-    pub(super) fn aggregates(&mut self) -> Result<(), Refusal> {
+    pub(super) fn aggregates(&mut self) -> Result<(), Rejection> {
         let select = self.select;
         for (at, item) in select.items.iter().enumerate() {
             let ItemValue::Expression(value) = &item.value else {
@@ -217,8 +219,8 @@ impl<'r> Builder<'r, '_, '_> {
     pub(super) fn merge_column(
         &mut self,
         value: &'r Expression,
-        place: Place,
-    ) -> Result<(), Refusal> {
+        place: ColumnPosition,
+    ) -> Result<(), Rejection> {
         if !has_aggregate(self.names.lexed, value) {
             return Ok(());
         }
@@ -249,7 +251,7 @@ impl<'r> Builder<'r, '_, '_> {
     }
 
     /// `COUNT(DISTINCT x)` becomes `x` in a SELECT DISTINCT: the values are counted here.
-    pub(super) fn distinct_values(&mut self) -> Result<(), Refusal> {
+    pub(super) fn distinct_values(&mut self) -> Result<(), Rejection> {
         let select = self.select;
         let mut number = 0;
         for (at, item) in select.items.iter().enumerate() {
@@ -261,7 +263,7 @@ impl<'r> Builder<'r, '_, '_> {
             };
             let Some((call, function)) = self.aggregate(value).filter(|(call, _)| call.distinct)
             else {
-                self.merge_column(value, Place::Start(at))?;
+                self.merge_column(value, ColumnPosition::Start(at))?;
                 continue;
             };
             let argument = &call.arguments[0];
@@ -272,14 +274,16 @@ impl<'r> Builder<'r, '_, '_> {
                     " AS AGGREGATION_DISTINCT_DERIVED_{number}"
                 )));
                 let name = self.text(value.span).into_bytes();
-                self.merge.names.push((Place::Start(at), name));
+                self.merge.names.push((ColumnPosition::Start(at), name));
                 number += 1;
             }
             self.edits.push(Edit {
                 range: self.bytes(value.span),
                 with,
             });
-            self.merge.functions.push((Place::Start(at), function));
+            self.merge
+                .functions
+                .push((ColumnPosition::Start(at), function));
         }
         if self.splits_groups {
             return Ok(());
@@ -317,7 +321,7 @@ impl<'r> Builder<'r, '_, '_> {
         self.edits.insert(0, edit);
     }
 
-    pub(super) fn group(&mut self, mode: Mode) -> Result<(), Refusal> {
+    pub(super) fn group(&mut self, mode: Mode) -> Result<(), Rejection> {
         let (select, query) = (self.select, self.query);
         let mut number = 0;
         let mut keys = Vec::new();

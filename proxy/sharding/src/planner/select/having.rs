@@ -2,7 +2,7 @@
 
 use super::Builder;
 use super::formula::Names;
-use crate::Refusal;
+use crate::Rejection;
 use crate::rewrite::Edit;
 
 impl Builder<'_, '_, '_> {
@@ -12,7 +12,7 @@ impl Builder<'_, '_, '_> {
     }
 
     /// Takes HAVING out of the parts: only the merged groups can be asked.
-    pub(super) fn having(&mut self) -> Result<(), Refusal> {
+    pub(super) fn having(&mut self) -> Result<(), Rejection> {
         let select = self.select;
         let draft = select.having.as_ref();
         let Some(draft) = draft.and_then(|having| self.formula(having, Names::Answer)) else {

@@ -14,8 +14,8 @@ use formula::Names as Meaning;
 
 use super::Request;
 use super::place::Placement;
-use crate::Refusal;
-use crate::merge::{Function, Grouping, Place, RowMerge, SortKey};
+use crate::Rejection;
+use crate::merge::{ColumnPosition, Function, Grouping, RowMerge, SortKey};
 use crate::names::{MemberKind, Names, Role};
 use crate::rewrite::{Bit, Edit};
 use crate::schema::Class;
@@ -46,7 +46,7 @@ struct Builder<'r, 's, 'l> {
     /// Keys that were added, by what the statement says.
     added: Vec<(String, SortKey)>,
     /// Columns that were added for formulas, by what they select and how they are merged.
-    needed: Vec<(Vec<Bit>, Option<Function>, Place)>,
+    needed: Vec<(Vec<Bit>, Option<Function>, ColumnPosition)>,
     /// What DISTINCT aggregates count.
     values: Vec<Span>,
     /// Parts have a row for each value of a group that is counted once.
@@ -57,8 +57,8 @@ struct Builder<'r, 's, 'l> {
     edits: Vec<Edit>,
 }
 
-fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Refusal> {
-    Err(Refusal::unsupported(reason, remedy))
+fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
+    Err(Rejection::unsupported(reason, remedy))
 }
 
 /// Plans the merge of a SELECT whose rows come from several shards.
@@ -67,7 +67,7 @@ pub(super) fn merging<'s>(
     names: &Names<'s, '_>,
     query: &Query,
     placement: &Placement,
-) -> Result<Merging, Refusal> {
+) -> Result<Merging, Rejection> {
     let root = placement.root.unwrap_or_default();
     closed(names)?;
     let tops = (0..names.blocks.len()).filter(|&at| names.blocks[at].role == Role::Top);
@@ -113,15 +113,15 @@ pub(super) use closed::{check_rows, closed};
 
 impl Request<'_> {
     /// The numbers of a LIMIT: how many rows are left out, and how many follow.
-    pub(super) fn limit(&self, limit: Limit) -> Result<(u64, Option<u64>), Refusal> {
+    pub(super) fn limit(&self, limit: Limit) -> Result<(u64, Option<u64>), Rejection> {
         let number = |at: usize| {
             let value = self
                 .constants()
                 .token(at)
                 .and_then(|literal| literal.whole());
-            value
-                .filter(|&value| value >= 0)
-                .ok_or_else(|| Refusal::new(1210, b"HY000", "LIMIT is no whole number above 0", ""))
+            value.filter(|&value| value >= 0).ok_or_else(|| {
+                Rejection::new(1210, b"HY000", "LIMIT is no whole number above 0", "")
+            })
         };
         let offset = limit.offset.map_or(Ok(0), number)?;
         let clamp = |value: i128| u64::try_from(value).unwrap_or(u64::MAX);
@@ -151,7 +151,7 @@ impl Builder<'_, '_, '_> {
         String::from_utf8_lossy(&self.request.lexed.sql[self.bytes(span)]).into_owned()
     }
 
-    fn build(mut self, root: usize) -> Result<Merging, Refusal> {
+    fn build(mut self, root: usize) -> Result<Merging, Rejection> {
         let mode = self.mode(root)?;
         let select = self.select;
         let has_group = !select.group.is_empty();
@@ -207,7 +207,7 @@ impl Builder<'_, '_, '_> {
         })
     }
 
-    fn mode(&self, root: usize) -> Result<Mode, Refusal> {
+    fn mode(&self, root: usize) -> Result<Mode, Rejection> {
         let (select, lexed) = (self.select, self.names.lexed);
         if select.has_windows() {
             return refuse(
@@ -296,7 +296,8 @@ impl Builder<'_, '_, '_> {
 
     /// A UNION gives some columns another type: a text for an ENUM, for example.
     fn changes_in_union(&self) -> bool {
-        let is_concat = |(_, function): &(Place, Function)| matches!(function, Function::Concat(_));
+        let is_concat =
+            |(_, function): &(ColumnPosition, Function)| matches!(function, Function::Concat(_));
         self.merge.functions.iter().any(is_concat)
             || self.names.members.iter().any(|member| match &member.kind {
                 MemberKind::Table {
@@ -327,7 +328,7 @@ impl Builder<'_, '_, '_> {
         !keys.is_empty() && keys.iter().all(is_exact)
     }
 
-    fn limit(&mut self) -> Result<(), Refusal> {
+    fn limit(&mut self) -> Result<(), Rejection> {
         let Some(limit) = self.query.limit else {
             return Ok(());
         };

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 
 use super::{POLL_INTERVAL, RETRY_INTERVAL};
 use crate::api::{ChangeError, Messages};
-use crate::state::{Broker, Command, Move, Refusal, Retained};
+use crate::state::{Broker, Command, Move, Rejection, Retained};
 
 /// The maximum number of messages that are copied after one scan of the index.
 const MOVES_PER_SCAN_MAX: usize = 1 << 20;
@@ -34,7 +34,7 @@ impl Messages {
             }
             match self.copy_pending().await {
                 // The next scan finds the message that a send-back has revived.
-                Ok(()) | Err(CopyError::Change(ChangeError::Refused(Refusal::StillNeeded))) => {}
+                Ok(()) | Err(CopyError::Change(ChangeError::Refused(Rejection::StillNeeded))) => {}
                 Err(error) => {
                     tracing::warn!(%error, "compaction of the queue's log failed and will be retried");
                     sleep(RETRY_INTERVAL).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{EntryLog, Messages, room};
+use super::{EntryLog, Messages, disk_retention};
 use crate::state::{Broker, Command};
 use plan::{Disk, Span, Step};
 
@@ -45,7 +45,7 @@ impl Messages {
         Disk {
             // All logs of the queue share the same segments.
             segment_bytes: settings.segment_bytes / self.all().len() as u64,
-            free_bytes: room::room(&settings.disk.0).map_or(u64::MAX, |(free, _)| free),
+            free_bytes: disk_retention::room(&settings.disk.0).map_or(u64::MAX, |(free, _)| free),
             is_short: self.0.is_short_of_room.load(Relaxed),
         }
     }

@@ -26,7 +26,7 @@ pub(super) const UNIMPLEMENTED: u8 = 12;
 
 /// The way back to a client. The call ends when all of them are dropped.
 #[derive(Clone)]
-pub(super) struct Answer {
+pub(super) struct Responder {
     parts: mpsc::Sender<Bytes>,
     /// How the call has failed, if so: said even to a client that has not read what came before.
     failure: Arc<OnceLock<(u8, String)>>,
@@ -34,7 +34,7 @@ pub(super) struct Answer {
     refused: Arc<AtomicU64>,
 }
 
-impl Answer {
+impl Responder {
     /// Says something. Whether somebody may hear it.
     pub(super) fn send(&self, message: &impl Message) -> bool {
         let mut out = BytesMut::with_capacity(HEAD_BYTES + message.encoded_len());
@@ -78,7 +78,7 @@ pub(super) struct Answers {
     ended: bool,
 }
 
-pub(super) fn answers(refused: Arc<AtomicU64>) -> (Answer, Answers) {
+pub(super) fn answers(refused: Arc<AtomicU64>) -> (Responder, Answers) {
     let (answer, parts) = mpsc::channel(UNREAD_MAX);
     let failure = Arc::new(OnceLock::new());
     let answers = Answers {
@@ -86,7 +86,7 @@ pub(super) fn answers(refused: Arc<AtomicU64>) -> (Answer, Answers) {
         failure: failure.clone(),
         ended: false,
     };
-    let answer = Answer {
+    let answer = Responder {
         parts: answer,
         refused,
         failure,

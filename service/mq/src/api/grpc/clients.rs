@@ -13,7 +13,7 @@ use diwan_rocketmq::proto::{Code, PubSub, Settings, Status};
 use http::HeaderMap;
 use jiff::Timestamp;
 
-use super::body::Answer;
+use super::body::Responder;
 use super::{name_of, status};
 use crate::api::Messages;
 use crate::api::access::AccessError;
@@ -94,7 +94,7 @@ pub(super) struct Session {
     /// Another one for each stream.
     pub(super) stream: u64,
     pub(super) settings: Settings,
-    pub(super) telemetry: Answer,
+    pub(super) telemetry: Responder,
 }
 
 /// Clients by their ids.

@@ -13,7 +13,7 @@ use diwan_rocketmq::proto::{
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::body::{Answer, INVALID_ARGUMENT};
+use super::body::{INVALID_ARGUMENT, Responder};
 use super::clients::Client;
 use super::{RENEWED_MS, convert, name_of, ok, receipt, settings, status};
 use crate::api::filter::Filter;
@@ -25,7 +25,12 @@ const COUNT_MAX: u32 = 256;
 /// Messages are hidden neither shorter nor longer.
 const HIDDEN_MS: std::ops::RangeInclusive<u64> = 10_000..=43_200_000;
 
-pub(super) async fn receive(messages: &Messages, client: &Client, request: &[u8], answer: &Answer) {
+pub(super) async fn receive(
+    messages: &Messages,
+    client: &Client,
+    request: &[u8],
+    answer: &Responder,
+) {
     let request = match ReceiveMessageRequest::decode(request) {
         Ok(request) => request,
         Err(error) => return answer.fail(INVALID_ARGUMENT, &error.to_string()),
@@ -176,7 +181,7 @@ pub(super) async fn ack(
     let receipts: Vec<Result<Receipt, Status>> = receipts.collect();
     let known: Vec<Receipt> = receipts.iter().flatten().cloned().collect();
     let mut outcomes = match messages.change(Command::Ack(known)).await {
-        Ok(state::Answer::Each(outcomes)) => outcomes.into_iter(),
+        Ok(state::CommandResult::Each(outcomes)) => outcomes.into_iter(),
         Ok(_) => Vec::new().into_iter(),
         Err(error) => {
             return AckMessageResponse {
@@ -231,7 +236,7 @@ pub(super) async fn hide(
             ms,
         };
         match messages.change(hide).await? {
-            state::Answer::Receipt(number) => Ok(Receipt { number, ..receipt }),
+            state::CommandResult::Receipt(number) => Ok(Receipt { number, ..receipt }),
             _ => Err(status(Code::InternalServerError, "no answer")),
         }
     };

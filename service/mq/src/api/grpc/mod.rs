@@ -19,8 +19,8 @@ use diwan_rocketmq::proto::{
 use prost::Message;
 
 use super::{ChangeError, Messages};
-use crate::state::{Command, Name, Refusal};
-use body::Answer;
+use crate::state::{Command, Name, Rejection};
+use body::Responder;
 use clients::Client;
 pub(super) use clients::Clients;
 pub(super) use receipt::{read as read_receipt, write as write_receipt};
@@ -49,16 +49,16 @@ impl From<ChangeError> for Status {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
             ChangeError::Refused(refusal) => match refusal {
-                Refusal::NoTopic(_) => Code::TopicNotFound,
-                Refusal::NoGroup(_) => Code::ConsumerGroupNotFound,
-                Refusal::NotWritable(_) | Refusal::NotReadable(_) => Code::Forbidden,
-                Refusal::NoQueue { .. } => Code::BadRequest,
-                Refusal::NoHalf => Code::InvalidTransactionId,
-                Refusal::OldReceipt => Code::InvalidReceiptHandle,
-                Refusal::NotWaiting => Code::NotFound,
-                Refusal::TooMany(_) => Code::TooManyRequests,
+                Rejection::NoTopic(_) => Code::TopicNotFound,
+                Rejection::NoGroup(_) => Code::ConsumerGroupNotFound,
+                Rejection::NotWritable(_) | Rejection::NotReadable(_) => Code::Forbidden,
+                Rejection::NoQueue { .. } => Code::BadRequest,
+                Rejection::NoHalf => Code::InvalidTransactionId,
+                Rejection::OldReceipt => Code::InvalidReceiptHandle,
+                Rejection::NotWaiting => Code::NotFound,
+                Rejection::TooMany(_) => Code::TooManyRequests,
                 // As the original's proxy says it of its broker.
-                Refusal::DiskFull | Refusal::InUse | Refusal::StillNeeded => {
+                Rejection::DiskFull | Rejection::InUse | Rejection::StillNeeded => {
                     Code::InternalServerError
                 }
             },
@@ -92,7 +92,13 @@ fn resource(name: &str) -> Option<proto::Resource> {
 }
 
 /// Answers a call whose request is whole.
-async fn call(messages: &Messages, client: &Client, method: &str, request: &[u8], answer: &Answer) {
+async fn call(
+    messages: &Messages,
+    client: &Client,
+    method: &str,
+    request: &[u8],
+    answer: &Responder,
+) {
     match method {
         "QueryRoute" => unary(request, answer, |it| settings::route(messages, it)).await,
         "QueryAssignment" => unary(request, answer, |it| settings::assignment(messages, it)).await,
@@ -133,7 +139,7 @@ async fn call(messages: &Messages, client: &Client, method: &str, request: &[u8]
 /// One request, one answer.
 async fn unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
     request: &[u8],
-    answer: &Answer,
+    answer: &Responder,
     handle: impl FnOnce(Q) -> F,
 ) {
     match Q::decode(request) {

@@ -12,7 +12,7 @@ use super::clients::Client;
 use super::{convert, name_of, ok, status};
 use crate::api::message::Outgoing;
 use crate::api::{ChangeError, Messages, delay, route};
-use crate::state::{Command, DeliveryTime, Place, Refusal};
+use crate::state::{Command, DeliveryTime, Position, Rejection};
 
 pub(super) async fn send(
     messages: &Messages,
@@ -65,7 +65,7 @@ async fn check(messages: &Messages, client: &Client, message: Message) -> Result
         let topic = state.topic(&message.topic);
         topic.map(|topic| topic.config.clone())
     };
-    let missing = || ChangeError::from(Refusal::NoTopic(message.topic.clone()));
+    let missing = || ChangeError::from(Rejection::NoTopic(message.topic.clone()));
     let config = config.ok_or_else(missing)?;
     let queues = config.write_queues.max(1);
     let group = convert::group_sum(&message.properties);
@@ -143,7 +143,7 @@ pub(super) async fn end(
         // The producer does not know yet, and will be asked.
         TransactionResolution::Unspecified => return StatusResponse { status: Some(ok()) },
     };
-    let ended = match request.transaction_id.parse().map(Place) {
+    let ended = match request.transaction_id.parse().map(Position) {
         Ok(place)
             if messages
                 .half(place)
@@ -152,7 +152,7 @@ pub(super) async fn end(
         {
             messages.change(Command::End { place, commit }).await
         }
-        _ => Err(Refusal::NoHalf.into()),
+        _ => Err(Rejection::NoHalf.into()),
     };
     StatusResponse {
         status: Some(ended.map_or_else(Status::from, |_| ok())),

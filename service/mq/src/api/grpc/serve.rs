@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
 
-use super::body::{Answer, Answers, Requests, UNIMPLEMENTED, answers};
+use super::body::{Answers, Requests, Responder, UNIMPLEMENTED, answers};
 use super::clients::{Client, Lease};
 use super::{call, telemetry};
 use crate::api::Messages;
@@ -106,7 +106,12 @@ fn response(answers: Answers) -> Response<Answers> {
     response
 }
 
-async fn respond(messages: Messages, client: Client, request: Request<Incoming>, answer: Answer) {
+async fn respond(
+    messages: Messages,
+    client: Client,
+    request: Request<Incoming>,
+    answer: Responder,
+) {
     let path = request.uri().path().to_owned();
     let method = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let Some((SERVICE, method)) = method else {

@@ -10,7 +10,7 @@ use diwan_rocketmq::proto::{
 use diwan_rocketmq::{check_group, sys_flag};
 use prost::Message as _;
 
-use super::body::{Answer, INVALID_ARGUMENT, Requests};
+use super::body::{INVALID_ARGUMENT, Requests, Responder};
 use super::clients::{Client, Session};
 use super::{consume, convert, name_of, ok, settings, status};
 use crate::api::{Delivered, Messages};
@@ -23,7 +23,7 @@ pub(super) async fn attend(
     messages: &Messages,
     client: &Client,
     mut requests: Requests,
-    answer: Answer,
+    answer: Responder,
 ) {
     let stream = NEXT_STREAM.fetch_add(1, Relaxed);
     if client.id.is_empty() {
@@ -59,7 +59,7 @@ async fn settle(
     client: &Client,
     stream: u64,
     settings: Settings,
-    answer: &Answer,
+    answer: &Responder,
 ) {
     let mut outcome = ok();
     if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub {

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::session::Peer;
 use crate::api::{ChangeError, Messages};
-use crate::state::{Answer, Command, Name, Progress, Refusal};
+use crate::state::{Command, CommandResult, Name, Progress, Rejection};
 
 /// How long a queue is a member's own after it has asked for its messages. It asks again within half a minute.
 const CLAIM_MS: u64 = 60_000;
@@ -41,11 +41,11 @@ pub(super) async fn claim(
     };
     loop {
         match messages.change(claim.clone()).await {
-            Ok(Answer::Claimed(from)) => return Some(from),
-            Err(ChangeError::Refused(Refusal::InUse)) if Instant::now() < until => {
+            Ok(CommandResult::Claimed(from)) => return Some(from),
+            Err(ChangeError::Refused(Rejection::InUse)) if Instant::now() < until => {
                 sleep(PAUSE).await;
             }
-            Err(ChangeError::Refused(Refusal::InUse)) => return None,
+            Err(ChangeError::Refused(Rejection::InUse)) => return None,
             // Who cannot say so may get messages that another one has, too.
             _ => return Some(0),
         }

@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 use super::request::{Outcome, Reply, Request, invalid};
 use crate::api::Messages;
 use crate::api::clients::Member;
-use crate::state::{Name, Place};
+use crate::state::{Name, Position};
 
 /// A client that is asked something answers within this.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a client answers; None if it does not.
 async fn ask(member: &Member, command: Frame, body: Bytes) -> Option<(Frame, Bytes)> {
     let asked = member.link.ask(command, body);
-    tokio::time::timeout(PATIENCE, asked).await.ok()?
+    tokio::time::timeout(CONSUMER_TIMEOUT, asked).await.ok()?
 }
 
 /// Asks a consumer what an administrator wants to know of it, or to consume a message now.
@@ -34,7 +34,7 @@ pub(super) async fn forward(messages: &Messages, request: &Request) -> Outcome {
     let mut body = Vec::new();
     if request.command.code == code::CONSUME_MESSAGE_DIRECTLY {
         let id: OffsetId = request.number("msgId")?;
-        let place = Place(u64::try_from(id.offset).unwrap_or(0));
+        let place = Position(u64::try_from(id.offset).unwrap_or(0));
         let message = messages.at(place, false).await?;
         let message = message.ok_or_else(|| invalid(format!("there is no message {id}")))?;
         message.write(messages.store_host(), &mut body);

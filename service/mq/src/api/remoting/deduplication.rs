@@ -13,12 +13,12 @@ const COUNT_MAX: usize = 4_096;
 const IN_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub(super) struct Sends {
+pub(super) struct RecentSends {
     by_id: HashMap<[u8; 16], (Instant, bool), RandomState>,
     order: VecDeque<[u8; 16]>,
 }
 
-impl Sends {
+impl RecentSends {
     /// A message comes. Whether it may be a repetition.
     pub(super) fn begin(&mut self, id: [u8; 16], now: Instant) -> bool {
         let before = self.by_id.insert(id, (now, false));
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn who_was_answered_in_time_means_another_message() {
-        let (mut sends, begin) = (Sends::default(), Instant::now());
+        let (mut sends, begin) = (RecentSends::default(), Instant::now());
         let id = [7; 16];
         assert!(sends.begin(id, begin), "of another connection, perhaps");
         assert!(

@@ -13,7 +13,7 @@ use super::session::Peer;
 use crate::api::Messages;
 use crate::api::clients::{Consumer, Member, Subscription};
 use crate::api::filter::Filter;
-use crate::state::{Answer, Command, Name};
+use crate::state::{Command, CommandResult, Name};
 
 /// Clients say every 20 s that they want to keep their queues.
 /// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/client/rebalance/RebalanceLockManager.java
@@ -152,7 +152,7 @@ pub(super) async fn lock(messages: &Messages, request: &Request, ms: u64) -> Out
         queues: queues.collect(),
         ms,
     };
-    let Answer::Locked(locked) = messages.change(command).await? else {
+    let CommandResult::Locked(locked) = messages.change(command).await? else {
         return Err(Reply::new(response::SYSTEM_ERROR, "no answer"));
     };
     let broker = &messages.settings().broker_name;

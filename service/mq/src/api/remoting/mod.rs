@@ -1,9 +1,10 @@
 //! The clients of the first generation, on the ports of name server and broker alike: each answers whatever it is asked.
 
 mod admin;
-mod ask;
 mod assignment;
 mod claim;
+mod consumer_requests;
+mod deduplication;
 mod members;
 mod offsets;
 mod pop;
@@ -12,7 +13,6 @@ mod query;
 mod request;
 mod rights;
 mod send;
-mod sends;
 mod session;
 mod transaction;
 
@@ -114,9 +114,11 @@ async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
         code::END_TRANSACTION => transaction::end(messages, request).await,
         code::RECALL_MESSAGE => transaction::recall(messages, request).await,
         code::GET_CONSUMER_RUNNING_INFO | code::CONSUME_MESSAGE_DIRECTLY => {
-            ask::forward(messages, request).await
+            consumer_requests::forward(messages, request).await
         }
-        code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => ask::status(messages, request).await,
+        code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
+            consumer_requests::status(messages, request).await
+        }
         code::VIEW_MESSAGE_BY_ID => query::by_place(messages, request).await,
         code::QUERY_MESSAGE => query::by_key(messages, request).await,
         code::GET_ROUTEINFO_BY_TOPIC => admin::route(messages, request).await,

@@ -4,7 +4,7 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::queue_key;
 use serde_json::Value;
 
-use super::ask;
+use super::consumer_requests;
 use super::request::{Outcome, Reply, Request, invalid};
 use crate::api::{Messages, offsets as by_time};
 use crate::state::{Command, Name, Queue, first_offset};
@@ -107,7 +107,7 @@ pub(super) async fn reset(messages: &Messages, request: &Request) -> Outcome {
     let given: i64 = request.number_or("offset", -1)?;
     let (only, given) = (u32::try_from(only).ok(), u64::try_from(given).ok());
     let offsets = by_time::reset(messages, &group, &topic, from_ms, only, given).await?;
-    ask::tell_reset(messages, &group, &offsets);
+    consumer_requests::tell_reset(messages, &group, &offsets);
     let broker = &messages.settings().broker_name;
     let table = offsets
         .iter()

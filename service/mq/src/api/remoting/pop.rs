@@ -11,7 +11,7 @@ use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
 use crate::api::filter::Filter;
 use crate::api::{Messages, take};
-use crate::state::{Answer, Command, Pop, Receipt, checksum, retry_topic};
+use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
 /// As the original's.
 const COUNT_MAX: u32 = 32;
@@ -102,7 +102,7 @@ fn receipt(request: &Request) -> Result<Receipt, Reply> {
 pub(super) async fn ack(messages: &Messages, request: &Request) -> Outcome {
     let acked = messages.change(Command::Ack(vec![receipt(request)?]));
     match acked.await? {
-        Answer::Each(outcomes) if outcomes.iter().all(Result::is_ok) => Ok(Reply::ok()),
+        CommandResult::Each(outcomes) if outcomes.iter().all(Result::is_ok) => Ok(Reply::ok()),
         _ => Err(Reply::new(
             response::NO_MESSAGE,
             "the message was given to somebody else meanwhile, or is done",
@@ -117,7 +117,8 @@ pub(super) async fn hide(messages: &Messages, request: &Request) -> Outcome {
         return Err(invalid(why));
     }
     let receipt = receipt(request)?;
-    let Answer::Receipt(until_ms) = messages.change(Command::Hide { receipt, ms }).await? else {
+    let CommandResult::Receipt(until_ms) = messages.change(Command::Hide { receipt, ms }).await?
+    else {
         return Err(Reply::new(response::SYSTEM_ERROR, "an unexpected answer"));
     };
     let popped_ms = until_ms.saturating_sub(ms);

@@ -10,7 +10,7 @@ use super::request::{Outcome, Reply, Request};
 use super::session::Peer;
 use crate::api::filter::Filter;
 use crate::api::{ChangeError, Messages};
-use crate::state::{Command, Name, Place, READABLE};
+use crate::state::{Command, Name, Position, READABLE};
 
 /// Bits of the field `sysFlag`.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
@@ -36,7 +36,7 @@ struct Pull {
 /// What a look at a queue found.
 enum Look {
     /// Messages, and the offset behind them.
-    Found(Vec<(u64, Place)>, u64),
+    Found(Vec<(u64, Position)>, u64),
     /// Nothing up to this offset, which is the next one to come.
     Nothing(u64),
     /// Much that is not wanted: there may be more behind this offset.
@@ -224,7 +224,7 @@ fn look(messages: &Messages, pull: &Pull, offset: u64) -> Look {
     }
 }
 
-async fn read(peer: &Peer, pull: &Pull, found: Vec<(u64, Place)>, mut next: u64) -> Outcome {
+async fn read(peer: &Peer, pull: &Pull, found: Vec<(u64, Position)>, mut next: u64) -> Outcome {
     let messages = &peer.messages;
     let host = messages.store_host();
     let mut body = Vec::new();

@@ -8,7 +8,7 @@ use diwan_rocketmq::key;
 use super::request::{Outcome, Reply, Request, invalid};
 use crate::api::produce::keys;
 use crate::api::{Delivered, Messages};
-use crate::state::{Broker, Place, checksum};
+use crate::state::{Broker, Position, checksum};
 
 /// More messages are not answered at once.
 const COUNT_MAX: usize = 64;
@@ -18,7 +18,7 @@ const LOOK_MAX: usize = 10_000;
 pub(super) async fn by_place(messages: &Messages, request: &Request) -> Outcome {
     let offset: i64 = request.number("offset")?;
     let place = u64::try_from(offset).map_err(|_| invalid("an offset below 0"))?;
-    let Some(message) = messages.at(Place(place), false).await? else {
+    let Some(message) = messages.at(Position(place), false).await? else {
         let why = format!("can not find message by the offset, {offset}");
         return Err(Reply::new(response::SYSTEM_ERROR, why));
     };
@@ -63,7 +63,7 @@ pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
 }
 
 /// Returns the queue, offset and place of the messages whose checksum matches a key or an ID.
-fn candidates(state: &Broker, topic: &str, wanted: &str, by_id: bool) -> Vec<(u32, u64, Place)> {
+fn candidates(state: &Broker, topic: &str, wanted: &str, by_id: bool) -> Vec<(u32, u64, Position)> {
     let mut keyed = HashSet::new();
     if !by_id {
         keyed.extend(state.by_key(topic, wanted));

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::api::ChangeError;
 use crate::api::filter::UnsupportedFilter;
-use crate::state::{Name, Refusal};
+use crate::state::{Name, Rejection};
 
 /// An answer, or why there is none: both are said in the same way.
 pub(super) type Outcome = Result<Reply, Reply>;
@@ -58,16 +58,17 @@ impl From<ChangeError> for Reply {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
             ChangeError::Refused(refusal) => match refusal {
-                Refusal::NoTopic(_) => response::TOPIC_NOT_EXIST,
-                Refusal::NoGroup(_) => response::SUBSCRIPTION_GROUP_NOT_EXIST,
-                Refusal::NotWritable(_) | Refusal::NotReadable(_) => response::NO_PERMISSION,
-                Refusal::NotWaiting | Refusal::StillNeeded => response::ILLEGAL_OPERATION,
-                Refusal::NoQueue { .. } => response::INVALID_PARAMETER,
+                Rejection::NoTopic(_) => response::TOPIC_NOT_EXIST,
+                Rejection::NoGroup(_) => response::SUBSCRIPTION_GROUP_NOT_EXIST,
+                Rejection::NotWritable(_) | Rejection::NotReadable(_) => response::NO_PERMISSION,
+                Rejection::NotWaiting | Rejection::StillNeeded => response::ILLEGAL_OPERATION,
+                Rejection::NoQueue { .. } => response::INVALID_PARAMETER,
                 // As the original's broker says it.
-                Refusal::DiskFull => response::SERVICE_NOT_AVAILABLE,
-                Refusal::NoHalf | Refusal::OldReceipt | Refusal::InUse | Refusal::TooMany(_) => {
-                    response::SYSTEM_ERROR
-                }
+                Rejection::DiskFull => response::SERVICE_NOT_AVAILABLE,
+                Rejection::NoHalf
+                | Rejection::OldReceipt
+                | Rejection::InUse
+                | Rejection::TooMany(_) => response::SYSTEM_ERROR,
             },
             // Producers try again.
             ChangeError::Log(_) => response::SERVICE_NOT_AVAILABLE,

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::deduplication::RecentSends;
 use super::request::{Reply, Request};
-use super::sends::Sends;
 use super::{answer, members};
 use crate::api::Messages;
 use crate::api::clients::{Link, Push};
@@ -35,7 +35,7 @@ pub(super) struct Peer {
     pub(super) gatherer: Rc<Gatherer>,
     pub(super) connection: Rc<Connection>,
     pub(super) link: Arc<Link>,
-    pub(super) sends: RefCell<Sends>,
+    pub(super) sends: RefCell<RecentSends>,
     /// Who waits for answers of the client.
     pending: RefCell<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>,
     next_opaque: Cell<i32>,

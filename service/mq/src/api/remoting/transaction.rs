@@ -7,13 +7,13 @@ use diwan_rocketmq::{key, sys_flag};
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
 use crate::api::{ChangeError, Messages, delay};
-use crate::state::{Back, Command, Place, Refusal, checksum};
+use crate::state::{Back, Command, Position, Rejection, checksum};
 
-fn place(request: &Request, name: &str) -> Result<Place, Reply> {
+fn place(request: &Request, name: &str) -> Result<Position, Reply> {
     let offset: i64 = request.number(name)?;
     let offset = u64::try_from(offset);
     offset
-        .map(Place)
+        .map(Position)
         .map_err(|_| invalid(format!("the field {name} is below 0")))
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
         let group = half.properties.get(key::PRODUCER_GROUP);
         group.is_none() || group == said
     });
-    let own = own.ok_or(ChangeError::from(Refusal::NoHalf))?;
+    let own = own.ok_or(ChangeError::from(Rejection::NoHalf))?;
     rights::check_topic(messages, request, Right::Send, &own.topic)?;
     messages.change(Command::End { place, commit }).await?;
     Ok(Reply::ok())

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::names::{self, Name};
-use super::{Edge, Http, services};
+use super::{Http, Shared, services};
 use crate::state::{ConnectionId, ServiceName};
 
 /// How often clients are asked to say that they are alive.
@@ -177,7 +177,7 @@ impl Http {
     }
 }
 
-impl Edge {
+impl Shared {
     /// An instance is alive.
     fn beats(self: &Rc<Self>, name: &Writable<Name>, instance: Instance) -> Result<(), Failure> {
         let key = (name.to_service(), names::id(&instance));

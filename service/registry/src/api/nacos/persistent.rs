@@ -7,13 +7,13 @@ use diwan_nacos::{Code, Failure, Instance};
 use diwan_registry_wire::DataBox;
 
 use super::names::{self, Name};
-use super::{DEFAULT_CELL, Edge, Http, services};
+use super::{DEFAULT_CELL, Http, Shared, services};
 use crate::settings::Change;
 use crate::state::{Publication, RegistId, ServiceName, Setting};
 
 /// The group of these settings; the service and the instance are the rest of their name.
 const GROUP: &str = "nacos.persistent";
-const PATIENCE: Duration = Duration::from_secs(3);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets a setting of ours, or removes it. The same again does no harm.
 pub(super) async fn set(
@@ -25,7 +25,7 @@ pub(super) async fn set(
     let change = change.map_err(|error| Failure::new(Code::BadParameter, error))?;
     let answer = http
         .settings
-        .submit_repeatedly(Some(change), PATIENCE)
+        .submit_repeatedly(Some(change), SUBMIT_TIMEOUT)
         .await;
     let answer = answer.map_err(|error| Failure::new(Code::ServerError, error))?;
     match answer.is_empty() {
@@ -54,7 +54,7 @@ impl Http {
     }
 }
 
-impl Edge {
+impl Shared {
     /// Whether a setting is an instance, or a service that was made by hand.
     pub(in crate::api) fn is_kept_instance(&self, name: &ServiceName) -> bool {
         name.group == GROUP || name.group == services::GROUP

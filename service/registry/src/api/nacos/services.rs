@@ -19,13 +19,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::names::Name;
-use super::{Edge, Http, full_name, http, persistent};
+use super::{Http, Shared, full_name, http, persistent};
 use crate::state::{ServiceName, Setting};
 
 /// The group of these settings; the service is the rest of their name.
 pub(super) const GROUP: &str = "nacos.service";
 /// How long the answer to a change waits for this node to know it.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(5);
 const NAME_BYTES_MAX: usize = 512;
 const PAGE_MAX: usize = 500;
@@ -270,7 +270,7 @@ impl Http {
         let value = about.as_ref().map(|about| json!(about).to_string());
         persistent::set(self, setting, value).await?;
         // Whoever made it asks for it next.
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + SUBMIT_TIMEOUT;
         while Instant::now() < until {
             let (service, about) = (service.clone(), about.clone());
             let look = self
@@ -285,7 +285,7 @@ impl Http {
     }
 }
 
-impl Edge {
+impl Shared {
     /// What is said of a service, and the clusters in which it has instances. None if there is no such service.
     fn service(&self, name: &Readable<Name>) -> Option<(About, BTreeSet<String>)> {
         let hosts = self.nacos_info(name, "").hosts.into_iter();

@@ -1,8 +1,8 @@
 //! What must hold in the end.
 
-use super::{NODES, World};
+use super::{NODES, Simulation};
 
-impl World {
+impl Simulation {
     pub(super) fn check_end(&mut self) {
         for ask in self.asks.keys().copied().collect::<Vec<_>>() {
             self.finish_unknown(ask);

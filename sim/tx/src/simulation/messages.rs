@@ -4,11 +4,11 @@ use diwan_saga::engine::Command;
 use diwan_saga::host;
 use diwan_tx::state::{Ended, Kind};
 
-use super::{ACCOUNTS_OF_A_BANK, CALL_US, Event, SECOND_US, Which, World};
+use super::{ACCOUNTS_OF_A_BANK, CALL_US, Event, SECOND_US, Simulation, Which};
 use crate::bank::{Banks, Order, Reply};
 use crate::requests::{Silence, Waiter, branch_status, outcome};
 
-impl World {
+impl Simulation {
     /// Sends an order to its bank.
     pub(crate) fn send(&mut self, order: Order, waiter: Waiter) {
         self.number += 1;

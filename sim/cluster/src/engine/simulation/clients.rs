@@ -1,10 +1,10 @@
 //! Clients that put and get, and remember what they saw.
 
-use super::{Event, NODES, PATIENCE_MICROS, World};
-use crate::client::{Ask, Client, OPERATIONS_PER_KEY};
+use super::{CLIENT_TIMEOUT_MICROS, Event, NODES, Simulation};
+use crate::client::{Client, OPERATIONS_PER_KEY, PendingOperation};
 use crate::machine;
 
-impl World {
+impl Simulation {
     pub(super) fn client(&mut self) {
         let ask = self.next_ask;
         self.next_ask += 1;
@@ -13,7 +13,7 @@ impl World {
         let called = self.now;
         self.asks.insert(
             ask,
-            Ask {
+            PendingOperation {
                 client: Client::Guesser,
                 key,
                 put,
@@ -26,7 +26,7 @@ impl World {
         };
         let delay = self.random.between(100, 2_000);
         self.after(delay, Event::Put { ask, node });
-        self.after(PATIENCE_MICROS, Event::GiveUp { ask });
+        self.after(CLIENT_TIMEOUT_MICROS, Event::GiveUp { ask });
     }
 
     pub(super) fn put(&mut self, ask: u64, node: usize) {
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    fn finish(&mut self, ask: u64) -> Option<Ask> {
+    fn finish(&mut self, ask: u64) -> Option<PendingOperation> {
         let asked = self.asks.remove(&ask)?;
         let think = self.random.between(500, 20_000);
         self.after(think, Event::Client);

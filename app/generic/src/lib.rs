@@ -1,0 +1,8 @@
+//! Generic invocation: calls a SOFARPC method with JSON arguments and without a generated client.
+//! `diwan call` and saga participants use it.
+
+mod method;
+mod types_file;
+
+pub use method::{CallError, MethodCall, SignatureCache};
+pub use types_file::{TypesFileError, read_types};

@@ -1,0 +1,3 @@
+//! The HTTP server that all ports use.
+
+pub mod server;
