@@ -7,12 +7,6 @@ use axum::middleware::Next;
 use axum::response::Response;
 use diwan_auth::{BrowserPolicy, Denied, Principal, Role, json_rejection};
 
-/// The policy of a port that only loopback protects and whose GET requests change nothing.
-pub(crate) const LOCAL_ONLY: BrowserPolicy = BrowserPolicy {
-    serves_pages: true,
-    loopback_only: true,
-};
-
 /// Prefixes of the routes that only an administrator may use.
 const SECRET: [&str; 5] = [
     "/audit",
@@ -46,18 +40,6 @@ const NAMESPACED: [&str; 11] = [
     "/registry/v1/subscribers",
     "/watch",
 ];
-
-/// Rejects requests that a foreign web page makes through a browser.
-pub(crate) async fn reject_foreign_pages(
-    State(policy): State<BrowserPolicy>,
-    request: Request,
-    next: Next,
-) -> Response {
-    match policy.check(&request) {
-        Ok(()) => next.run(request).await,
-        Err(error) => json_rejection(StatusCode::FORBIDDEN, &error.to_string()),
-    }
-}
 
 /// Rejects a request to the admin API that its caller's role does not allow.
 pub(crate) async fn authorize(

@@ -11,7 +11,7 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
-use diwan_auth::{Authenticator, Principal};
+use diwan_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
 use diwan_external::{LogStatus, Logs};
 use diwan_jraft::Message;
 use diwan_log::{ProposalError, ReadError};
@@ -23,24 +23,25 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tower::ServiceExt as _;
 
-use super::access::{LOCAL_ONLY, authorize, reject_foreign_pages};
+use super::access::authorize;
 use super::audit::{Audit, NotDone, audited};
 use super::backup::Backups;
 use super::console::{self, Console, PageCounts};
 use super::limits;
 use super::meta::{self, Registers};
 use super::metrics::{self, role_name};
-use super::read_barrier::{Groups, current};
-use super::role::{self, Running};
 use super::transport::{self, Transport};
 use super::{certificate, clock, cluster, conflict};
 use crate::raft_operation::{MemberResponse, Operation};
 use diwan_http::server::{serve_in, with_body_rules};
+use diwan_role::read_barrier::{Groups, current};
+use diwan_role::{Cluster, RoleDescriptor, Running};
 
 /// What the handlers work with.
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub(crate) node: NodeHandle,
+    pub(crate) cluster: Arc<dyn Cluster>,
     /// The group of the node's own store.
     pub(crate) meta_group: String,
     pub(crate) registers: Registers,
@@ -58,7 +59,7 @@ pub(crate) struct Admin {
 
 /// A role as the administration knows it.
 pub(crate) struct Role {
-    role: &'static role::Role,
+    role: &'static RoleDescriptor,
     /// The groups of which its answers tell; none if it is off.
     reads: Option<Vec<&'static str>>,
     /// Once it has begun.
@@ -66,7 +67,7 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    pub(crate) fn new(role: &'static role::Role, reads: Option<Vec<&'static str>>) -> Self {
+    pub(crate) fn new(role: &'static RoleDescriptor, reads: Option<Vec<&'static str>>) -> Self {
         Self {
             role,
             reads,
@@ -140,7 +141,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/log/{name}/snapshot", post(log_snapshot))
         .route("/meta/{key}", get(read).put(write));
     for (place, role) in admin.roles.iter().enumerate() {
-        let groups = Groups::new(&admin.node, role.reads.as_deref().unwrap_or_default());
+        let groups = Groups::new(&*admin.cluster, role.reads.as_deref().unwrap_or_default());
         let handler = async move |State(admin): State<Admin>, request| {
             ask_role(&admin.roles[place], request).await
         };

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use diwan_runtime::NodeTls;
 
 use super::security::node_tls;
-use super::settings::{ConfigError, Tls};
+use super::settings::Tls;
+use crate::ConfigError;
 
 /// So often files are looked at.
 const PAUSE: Duration = Duration::from_secs(10);

@@ -3,7 +3,8 @@
 
 use toml::{Table, Value};
 
-use super::settings::{ConfigError, full_name, keys, malformed, tables};
+use super::settings::{full_name, keys, malformed, tables};
+use crate::ConfigError;
 
 const PREFIX: &str = "DIWAN__";
 

@@ -6,22 +6,10 @@ use diwan_raft::PeerId;
 use toml::{Table, Value};
 
 use super::settings::tables;
+use super::transport::all_ports;
 
 /// The port of a node that is not told another one.
 pub(crate) const NODE_PORT: u16 = 8701;
-
-/// Ports where whoever reaches them may do too much to be open by default: they leave loopback only if one of these keys is set.
-const GUARDED: [(&str, &str, &[&str]); 9] = [
-    ("saga", "listen", &["login", "users_file"]),
-    ("tx", "http", &["login", "users_file"]),
-    ("config", "nacos", &["login", "open"]),
-    ("config", "apollo", &["login", "open"]),
-    ("job", "listen", &["access_token"]),
-    ("quota", "commands", &["open"]),
-    ("mq", "name_server", &["login", "users_file", "open"]),
-    ("mq", "broker", &["login", "users_file", "open"]),
-    ("mq", "grpc", &["login", "users_file", "open"]),
-];
 
 /// The name of a node at an address.
 pub(crate) fn node(host: IpAddr) -> PeerId {
@@ -60,15 +48,12 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
                 if (table, &*key) == ("", "admin") {
                     continue;
                 }
-                let guards = GUARDED
-                    .iter()
-                    .find(|(its, port, _)| (*its, *port) == (table, &key));
+                let port = all_ports().find(|port| port.key.split_once('.') == Some((table, &key)));
+                let guards = port.map_or(&[][..], |port| port.leaves_loopback_with);
                 let is_set = |guard: &&str| {
                     !matches!(of_table.get(*guard), None | Some(Value::Boolean(false)))
                 };
-                if let Some((_, _, guards)) = guards
-                    && !guards.iter().any(is_set)
-                {
+                if !guards.is_empty() && !guards.iter().any(is_set) {
                     let guards = guards.iter().map(|guard| format!("{table}.{guard}"));
                     let guards: Vec<String> = guards.collect();
                     kept_local.push((format!("{table}.{key}"), guards.join(" or ")));

@@ -1,17 +1,18 @@
 //! The HTTP ports of a node's roles. Roles may have the same one: the beginning of a path says whose a request is, be it a page or a
 //! gRPC service.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, MutexGuard, PoisonError, RwLock};
 
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_net::{Binding, Listener};
+use diwan_net::{Binding, Listener, PortPolicy};
+use diwan_role::{AuditHook, Listeners, RoleError, Task};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
@@ -32,47 +33,40 @@ struct SharedPort {
     bindings: Vec<Binding>,
 }
 
-/// Cheap to clone.
-#[derive(Clone, Default)]
-pub(crate) struct HttpPorts {
+/// The ports of all roles.
+pub(crate) struct RolePorts {
     all: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
     transport: Transport,
-    audit: Option<Audit>,
+    audit: Audit,
+    /// The keys that the settings contain.
+    given: BTreeSet<String>,
+    /// The keys of default ports that another process is using.
+    taken: std::sync::Mutex<BTreeSet<&'static str>>,
     /// Keys whose port is that of all addresses, whether they are served already or not.
     everywhere: Vec<(String, SocketAddr)>,
 }
 
-impl HttpPorts {
+impl RolePorts {
     /// Those of a node. What clients change there is written down.
     pub(crate) fn new(settings: &Settings, audit: Audit) -> Self {
         let all = of_roles(settings).into_iter();
         let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
-            audit: Some(audit),
+            audit,
+            given: settings.given.clone(),
             transport: settings.transport.clone(),
             everywhere: everywhere.map(|(key, addr, _)| (key, addr)).collect(),
-            ..Self::default()
+            all: Arc::default(),
+            taken: Default::default(),
         }
     }
 
-    /// Where it is written down what clients change over other protocols.
-    pub(crate) fn audit(&self) -> Option<&Audit> {
-        self.audit.as_ref()
+    /// Returns the keys of the default ports that were in use.
+    pub(crate) fn taken(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves everything at an address that no other role serves there.
-    pub(crate) async fn serve(
-        &self,
-        key: &str,
-        addr: SocketAddr,
-        router: Router,
-    ) -> io::Result<()> {
-        self.serve_under(key, addr, &["/"], router).await.map(drop)
-    }
-
-    /// Serves the requests whose path starts with one of `paths`, and returns the bound address.
-    /// The longest matching path wins. `key` is the setting that contains `addr`.
-    pub(crate) async fn serve_under(
+    async fn add_routes(
         &self,
         key: &str,
         addr: SocketAddr,
@@ -109,7 +103,7 @@ impl HttpPorts {
             bindings: Vec::new(),
         };
         ports.insert(addr, port);
-        let state = (sites, self.audit.as_ref().map(|audit| audit.at(addr)));
+        let state = (sites, self.audit.at(addr));
         let service = Router::new().fallback(dispatch).with_state(state);
         let service = with_body_rules(service, client_body_rules);
         tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, service));
@@ -117,10 +111,51 @@ impl HttpPorts {
     }
 }
 
-async fn dispatch(
-    State((sites, audit)): State<(Sites, Option<Audit>)>,
-    request: Request,
-) -> Response {
+impl Listeners for RolePorts {
+    fn policy(&self, key: &str) -> PortPolicy {
+        self.transport.policy(key)
+    }
+
+    fn requires_tls(&self, key: &str) -> bool {
+        self.transport.requires_tls(key)
+    }
+
+    fn serve_under<'a>(
+        &'a self,
+        key: &'a str,
+        addr: SocketAddr,
+        paths: &'a [&'static str],
+        router: Router,
+    ) -> Task<'a, io::Result<SocketAddr>> {
+        Box::pin(self.add_routes(key, addr, paths, router))
+    }
+
+    fn served(
+        &self,
+        what: &str,
+        (key, addr): (&'static str, SocketAddr),
+        result: io::Result<()>,
+    ) -> Result<(), RoleError> {
+        match result {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && !self.given.contains(key) => {
+                tracing::warn!(%addr, key, %error, "its clients are not served, for its default port is taken; set another address, or stop who has it");
+                self.taken().insert(key);
+                Ok(())
+            }
+            result => result.map_err(RoleError::io(format!("{what} at {addr} ({key})"))),
+        }
+    }
+
+    fn is_in_use(&self, key: &str) -> bool {
+        self.taken().contains(key)
+    }
+
+    fn audit(&self, addr: SocketAddr, protocol: &'static str) -> AuditHook {
+        Box::new(self.audit.at(addr).changed(protocol))
+    }
+}
+
+async fn dispatch(State((sites, audit)): State<(Sites, Audit)>, request: Request) -> Response {
     let router = {
         let sites = sites.read().unwrap_or_else(PoisonError::into_inner);
         let fitting = sites
@@ -136,10 +171,7 @@ async fn dispatch(
         Ok(response) => response,
         Err(never) => match never {},
     };
-    match audit {
-        Some(audit) => audit.of_client(request, answer).await,
-        None => answer(request).await,
-    }
+    audit.of_client(request, answer).await
 }
 
 #[cfg(test)]
@@ -164,10 +196,14 @@ mod tests {
     async fn roles_share_a_port_by_path() {
         const KEY: &str = "job.listen";
         let says = |word: &'static str| Router::new().fallback(get(async move || word));
-        let ports = HttpPorts {
-            transport: Settings::from(&Default::default(), "").unwrap().transport,
-            ..HttpPorts::default()
-        };
+        let data = tempfile::tempdir().unwrap();
+        let settings = Settings::from(&Default::default(), "").unwrap();
+        let audit = Audit::new(
+            data.path(),
+            settings.admin,
+            crate::clock::new(&settings.clock),
+        );
+        let ports = RolePorts::new(&settings, audit);
         let any = "127.0.0.1:0".parse().unwrap();
         let addr = ports.serve_under(KEY, any, &["/configs/"], says("1")).await;
         let addr = addr.unwrap();
@@ -187,8 +223,16 @@ mod tests {
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
         assert!(ask("/x/").await.is_none());
         // Whoever wants a whole port shares it with nobody who does, too.
-        ports.serve(KEY, addr, says("4")).await.unwrap();
+        ports
+            .serve_under(KEY, addr, &["/"], says("4"))
+            .await
+            .unwrap();
         assert_eq!(ask("/else").await.unwrap(), "4");
-        assert!(ports.serve(KEY, addr, says("5")).await.is_err());
+        assert!(
+            ports
+                .serve_under(KEY, addr, &["/"], says("5"))
+                .await
+                .is_err()
+        );
     }
 }

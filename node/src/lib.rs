@@ -7,41 +7,32 @@ mod backup;
 mod certificate;
 pub mod clock;
 mod cluster;
-mod configuration;
 mod conflict;
 mod console;
 mod console_port;
-mod db;
 mod engine;
 mod environment;
-mod group;
 mod host;
 mod http;
-mod job;
 mod limits;
 mod local_user;
 pub mod logging;
 mod login;
 mod meta;
 mod metrics;
-mod mq;
-mod observe;
 mod oidc;
+mod own_traces;
 pub mod ports;
 mod probe;
-mod quota;
 pub mod raft_operation;
-pub mod read_barrier;
-mod registry;
-mod role;
-mod saga;
+mod role_cluster;
+mod roles;
 mod security;
 mod service_manager;
 mod settings;
 pub mod settings_help;
 mod summary;
 pub mod transport;
-mod tx;
 
 use std::io::{IsTerminal as _, Read as _};
 use std::net::SocketAddr;
@@ -49,75 +40,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
 use diwan_archive::Retention;
 use diwan_raft::PeerId;
+use diwan_role::{LogSpec, RoleError, Storage};
 use diwan_runtime::{DirectoryError, GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError};
-use diwan_service_host::Service as _;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+pub use diwan_role::settings::ConfigError;
 use meta::{Meta, Registers};
-use role::Role;
-pub use settings::ConfigError;
+pub use roles::{ROLES, after_restore, all_logs, external_logs, roles_without};
 use settings::Settings;
 pub use settings::{Overrides, security};
-
-/// The roles that a node can have.
-static ROLES: [Role; 9] = [
-    registry::ROLE,
-    tx::ROLE,
-    saga::ROLE,
-    configuration::ROLE,
-    job::ROLE,
-    quota::ROLE,
-    observe::ROLE,
-    mq::ROLE,
-    db::ROLE,
-];
-
-/// Returns each role's name, the command-line option that turns it off, and the option's help.
-pub fn role_options() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
-    ROLES.iter().map(|role| (role.name, role.off.0, role.off.1))
-}
-
-/// The logs that the roles of a node may have, but for those that keep their entries and stand nowhere else.
-pub fn logs() -> impl Iterator<Item = &'static str> {
-    let logs = ROLES.iter().flat_map(|role| role.logs).copied();
-    logs.filter(|log| !mq::GROUPS.contains(log))
-}
-
-/// The same with those, for who looks after a node's own disk.
-pub fn all_logs() -> impl Iterator<Item = &'static str> {
-    logs().chain(mq::GROUPS)
-}
-
-/// The roles that keep a log, and none of whose logs is among these.
-pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
-    let lacks = |role: &&Role| role.logs.first().is_some_and(|log| !logs.contains(log));
-    ROLES.iter().filter(lacks).map(|role| role.name).collect()
-}
-
-/// Returns the command that marks a log as possibly incomplete, after a restore or `reset-peers`. Only services
-/// that must not repeat or contradict what they did in the lost entries have one.
-pub fn after_restore(log: &str) -> Option<Bytes> {
-    use diwan_config::state::{self, Configs};
-    use diwan_scheduler::state::{Command, Scheduler};
-    use diwan_tx::state::{Coordinator, Kind};
-    let wall_ms = diwan_call::now_ns() / 1_000_000;
-    Some(match log {
-        tx::GROUP => Coordinator::encode(&[Kind::Restored(wall_ms).into()]),
-        job::GROUP => Scheduler::encode(&[Command::Restored { wall_ms }]),
-        configuration::GROUP => Configs::encode(&[state::Command::Restored { wall_ms }]),
-        db::GROUP => Bytes::from_static(diwan_db::NodeLogs::RESTORED),
-        log if mq::GROUPS.contains(&log) => {
-            diwan_mq::state::Broker::encode(&[diwan_mq::state::Command::Restored])
-        }
-        _ => return None,
-    })
-}
 
 /// A node whose roles wait for longer is said to run, and to wait.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -138,6 +74,15 @@ pub enum ServeError {
     Failed(String),
     #[error("{0}: {1}")]
     Engine(String, diwan_external::Failure),
+}
+
+impl From<RoleError> for ServeError {
+    fn from(error: RoleError) -> Self {
+        match error {
+            RoleError::Config(error) => Self::Config(error),
+            RoleError::Io(what, error) => Self::Io(what, error),
+        }
+    }
 }
 
 impl ServeError {
@@ -257,31 +202,30 @@ async fn serve(
     let node_name = settings.node.clone();
     let clock = clock::new(&settings.clock);
     let audit = audit::Audit::new(&settings.data, admin_at, clock.clone());
-    let own = role::Node {
-        name: settings.node.clone(),
+    let storage = Storage {
         data: settings.data.clone(),
-        segment_bytes: settings.wal.segment_bytes,
-        members: settings.initial.clone(),
         retention: Retention {
             keep_ms: settings.archive.keep_hours * 3_600_000,
             entries_max: settings.archive.entries_max,
         },
-        http: http::HttpPorts::new(&settings, audit.clone()),
-        registry: Default::default(),
-        ports: Arc::new(ports::Ports::new(settings.given.clone())),
-        transport: transport.clone(),
-        archives: Default::default(),
-        users: Default::default(),
-        has_login: login::is_configured(&settings),
+        archives: Arc::default(),
+        registry: Arc::default(),
     };
+    let ports = Arc::new(http::RolePorts::new(&settings, audit.clone()));
+    let (segment_bytes, has_login) = (settings.wal.segment_bytes, login::is_configured(&settings));
     let needs_users = login::needs_users(&settings);
     let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());
     for (place, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
         let mut reads = None;
-        let users_only = needs_users && role.name == configuration::ROLE.name;
-        if let Some(config) = config.or_else(|| users_only.then(configuration::users_only)) {
-            let prepared = config.prepare(&own)?;
-            role_groups.extend(prepared.groups);
+        let users_only = needs_users && role.name == diwan_config::role::ROLE.name;
+        if let Some(config) = config.or_else(|| users_only.then(diwan_config::role::users_only)) {
+            let prepared = config.prepare(&storage)?;
+            role_groups.extend(
+                prepared
+                    .logs
+                    .into_iter()
+                    .map(|log| (log, role.keeps_entries)),
+            );
             reads = Some(prepared.reads);
             starts.push((place, prepared.start));
         }
@@ -310,6 +254,18 @@ async fn serve(
             (node, Some(logs))
         }
     };
+    let own = diwan_role::Node {
+        name: node_name.to_string(),
+        host: node_name.host().to_owned(),
+        data: storage.data.clone(),
+        segment_bytes,
+        cluster: Arc::new(role_cluster::NodeCluster(node.clone())),
+        ports: ports.clone(),
+        registry: storage.registry.clone(),
+        traces: Arc::new(own_traces::GlobalTracer),
+        users: diwan_auth::Authenticator::default(),
+        has_login,
+    };
     cluster::serve(&node);
     clock::serve(&node);
     node.on_change(move |from, what, is_done| changed(from, None, what, is_done));
@@ -321,6 +277,7 @@ async fn serve(
     let stopping = Arc::new(AtomicBool::new(false));
     let administration = admin::Admin {
         node: node.clone(),
+        cluster: own.cluster.clone(),
         meta_group: group,
         registers,
         logs: logs.clone(),
@@ -335,7 +292,7 @@ async fn serve(
             node: node.clone(),
             name: node_name.to_string(),
             data: own.data.clone(),
-            archives: own.archives.clone(),
+            archives: storage.archives.clone(),
             engine: engine_name,
             version,
             is_running: Default::default(),
@@ -355,7 +312,7 @@ async fn serve(
         // One that waits for its log holds up no other.
         let mut starting: JoinSet<Result<(), ServeError>> = JoinSet::new();
         for (place, start) in starts {
-            let (roles, node) = (roles.clone(), node.clone());
+            let (roles, node) = (roles.clone(), own.clone());
             starting.spawn(async move {
                 let _ = roles[place].running.set(start(node).await?);
                 Ok(())
@@ -372,11 +329,11 @@ async fn serve(
         match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
             Ok(started) => {
                 started?;
-                summary.print(&own.ports.taken(), true);
+                summary.print(&ports.taken(), true);
                 service_manager::tell("READY=1\nSTATUS=ready");
             }
             Err(_) => {
-                summary.print(&own.ports.taken(), false);
+                summary.print(&ports.taken(), false);
                 service_manager::tell("READY=1\nSTATUS=waiting for the other members");
                 all_started.await?;
                 service_manager::tell("STATUS=ready");
@@ -394,7 +351,7 @@ async fn serve(
     service_manager::tell("STOPPING=1");
     tracing::info!(node = %node_name, "stopping: leadership is handed on");
     // While its own port still takes them.
-    let flush = || diwan::trace::Tracer::global().close(TRACES_WITHIN);
+    let flush = || diwan_trace::Tracer::global().close(TRACES_WITHIN);
     let _ = tokio::task::spawn_blocking(flush).await;
     for running in roles.iter().filter_map(|role| role.running.get()) {
         running.stop().await;
@@ -416,14 +373,16 @@ async fn serve(
 fn groups(
     settings: &Settings,
     registers: Registers,
-    roles: Vec<GroupOptions>,
+    roles: Vec<(LogSpec, bool)>,
 ) -> Vec<GroupOptions> {
     let raft = &settings.raft;
     let members = settings.initial.clone();
     let mut groups = vec![GroupOptions::new(&raft.group, members, move || {
         Box::new(Meta(registers))
     })];
-    groups.extend(roles.into_iter().map(|mut group| {
+    groups.extend(roles.into_iter().map(|(log, keeps_entries)| {
+        let mut group = GroupOptions::new(log.name, settings.initial.clone(), log.machine);
+        group.keeps_entries = keeps_entries;
         group.begins_as = Some(raft.group.clone());
         group
     }));

@@ -2,15 +2,14 @@
 
 use axum::http::request::Parts;
 use diwan_metrics::Readings;
-use diwan_nacos::Parameters;
 use diwan_net::admission::{
     CLIENT_CONNECTIONS, CLIENT_MEMORY, ConnectionPool, PEER_CONNECTIONS, PEER_MEMORY,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::settings::Limits;
-use super::{configuration, meta};
-use diwan_http::server::{DEFAULT_BYTES_MAX, Syntax};
+use super::{ROLES, meta};
+use diwan_http::server::{Syntax, default_rules};
 
 /// Connections to the admin API.
 pub(crate) static ADMIN_CONNECTIONS: ConnectionPool = ConnectionPool::new("admin");
@@ -28,9 +27,6 @@ static POOLS: [(&ConnectionPool, usize); 5] = [
     (&PROBE_CONNECTIONS, 1),
     (&CONSOLE_CONNECTIONS, 1),
 ];
-
-/// A long poll keeps its memory for up to a minute. This fits the 10,000 keys that it may have.
-const NACOS_LISTENER_BYTES_MAX: usize = 4 << 20;
 
 /// Raises the open file limit as far as permitted, divides it among the pools, and sets the
 /// memory budgets.
@@ -70,30 +66,10 @@ pub(crate) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
 
 /// Returns the body limit of a request to a role's port. Roles can share a port, so the path decides.
 pub(crate) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
-    let path = head.uri.path();
-    let is_import = || Parameters::new(head.uri.query(), &[]).get("import") == "true";
-    let is_sentinel_command = path.starts_with("/cluster/server/modify")
-        || matches!(path, "/setRules" | "/setParamFlowRules");
-    match path {
-        "/v1/traces" | "/api/v2/spans" | "/datas" => (
-            diwan_observe::api::REQUEST_BYTES_MAX,
-            Syntax::CheckedByRoute,
-        ),
-        "/diwan/v1/kept" => (diwan_observe::api::REQUEST_BYTES_MAX, Syntax::Json),
-        "/xxl-job-admin/api/callback" => (
-            diwan_scheduler::api::CALLBACK_BYTES_MAX,
-            Syntax::CheckedByRoute,
-        ),
-        "/guard/report" => (diwan_quota::api::COMMAND_BYTES_MAX, Syntax::Json),
-        _ if is_sentinel_command => (diwan_quota::api::COMMAND_BYTES_MAX, Syntax::Form),
-        "/nacos/v1/cs/configs" if is_import() => (configuration::IMPORT_BYTES_MAX, Syntax::Form),
-        "/nacos/v1/cs/configs" | "/nacos/v2/cs/config" | "/nacos/v3/admin/cs/config" => {
-            (diwan_config::api::NACOS_BODY_BYTES_MAX, Syntax::Form)
-        }
-        "/nacos/v1/cs/configs/listener" => (NACOS_LISTENER_BYTES_MAX, Syntax::Form),
-        _ if path.starts_with("/nacos/") => (DEFAULT_BYTES_MAX, Syntax::Form),
-        _ => (DEFAULT_BYTES_MAX, Syntax::Detect),
-    }
+    ROLES
+        .iter()
+        .find_map(|role| (role.body_rules)(head))
+        .unwrap_or_else(|| default_rules(head))
 }
 
 /// Adds the metrics of the pools and budgets.

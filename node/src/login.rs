@@ -1,45 +1,34 @@
 //! Decides from the settings whether a node has logins, and reports their metrics.
 
 use diwan_metrics::Readings;
-use toml::Value;
+use diwan_role::RoleDescriptor;
 
 use super::settings::Settings;
+use super::transport::is_set;
 
-/// Settings with which a port accepts the users of the `config` log.
-const SHARED_USERS: [(&str, &str); 8] = [
-    ("config", "login"),
-    ("console", "listen"),
-    ("job", "login"),
-    ("mq", "login"),
-    ("observe", "login"),
-    ("registry", "access_keys_file"),
-    ("saga", "login"),
-    ("tx", "login"),
-];
-
-/// Settings with which a port has credentials of its own.
-const OWN_CREDENTIALS: [(&str, &str); 3] = [
-    ("mq", "users_file"),
-    ("saga", "users_file"),
-    ("tx", "users_file"),
-];
-
-fn is_set(settings: &Settings, (table, key): (&str, &str)) -> bool {
-    let mut roles = settings.roles.iter();
-    let is_off = roles.any(|(role, config)| role.name == table && config.is_none());
-    let value = settings.table.get(table).and_then(|table| table.get(key));
-    !is_off && !matches!(value, None | Some(Value::Boolean(false)))
+/// Returns true if an enabled role has one of its `keys` set.
+fn any_set(settings: &Settings, keys: fn(&RoleDescriptor) -> &[&str]) -> bool {
+    let mut enabled = settings.roles.iter().filter(|(_, config)| config.is_some());
+    enabled.any(|(role, _)| {
+        keys(role)
+            .iter()
+            .any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
+    })
 }
 
 /// Returns true if any port of the node requires a user or an access key.
 pub(crate) fn is_configured(settings: &Settings) -> bool {
-    let mut keys = SHARED_USERS.into_iter().chain(OWN_CREDENTIALS);
-    keys.any(|key| is_set(settings, key))
+    needs_users(settings) || any_set(settings, |role| role.own_logins)
+}
+
+/// Returns true if any port of the node requires a user, an access key or a shared secret.
+pub(crate) fn has_credentials(settings: &Settings) -> bool {
+    is_configured(settings) || any_set(settings, |role| role.secrets)
 }
 
 /// Returns true if the node needs the `config` log for its users, even with `--no-config`.
 pub(crate) fn needs_users(settings: &Settings) -> bool {
-    SHARED_USERS.into_iter().any(|key| is_set(settings, key))
+    is_set(&settings.table, "console.listen") || any_set(settings, |role| role.shared_logins)
 }
 
 pub(crate) fn read_metrics(readings: &Readings) {

@@ -1,9 +1,7 @@
 //! Default ports that another program has, most often the original that a role stands in for.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use toml::Value;
 
@@ -91,7 +89,7 @@ pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
 pub(crate) fn yield_taken(settings: &mut Settings) {
     let Settings { given, roles, .. } = settings;
     for (role, config) in roles {
-        let ports = config.iter().flat_map(|config| config.ports());
+        let ports = config.iter().flat_map(|config| config.required_ports());
         let mut defaults = ports.filter(|(key, _)| !given.contains(*key));
         let taken = defaults.find(|(_, addr)| {
             TcpListener::bind(addr).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
@@ -100,45 +98,5 @@ pub(crate) fn yield_taken(settings: &mut Settings) {
             tracing::warn!(%addr, key, "this node is not {}, for its default port is taken; set another address, or stop who has it", role.title);
             *config = None;
         }
-    }
-}
-
-/// Which ports of a node were set, and which default ones turned out to be taken.
-#[derive(Debug, Default)]
-pub(crate) struct Ports {
-    given: BTreeSet<String>,
-    taken: Mutex<BTreeSet<&'static str>>,
-}
-
-impl Ports {
-    /// With the keys that were set.
-    pub(crate) fn new(given: BTreeSet<String>) -> Self {
-        Self {
-            given,
-            taken: Mutex::default(),
-        }
-    }
-
-    /// What came of listening at one of several ports of a role. A default one that is taken turns off its own clients only.
-    pub(crate) fn served(
-        &self,
-        what: &str,
-        (key, addr): (&'static str, SocketAddr),
-        result: io::Result<()>,
-    ) -> Result<(), ServeError> {
-        match result {
-            // Many programs have these ports; one may have come since the start.
-            Err(error) if error.kind() == ErrorKind::AddrInUse && !self.given.contains(key) => {
-                tracing::warn!(%addr, key, %error, "its clients are not served, for its default port is taken; set another address, or stop who has it");
-                self.taken().insert(key);
-                Ok(())
-            }
-            result => result.map_err(super::io(format!("{what} at {addr} ({key})"))),
-        }
-    }
-
-    /// The keys of default ports that were taken.
-    pub(crate) fn taken(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

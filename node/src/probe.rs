@@ -14,8 +14,9 @@ use diwan_auth::{AllowList, constant_time_eq};
 use diwan_net::Listener;
 
 use super::admin::{self, Admin};
-use super::security::secret;
-use super::settings::{ConfigError, Probe};
+use super::settings::Probe;
+use crate::ConfigError;
+use diwan_role::secrets::secret;
 
 /// No token is longer.
 const TOKEN_BYTES_MAX: u64 = 4096;

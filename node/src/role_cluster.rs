@@ -1,90 +1,138 @@
-//! What roles need to know of their groups, and how their nodes speak.
+//! Implements the roles' view of logs and peers on the replication runtime.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_archive::Archive;
+use diwan_log::{LogTime, ProposalError};
 use diwan_raft::PeerId;
-use diwan_runtime::{NodeHandle, ProposeError};
+use diwan_role::{Cluster, Handler, RetainedEntries, Task};
+use diwan_runtime::{Entries, NodeHandle, ProposeError};
 use diwan_service_host::{Barrier, Proposer, SubmitError};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
-use super::{ServeError, io};
+use crate::roles::all_logs;
 
-/// Where clients are sent to: what the configuration says, or where the port listens; for one that listens on all addresses, as in every
-/// container, the node's own host, by which the other nodes find it.
-pub(crate) fn advertised(
-    role: &str,
-    listen: SocketAddr,
-    advertise: Option<&str>,
-    node: &PeerId,
-) -> String {
-    match advertise {
-        Some(advertise) => advertise.to_owned(),
-        None if listen.ip().is_unspecified() => {
-            let host = node.host();
-            let ip: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
-            if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
-                tracing::warn!(
-                    "{role}.listen is {listen}, but its clients are sent to {host}, where only this machine finds it: set {role}.advertise"
-                );
-            }
-            match ip {
-                Some(IpAddr::V6(ip)) => format!("[{ip}]:{}", listen.port()),
-                _ => format!("{host}:{}", listen.port()),
-            }
-        }
-        None => listen.to_string(),
+pub(crate) struct NodeCluster(pub(crate) NodeHandle);
+
+impl Cluster for NodeCluster {
+    fn members(&self, log: &'static str) -> Task<'_, Vec<String>> {
+        Box::pin(async move {
+            self.0
+                .ask(move |node| node.members(log))
+                .await
+                .unwrap_or_default()
+        })
     }
-}
 
-/// An archive is opened once the node has its directory.
-pub(crate) fn opened(archive: Option<&Archive>) -> Result<(), ServeError> {
-    let opened = archive.map_or(Ok(()), Archive::open);
-    opened.map_err(|error| io("an archive")(std::io::Error::other(error)))
-}
+    fn all_members(&self) -> Task<'_, Vec<String>> {
+        Box::pin(async {
+            let members = self.0.ask(|node| {
+                let groups = node.metrics().groups.into_iter().map(|group| group.name);
+                let logs = all_logs().map(str::to_owned).chain(groups);
+                logs.flat_map(|log| node.members(&log))
+                    .collect::<BTreeSet<String>>()
+            });
+            Vec::from_iter(members.await.unwrap_or_default())
+        })
+    }
 
-/// The members of a group; nobody while this node is none of them.
-pub(crate) async fn members(node: &NodeHandle, group: &'static str) -> Vec<String> {
-    let members = node.ask(move |node| node.members(group)).await;
-    members.unwrap_or_default()
-}
+    fn proposer(&self, log: &'static str) -> Proposer {
+        proposer(self.0.clone(), log)
+    }
 
-/// Waits until this node is a member of a group.
-pub(crate) async fn until_member(node: &NodeHandle, group: &'static str) {
-    if members(node, group).await.is_empty() {
-        tracing::info!(
-            "waiting until this node is a member of the group `{group}`: `diwan raft add-peer --group {group}`"
+    fn barrier(&self, log: &'static str) -> Barrier {
+        barrier(self.0.clone(), log)
+    }
+
+    fn propose_here(
+        &self,
+        log: &'static str,
+        entry: Bytes,
+        done: Box<dyn FnOnce(Result<Bytes, SubmitError>) + Send>,
+    ) {
+        self.0.run(move |node| {
+            node.propose(log, entry, move |result| {
+                done(match result {
+                    Ok(committed) => Ok(committed.answer),
+                    Err(error @ ProposalError::Unknown) => {
+                        Err(SubmitError::Unknown(error.to_string()))
+                    }
+                    Err(error) => Err(SubmitError::NotDone(error.to_string())),
+                });
+            });
+        });
+    }
+
+    fn read_here(&self, log: &'static str, done: Box<dyn FnOnce(bool) + Send>) {
+        self.0
+            .run(move |node| node.read(log, move |result| done(result.is_ok())));
+    }
+
+    fn caller(&self, class: &'static str, timeout: Duration) -> diwan_registry::api::Caller {
+        caller(self.0.clone(), class, timeout)
+    }
+
+    fn serve(&self, class: &'static str, handler: Handler) {
+        self.0.serve(
+            class,
+            Arc::new(move |content, reply| {
+                handler(content, Box::new(|response| reply.send(response)))
+            }),
         );
     }
-    while members(node, group).await.is_empty() {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+
+    fn has_stored(&self, log: &str) -> bool {
+        self.0.has_stored(log)
+    }
+
+    fn entries(&self, log: &'static str) -> Task<'_, Option<Arc<dyn RetainedEntries>>> {
+        Box::pin(async move {
+            let (node, entries) = (self.0.clone(), self.0.entries(log).await?);
+            Some(Arc::new(LogEntries { node, log, entries }) as _)
+        })
+    }
+
+    fn fail(&self, reason: String) {
+        self.0.run(move |node| node.fail(reason));
     }
 }
 
-/// Tells the members of a group when they change, for as long as somebody listens.
-pub(crate) async fn watch_members(
+struct LogEntries {
     node: NodeHandle,
-    group: &'static str,
-    tell: watch::Sender<Vec<String>>,
-) {
-    while !tell.is_closed() {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let now = members(&node, group).await;
-        tell.send_if_modified(|known| {
-            !now.is_empty() && std::mem::replace(known, now.clone()) != now
-        });
+    log: &'static str,
+    entries: Entries,
+}
+
+impl RetainedEntries for LogEntries {
+    fn read(&self, index: u64) -> io::Result<Option<(LogTime, Bytes)>> {
+        self.entries.read(index)
+    }
+
+    fn shorten(&self) {
+        let log = self.log;
+        self.node.run(move |node| node.snapshot(log));
+    }
+
+    fn truncation_points(&self) -> Task<'static, Vec<u64>> {
+        let (node, log) = (self.node.clone(), self.log);
+        Box::pin(async move {
+            node.ask(move |node| node.truncation_points(log))
+                .await
+                .unwrap_or_default()
+        })
+    }
+
+    fn disk_bytes(&self, range: Range<u64>) -> u64 {
+        self.entries.disk_bytes(range)
     }
 }
 
 /// The way to the other nodes for what is said under a class.
-pub(crate) fn caller(
-    node: NodeHandle,
-    class: &'static str,
-    timeout: Duration,
-) -> diwan_registry::api::Caller {
+fn caller(node: NodeHandle, class: &'static str, timeout: Duration) -> diwan_registry::api::Caller {
     Arc::new(move |to: &str, content: Bytes| {
         let (node, to) = (node.clone(), to.parse::<PeerId>());
         Box::pin(async move {
@@ -96,7 +144,7 @@ pub(crate) fn caller(
 }
 
 /// The way into a group's log.
-pub(crate) fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
+fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
     Arc::new(move |entry, taken| {
         let node = node.clone();
         Box::pin(async move {
@@ -111,7 +159,7 @@ pub(crate) fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
 }
 
 /// What is waited for before a group's state is read.
-pub(crate) fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
+fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
     Arc::new(move || {
         let (tell, told) = oneshot::channel();
         node.run(move |node| {
@@ -121,23 +169,4 @@ pub(crate) fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
         });
         Box::pin(async { told.await.unwrap_or(false) })
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_are_never_sent_to_all_addresses() {
-        let at = |listen: &str, advertise: Option<&str>, node: &str| {
-            let (listen, node) = (listen.parse().unwrap(), node.parse().unwrap());
-            advertised("tx", listen, advertise, &node)
-        };
-        assert_eq!(at("0.0.0.0:8091", None, "10.0.0.1:8701"), "10.0.0.1:8091");
-        assert_eq!(at("[::]:8091", None, "10.0.0.1:8701"), "10.0.0.1:8091");
-        assert_eq!(at("0.0.0.0:8091", None, "diwan-0:8701"), "diwan-0:8091");
-        assert_eq!(at("0.0.0.0:8091", None, "127.0.0.1:8701"), "127.0.0.1:8091");
-        assert_eq!(at("10.0.0.2:8091", None, "10.0.0.1:8701"), "10.0.0.2:8091");
-        assert_eq!(at("0.0.0.0:8091", Some("a:1"), "10.0.0.1:8701"), "a:1");
-    }
 }

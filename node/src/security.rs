@@ -9,7 +9,9 @@ use diwan_auth::{PasswordFile, RegistryKeys};
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
 
 use super::login;
-use super::settings::{Cluster, ConfigError, Settings, Tls};
+use super::settings::{Cluster, Settings, Tls};
+use crate::ConfigError;
+use diwan_role::secrets::secret;
 
 /// What proves that a node belongs to its cluster.
 #[derive(Debug, Default)]
@@ -35,77 +37,13 @@ impl Security {
 /// its peers neither by a token nor by their certificates.
 pub(crate) fn bypasses_login(settings: &Settings) -> bool {
     let has_mutual_tls = settings.security.tls.is_some() && settings.tls.require_client_certificate;
-    let job_token = settings
-        .table
-        .get("job")
-        .and_then(|job| job.get("access_token"));
-    let has_job_token = job_token.is_some_and(|token| token.as_str() != Some(""));
-    let has_login = login::is_configured(settings) || has_job_token;
-    has_login && settings.security.token.is_none() && !has_mutual_tls
+    login::has_credentials(settings) && settings.security.token.is_none() && !has_mutual_tls
 }
 
 fn token(path: &Path) -> Result<ClusterToken, ConfigError> {
     let secret = secret("cluster.token_file", path, TOKEN_FILE_BYTES_MAX)?;
     ClusterToken::new(secret.trim_ascii())
         .map_err(|error| ConfigError(format!("cluster.token_file = {path:?}: {error}")))
-}
-
-/// No list of keys is longer.
-const KEYS_FILE_BYTES_MAX: u64 = 1 << 20;
-
-/// The keys with which clients of the registry sign.
-pub(crate) fn access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
-    let name = "registry.access_keys_file";
-    let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
-    let text = String::from_utf8(secret(name, path, KEYS_FILE_BYTES_MAX)?);
-    let text = text.map_err(|_| wrong("it is no text".to_owned()))?;
-    RegistryKeys::parse(&text).map_err(|error| wrong(error.to_string()))
-}
-
-/// Who may ask a port, as the file of a key of the configuration says: lines of a name and a password. Nobody if there is none.
-pub(crate) fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigError> {
-    let Some(path) = path else {
-        return Ok(PasswordFile::default());
-    };
-    let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
-    let text = String::from_utf8(secret(name, path, KEYS_FILE_BYTES_MAX)?);
-    let text = text.map_err(|_| wrong("it is no text".to_owned()))?;
-    let lines = text
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty());
-    let users = lines.map(|line| {
-        let parts = line.split_once(char::is_whitespace);
-        let (user, password) =
-            parts.ok_or_else(|| wrong("a line without a password".to_owned()))?;
-        Ok((user.to_owned(), password.trim().to_owned()))
-    });
-    let users = PasswordFile(users.collect::<Result<_, _>>()?);
-    match users.0.is_empty() {
-        true => Err(wrong("there is nobody in it".to_owned())),
-        false => Ok(users),
-    }
-}
-
-/// The content of a file that is not everybody's.
-pub(crate) fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, ConfigError> {
-    let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
-    let io = |error: std::io::Error| wrong(error.to_string());
-    let file = File::open(path).map_err(io)?;
-    let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
-    if mode & 0o007 != 0 {
-        return Err(wrong(format!(
-            "everybody on this machine may use it (mode {mode:03o}); take that away with `chmod o-rwx`"
-        )));
-    }
-    let mut secret = Vec::new();
-    let mut file = file.take(bytes_max + 1);
-    file.read_to_end(&mut secret).map_err(io)?;
-    if secret.len() as u64 > bytes_max {
-        return Err(wrong(format!("more than {bytes_max} bytes")));
-    }
-    Ok(secret)
 }
 
 pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {

@@ -9,16 +9,16 @@ use std::time::Duration;
 use diwan_external::{Address, AddressError};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::JraftAddress;
-use serde::Deserialize;
 use toml::Table;
 
 use super::host;
 use super::probe::Access;
-use super::role::{Role, RoleConfig};
 use super::security::Security;
 use super::transport::{self, NodePorts, Transport};
 use super::{ROLES, console_port, environment};
 use crate::logging::Format;
+use diwan_role::settings::{ConfigError, Keys, malformed, within};
+use diwan_role::{Role, RoleDescriptor, section};
 
 /// Settings from the command line. They take precedence over the file and the environment.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ pub(crate) struct Settings {
     pub(crate) wal: Wal,
     pub(crate) limits: Limits,
     /// All there are, with the tables of those that it is to have.
-    pub(crate) roles: Vec<(&'static Role, Option<Box<dyn RoleConfig>>)>,
+    pub(crate) roles: Vec<(&'static RoleDescriptor, Option<Box<dyn Role>>)>,
     pub(crate) archive: Archive,
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
@@ -82,77 +82,21 @@ pub(crate) struct Settings {
     pub(crate) engine_at: Option<Address>,
 }
 
-/// Why a node's configuration is refused.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ConfigError(pub(crate) String);
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-/// The keys of a table.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Keys {
-    pub(crate) names: &'static [&'static str],
-    /// Those that have defaults, with them.
-    pub(crate) defaults: fn() -> Table,
-}
-
-/// A table of the file: its keys with their defaults.
-macro_rules! section {
-    ($name:ident { $($key:ident: $type:ty = $default:expr,)* }) => {
-        #[derive(Clone, Debug, Deserialize, serde::Serialize)]
-        #[serde(default)]
-        pub(crate) struct $name {
-            $(pub(crate) $key: $type,)*
-        }
-
-        impl Default for $name {
-            fn default() -> Self {
-                Self { $($key: $default,)* }
-            }
-        }
-
-        impl $name {
-            pub(crate) const KEYS: $crate::settings::Keys = $crate::settings::Keys {
-                names: &[$(stringify!($key)),*],
-                defaults: || toml::Table::try_from(Self::default()).unwrap_or_default(),
-            };
-        }
-    };
-}
-
-/// The table of a role, which has the role's name.
-macro_rules! role_section {
-    ($role:ident: $name:ident { $($keys:tt)* }) => {
-        $crate::settings::section! { $name { $($keys)* } }
-
-        impl $name {
-            /// Reads it out of the whole file.
-            fn read(text: &str) -> Result<Self, ConfigError> {
-                #[derive(Default, Deserialize)]
-                #[serde(default)]
-                struct File {
-                    $role: $name,
-                }
-                let file = toml::from_str(text).map_err($crate::settings::malformed);
-                file.map(|File { $role }| $role)
-            }
-        }
-    };
-}
-
-pub(crate) use {role_section, section};
-
 section! { File {
+    /// directory of log and snapshots; $STATE_DIRECTORY, or diwan-data, if left out
     data: Option<PathBuf> = None,
+    /// name and address for the other nodes, ip:port; that of the directory if left out
     node: Option<String> = None,
+    /// this machine's address for other nodes and clients: the node's name and the clients' ports
+    /// follow from it
     host: Option<IpAddr> = None,
+    /// all members of a cluster that begins, this node among them; this node alone if left out
     peers: Vec<String> = Vec::new(),
+    /// begin without members and wait to be added
     join: bool = false,
+    /// address for other nodes, if it is not that of `node`
     listen: Option<SocketAddr> = None,
+    /// admin API, health and metrics over HTTP, on loopback only
     admin: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8790)),
     log: Log = Log::default(),
     raft: Raft = Raft::default(),
@@ -169,101 +113,166 @@ section! { File {
 } }
 
 section! { ClientSecurity {
+    /// turn the logins on, and refuse to start if a port outside loopback has neither
+    /// authentication nor an allow list
     strict: bool = false,
+    /// networks that may connect to the client ports, such as 10.0.0.0/8; all if left out
     allow: Vec<String> = Vec::new(),
+    /// certificate chain of the client ports, PEM; they accept TLS if it is set
     certificate: Option<PathBuf> = None,
+    /// private key of the certificate, PEM
     key: Option<PathBuf> = None,
+    /// reject plaintext clients; true by default in strict mode and with required client
+    /// certificates
     tls_only: bool = false,
+    /// ports that accept plaintext even with tls_only, such as probe.listen
     tls_only_except: Vec<String> = Vec::new(),
+    /// authorities that issue the clients' certificates, PEM
     client_ca: Option<PathBuf> = None,
+    /// with client_ca, reject TLS clients that present no certificate
     require_client_certificate: bool = true,
+    /// ports that do not request a client certificate, such as mq.grpc
     client_certificate_except: Vec<String> = Vec::new(),
 } }
 
 section! { Console {
+    /// console and admin API for remote users, who log in (`diwan user add`), such as 0.0.0.0:8790;
+    /// off if left out
     listen: Option<SocketAddr> = None,
+    /// its certificate chain, PEM; that of the table `security` or `tls` if left out
     certificate: Option<PathBuf> = None,
+    /// its key
     key: Option<PathBuf> = None,
     oidc: ConsoleOidc = ConsoleOidc::default(),
 } }
 
 section! { ConsoleOidc {
+    /// URL of the OpenID Connect provider; single sign-on is off if left out
     issuer: Option<String> = None,
+    /// the console's client ID at the provider
     client_id: Option<String> = None,
+    /// file with the client secret; a public client has none
     client_secret_file: Option<PathBuf> = None,
+    /// the console's address in users' browsers, such as https://diwan.example.com
     public_url: Option<String> = None,
+    /// authorities of the provider's certificate, PEM; the system's if left out
     ca_file: Option<PathBuf> = None,
+    /// scopes to request in addition to openid
     scopes: Vec<String> = vec!["profile".to_owned()],
+    /// claim with the user's name; sub is used if it is missing
     name_claim: String = "preferred_username".to_owned(),
+    /// claim with the user's groups; dots select a nested claim
     groups_claim: String = "groups".to_owned(),
+    /// groups whose members get the role admin
     admin_groups: Vec<String> = Vec::new(),
+    /// groups whose members get the role operator
     operator_groups: Vec<String> = Vec::new(),
+    /// groups whose members get the role viewer
     viewer_groups: Vec<String> = Vec::new(),
 } }
 
 section! { Probe {
+    /// health and metrics for other machines, such as 0.0.0.0:8791; off if left out
     listen: Option<SocketAddr> = None,
+    /// networks that may ask, such as 10.0.0.0/8; all if left out
     allow: Vec<String> = Vec::new(),
+    /// file with the bearer token that is required to read metrics
     metrics_token_file: Option<PathBuf> = None,
 } }
 
 section! { Engine {
+    /// keeps the logs: etcd://HOST:PORT/PREFIX or postgres://USER@HOST/DATABASE
     url: Option<String> = None,
+    /// an unresponsive owner of a log is replaced after this time
     lease_ms: u64 = 3000,
+    /// timeout of each request to etcd or PostgreSQL
     timeout_ms: u64 = 2000,
+    /// reads trust the owner's lease
     lease_reads: bool = false,
+    /// a snapshot is taken after this many bytes of blocks
     snapshot_log_bytes: u64 = 64 << 20,
+    /// no snapshot is larger
     snapshot_bytes_max: u64 = 1 << 30,
 } }
 
 section! { Log {
+    /// error, warn, info, debug, trace, or by target: info,diwan_net=debug; warn on a terminal if
+    /// left out
     level: String = "info".to_owned(),
+    /// text or json
     format: Format = Format::Text,
 } }
 
 section! { Raft {
+    /// name of the node's own group, the same on all members
     group: String = "system".to_owned(),
+    /// 50 to 60,000, the same on all members; 1000 with JRaft's nodes among them
     election_timeout_ms: u64 = 400,
+    /// a snapshot is taken after this many bytes of entries
     snapshot_log_bytes: u64 = 64 << 20,
+    /// entries kept behind a snapshot for slow followers
     snapshot_keep_entries: u64 = 1000,
+    /// a cluster begins only with all of peers, all empty; else with a majority
     begin_with_all: bool = false,
+    /// reads trust the leader's lease; not with JRaft's nodes
     lease_reads: bool = false,
+    /// addresses of JRaft's nodes and clients, which know no token
     jraft: Vec<String> = Vec::new(),
+    /// entries leave with a checksum
     entry_checksums: bool = false,
 } }
 
 section! { Archive {
+    /// retention of finished transactions and sagas
     keep_hours: u64 = 7 * 24,
+    /// maximum number of them for each log
     entries_max: u64 = 1_000_000,
 } }
 
 section! { Clock {
+    /// a node whose clock differs more from the majority's uses their time and hands over
+    /// leadership
     skew_ms_max: u64 = 5_000,
+    /// without a majority, a larger jump of the clock is ignored for an hour or until `diwan clock
+    /// confirm`
     jump_minutes_max: u64 = 6 * 60,
 } }
 
 section! { Wal {
+    /// file size of the log, 16 MiB to 1 GiB
     segment_bytes: u32 = 64 << 20,
 } }
 
 section! { Limits {
+    /// connections to the node's port
     connections_max: usize = 20_000,
+    /// requests in flight there
     in_flight_max: usize = 100_000,
+    /// memory for entries of all groups together
     cache_bytes_max: usize = 32 << 20,
+    /// of snapshots that others pull here; 0 for no limit
     snapshot_bytes_per_second: u64 = 0,
+    /// a stop that takes longer ends at once
     stop_ms: u64 = 10_000,
+    /// connections to all client ports; 0 for 9/16 of the open file limit
     client_connections_max: usize = 0,
+    /// memory budget of the requests in flight, 16 MiB to 1 TiB
     request_memory_bytes_max: usize = 256 << 20,
 } }
 
 section! { Cluster {
+    /// file with the cluster's token, the same on all nodes: openssl rand -hex 32
     token_file: Option<PathBuf> = None,
 } }
 
 section! { Tls {
+    /// this node's certificate chain, PEM; the node's port speaks TLS then
     certificate: Option<PathBuf> = None,
+    /// its key
     key: Option<PathBuf> = None,
+    /// authority of all nodes' certificates
     ca: Option<PathBuf> = None,
+    /// peers that connect must also present a certificate
     require_client_certificate: bool = true,
 } }
 
@@ -293,28 +302,8 @@ pub(crate) fn tables() -> impl Iterator<Item = (&'static str, Keys)> {
 
 /// Every key there is, with its table; that of a table is a key of the file.
 pub(crate) fn keys() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let keys = tables().flat_map(|(table, keys)| keys.names.iter().map(move |key| (table, *key)));
+    let keys = tables().flat_map(|(table, keys)| keys.accepted().map(move |key| (table, key)));
     keys.chain(ROLES.iter().map(|role| ("", role.name)))
-}
-
-/// Refuses a value that is out of bounds.
-pub(crate) fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigError> {
-    if (from..=to).contains(&value) {
-        return Ok(());
-    }
-    Err(ConfigError(format!(
-        "{key} = {value}: must be between {from} and {to}"
-    )))
-}
-
-pub(crate) fn malformed(error: toml::de::Error) -> ConfigError {
-    // It quotes the line, which may have a secret in it.
-    let text = error.to_string();
-    let is_secret = |line: &&str| {
-        line.contains(" | ") && ["access_token", "url"].iter().any(|key| line.contains(key))
-    };
-    let lines: Vec<&str> = text.lines().filter(|line| !is_secret(line)).collect();
-    ConfigError(lines.join("\n"))
 }
 
 impl Settings {
@@ -494,10 +483,10 @@ impl Settings {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
         let (mut roles, mut off_by_engine) = (Vec::new(), Vec::new());
-        for role in &ROLES {
+        for role in ROLES {
             let config = (role.read)(text)?;
             let mut is_on = config.is_enabled() && !arguments.off.contains(&role.name);
-            if is_on && engine_at.is_some() && config.keeps_entries() {
+            if is_on && engine_at.is_some() && role.keeps_entries {
                 let name = role.name;
                 if given.contains(&format!("{name}.enabled")) {
                     return Err(ConfigError(format!(

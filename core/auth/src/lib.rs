@@ -10,10 +10,14 @@
 
 mod allow_list;
 mod browser;
+#[cfg(feature = "users")]
+mod browser_layer;
 mod secret;
 
 pub use allow_list::{AllowList, InvalidNetwork};
 pub use browser::{BrowserPolicy, ForeignRequest};
+#[cfg(feature = "users")]
+pub use browser_layer::{LOCAL_ONLY, reject_foreign_pages};
 pub use secret::{bearer_token, constant_time_eq, random_bytes, random_token};
 
 #[cfg(feature = "users")]

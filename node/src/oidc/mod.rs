@@ -26,7 +26,8 @@ pub(crate) use self::flow::COOKIE as FLOW_COOKIE;
 use self::flow::Flow;
 use self::provider::Provider;
 use self::settings::Settings;
-use super::settings::{ConfigError, ConsoleOidc};
+use super::settings::ConsoleOidc;
+use crate::ConfigError;
 
 /// The maximum number of logins that wait for the provider at the same time.
 const CONCURRENT_MAX: usize = 32;

@@ -7,8 +7,9 @@ use diwan_auth::Role;
 use diwan_net::ClientTls;
 
 use super::client::https_url;
-use crate::security::secret;
-use crate::settings::{ConfigError, ConsoleOidc};
+use crate::ConfigError;
+use crate::settings::ConsoleOidc;
+use diwan_role::secrets::secret;
 
 const SECRET_BYTES_MAX: u64 = 4_096;
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use diwan_metrics::{Gauge, Named};
 use diwan_net::{ClientAuth, Pem, ServerTls};
 
+use crate::ConfigError;
 use crate::certificate::{end_of, renew};
-use crate::settings::{ClientSecurity, ConfigError};
+use crate::settings::ClientSecurity;
 
 static EXPIRY: Named<Gauge> = Named::new(
     "diwan_security_certificate_end_seconds",

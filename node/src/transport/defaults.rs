@@ -4,24 +4,20 @@ use std::collections::BTreeSet;
 
 use toml::Table;
 
+use crate::ROLES;
 use crate::settings::ClientSecurity;
 
-/// The defaults of strict mode: table, key and value.
-const STRICT: [(&str, &str, bool); 7] = [
-    ("config", "login", true),
-    ("saga", "login", true),
-    ("tx", "login", true),
-    ("job", "login", true),
-    ("job", "token_manages_jobs", false),
-    ("mq", "login", true),
-    ("observe", "login", true),
-];
-
-/// Adds these defaults to `file` where it does not set the key. Returns the added keys.
+/// Adds the defaults to `file` where it does not set the key. Returns the added keys.
 pub(crate) fn add_defaults(file: &mut Table, security: &ClientSecurity) -> BTreeSet<String> {
     let mut defaults = Vec::new();
     if security.strict {
-        defaults.extend(STRICT);
+        for role in ROLES {
+            defaults.extend(
+                role.strict_defaults
+                    .iter()
+                    .map(|&(key, value)| (role.name, key, value)),
+            );
+        }
     }
     // A client could avoid a required certificate by connecting without TLS.
     let verifies_clients = security.client_ca.is_some() && security.require_client_certificate;

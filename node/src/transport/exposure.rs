@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::TlsSupport;
 use super::port::Port;
+use diwan_role::TlsSupport;
 
 /// The verdict on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +120,7 @@ fn fix(port: &Port, status: Status) -> String {
             _ => format!("set {tls}"),
         };
     }
-    let allow_key = port.kind.own_allow_key().unwrap_or("security.allow");
+    let allow_key = super::catalog::own_allow_key(port.kind).unwrap_or("security.allow");
     let allow = if port.allow.is_empty() {
         format!("list the clients' networks in {allow_key}")
     } else {

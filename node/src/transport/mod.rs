@@ -21,15 +21,17 @@ use diwan_net::{Listener, PortPolicy};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
-pub(crate) use catalog::OWN_TRACES;
 pub(crate) use defaults::add_defaults;
 pub use exposure::{PortReport, Report, Tls};
 
 use super::admin::Admin;
-use super::settings::{ClientSecurity, ConfigError, tables};
-use catalog::{PORTS, TlsSupport};
+use super::settings::{ClientSecurity, tables};
+use crate::ConfigError;
+pub(crate) use catalog::all_ports;
 use certificate::Certificate;
+use diwan_role::TlsSupport;
 use exposure::{Status, assess};
+pub(crate) use port::is_set;
 use port::{Port, setting};
 
 /// The addresses that the command line can override.
@@ -68,7 +70,7 @@ impl Transport {
         )?;
         let certificate = Certificate::load(security)?;
         let port = |kind| Port::new(kind, security, certificate.as_ref(), file);
-        let ports: Arc<[Port]> = PORTS.iter().map(port).collect::<Result<_, _>>()?;
+        let ports: Arc<[Port]> = all_ports().map(port).collect::<Result<_, _>>()?;
         let planned = |port| Some((port, planned_address(port, file, own, roles)?));
         let planned: Vec<_> = ports.iter().filter_map(planned).collect();
         check_shared_sockets(&planned)?;
@@ -199,9 +201,8 @@ fn planned_address(
 }
 
 fn check_port_names(setting: &str, names: &[String]) -> Result<(), ConfigError> {
-    let with_tls = PORTS
-        .iter()
-        .filter(|port| matches!(port.tls, TlsSupport::Full | TlsSupport::Offered));
+    let with_tls =
+        all_ports().filter(|port| matches!(port.tls, TlsSupport::Full | TlsSupport::Offered));
     let valid: Vec<&str> = with_tls.map(|port| port.key).collect();
     match names.iter().find(|name| !valid.contains(&name.as_str())) {
         None => Ok(()),

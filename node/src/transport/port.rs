@@ -6,10 +6,12 @@ use diwan_auth::AllowList;
 use diwan_net::{AddressFilter, Encryption, PortPolicy};
 use toml::{Table, Value};
 
-use super::catalog::{PortKind, TlsSupport};
+use super::catalog::own_allow_key;
 use super::certificate::Certificate;
 use super::exposure::Tls;
-use crate::settings::{ClientSecurity, ConfigError};
+use crate::ConfigError;
+use crate::settings::ClientSecurity;
+use diwan_role::{PortKind, TlsSupport};
 
 /// A port with its configured protection.
 #[derive(Debug)]
@@ -100,11 +102,14 @@ impl Port {
 }
 
 /// Returns the allow list that applies to a port, with the setting that contains it.
-fn allow_list(kind: &PortKind, file: &Table) -> Result<(&'static str, AllowList), ConfigError> {
-    let mut found = ("", AllowList::default());
+fn allow_list(kind: &PortKind, file: &Table) -> Result<(String, AllowList), ConfigError> {
+    let mut found = (String::new(), AllowList::default());
     if kind.is_for_clients() {
-        for key in ["security.allow"].into_iter().chain(kind.own_allow_key()) {
-            let entries = setting(file, key).and_then(Value::as_array);
+        for key in ["security.allow".to_owned()]
+            .into_iter()
+            .chain(own_allow_key(kind))
+        {
+            let entries = setting(file, &key).and_then(Value::as_array);
             let entries = entries.into_iter().flatten().filter_map(Value::as_str);
             let list = AllowList::parse(entries);
             let list = list.map_err(|error| ConfigError(format!("{key}: {error}")))?;
@@ -123,7 +128,7 @@ pub(crate) fn setting<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
 }
 
 /// Returns true if the file gives `key` a value other than `false` or the empty string.
-fn is_set(file: &Table, key: &str) -> bool {
+pub(crate) fn is_set(file: &Table, key: &str) -> bool {
     setting(file, key)
         .is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some(""))
 }

@@ -15,6 +15,7 @@ mod node;
 mod packets;
 mod quiet;
 mod relay;
+pub mod role;
 mod serve;
 mod session;
 #[cfg(test)]

@@ -1,83 +1,74 @@
 //! The role that keeps the decisions of database proxies (`diwan db --cluster`): the group whose log holds theirs.
 
-use std::sync::Arc;
-
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use diwan_db::{NODE_CLASS, NodeLogs};
 use diwan_metrics::Readings;
-use diwan_runtime::{GroupOptions, NodeHandle};
-use serde::Deserialize;
+use diwan_role::settings::ConfigError;
+use diwan_role::{
+    LogSpec, Node, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, role_section,
+};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
-use super::ServeError;
-use super::group::{barrier, until_member};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::settings::{ConfigError, role_section};
+use crate::{NODE_CLASS, NodeLogs};
 
-pub(crate) const GROUP: &str = "db";
+const GROUP: &str = "db";
 
-pub(crate) const ROLE: Role = Role {
-    name: "db",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a keeper of database proxies' decisions",
     off: ("no-db", "Keep no decisions of database proxies"),
-    keys: Config::KEYS,
     logs: &[GROUP],
-    came_later: true,
+after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
     routes: "\
 GET  /db/v1/proxies               database proxies that keep their decisions in this cluster, by their numbers
 ",
-    read,
+..RoleDescriptor::new("db", Config::KEYS, read)
 };
 
 role_section! { db: Config {
+    /// keep the decisions of database proxies
     enabled: bool = true,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     Ok(Box::new(Config::read(text)?))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
+    fn prepare(self: Box<Self>, _: &Storage) -> Result<Prepared, RoleError> {
         let logs = NodeLogs::default();
         let replica = logs.clone();
-        let group = GroupOptions::new(GROUP, node.members.clone(), move || replica.machine());
-        Ok(Prepared {
-            groups: vec![group],
-            reads: vec![GROUP],
-            start: Box::new(|node| {
-                Box::pin(async move {
-                    until_member(&node, GROUP).await;
-                    serve(&node, &logs);
-                    Ok(Box::new(logs) as Box<dyn Running>)
-                })
-            }),
-        })
+        let log = LogSpec::new(GROUP, move || replica.machine());
+        Ok(Prepared::new(vec![log], async |node| {
+            node.until_member(GROUP).await;
+            serve(&node, &logs);
+            Ok(logs)
+        }))
     }
 }
 
 /// Answers proxies from now on. One that gets no answer asks again, or another node.
-fn serve(node: &NodeHandle, logs: &NodeLogs) {
-    let (own, logs, runtime) = (node.clone(), logs.clone(), Handle::current());
-    let is_current = barrier(node.clone(), GROUP);
-    node.serve(
+fn serve(node: &Node, logs: &NodeLogs) {
+    let (logs, runtime) = (logs.clone(), Handle::current());
+    let propose = node.cluster.proposer(GROUP);
+    let is_current = node.cluster.barrier(GROUP);
+    node.cluster.serve(
         NODE_CLASS,
-        Arc::new(move |request: Bytes, reply| {
-            let (node, logs, is_current) = (own.clone(), logs.clone(), is_current.clone());
+        Box::new(move |request: Bytes, reply| {
+            let (propose, logs, is_current) = (propose.clone(), logs.clone(), is_current.clone());
             runtime.spawn(async move {
                 if NodeLogs::is_change(&request) {
-                    if let Ok(committed) = node.propose(GROUP, request).await {
-                        reply.send(committed.answer);
+                    if let Ok(response) = propose(request, None).await {
+                        reply(response);
                     }
                 } else if is_current().await {
-                    reply.send(logs.read(request));
+                    reply(logs.read(request));
                 }
             });
         }),

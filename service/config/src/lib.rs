@@ -9,6 +9,7 @@
 pub mod api;
 mod form;
 pub mod fuzz;
+pub mod role;
 pub mod state;
 
 pub use form::{FormError, check};

@@ -10,4 +10,5 @@
 
 pub mod api;
 pub mod fuzz;
+pub mod role;
 pub mod state;

@@ -9,6 +9,7 @@
 pub mod activity;
 pub mod api;
 mod oddities;
+pub mod role;
 pub mod store;
 pub mod trace;
 

@@ -11,5 +11,6 @@
 
 pub mod api;
 pub mod fuzz;
+pub mod role;
 pub mod share;
 pub mod state;

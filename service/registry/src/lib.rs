@@ -9,5 +9,6 @@
 
 pub mod api;
 pub mod fuzz;
+pub mod role;
 pub mod settings;
 pub mod state;

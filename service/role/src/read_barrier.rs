@@ -1,5 +1,4 @@
-//! What a role is asked over HTTP is answered from a state as new as anybody's, on every node, also while one has just been started. Of an
-//! answer for which nobody vouches it says so.
+//! Makes HTTP reads linearizable, and marks a response when that was not possible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,35 +7,29 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_runtime::NodeHandle;
 use diwan_service_host::Barrier;
 
-use super::group::barrier;
+use crate::Cluster;
 
-/// Nobody waits longer for word of a leader.
+/// Maximum wait for the leader's confirmation.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
-/// On an answer that may be older than what others know.
+/// The header on a response that may be outdated.
 pub const STALE: &str = "diwan-stale";
 
-/// The groups of which an answer tells.
+/// The logs that a route reads.
 #[derive(Clone)]
-pub(crate) struct Groups(Arc<[Barrier]>);
+pub struct Groups(Arc<[Barrier]>);
 
 impl Groups {
-    pub(crate) fn new(node: &NodeHandle, names: &[&'static str]) -> Self {
-        let barriers = names.iter().map(|name| barrier(node.clone(), name));
-        Self(barriers.collect())
+    pub fn new(cluster: &dyn Cluster, names: &[&'static str]) -> Self {
+        Self(names.iter().map(|name| cluster.barrier(name)).collect())
     }
 }
 
-/// Lets questions wait until they can be answered as they should be.
-pub(crate) async fn current(
-    State(groups): State<Groups>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let asks = request.method() == Method::GET;
-    let is_stale = asks && !diwan_service_host::read(&groups.0, BARRIER_TIMEOUT).await;
+/// Middleware that delays a GET until this node's copies of the logs are current.
+pub async fn current(State(groups): State<Groups>, request: Request, next: Next) -> Response {
+    let is_read = request.method() == Method::GET;
+    let is_stale = is_read && !diwan_service_host::read(&groups.0, BARRIER_TIMEOUT).await;
     let mut response = next.run(request).await;
     if is_stale {
         let why =

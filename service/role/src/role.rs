@@ -1,200 +1,105 @@
-//! What a node knows of its roles. Each has a folder beside this file, and a line in `ROLES`.
+//! The stages of a role: configured, prepared and running.
 
-use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::{fmt, io};
 
 use axum::Router;
-use diwan_archive::{Archive, Retention, Status};
-use diwan_auth::Authenticator;
+use diwan_archive::Status;
+use diwan_log::StateMachine;
 use diwan_metrics::Readings;
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeHandle};
-use diwan_service_host::{Options, Service, Signals, State};
 
-use super::backup::Archives;
-use super::group::{barrier, opened, proposer, until_member};
-use super::http::HttpPorts;
-use super::ports::Ports;
-use super::registry::LocalRegistry;
-use super::settings::{ConfigError, Keys};
-use super::transport::Transport;
-use super::{ServeError, io};
+use crate::settings::ConfigError;
+use crate::{Node, Storage};
 
-pub(crate) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A role that a node can have.
-#[derive(Debug)]
-pub(crate) struct Role {
-    /// Its table in the configuration; its routes are under `/NAME/v1/`.
-    pub(crate) name: &'static str,
-    /// What a node is that has it.
-    pub(crate) title: &'static str,
-    /// The option that turns it off, with its help.
-    pub(crate) off: (&'static str, &'static str),
-    /// The keys of its table.
-    pub(crate) keys: Keys,
-    /// The logs that it may have.
-    pub(crate) logs: &'static [&'static str],
-    /// It came after the first release: clusters from before have no such logs, and their nodes are ready all the same.
-    pub(crate) came_later: bool,
-    /// Its routes, for whoever asks the administration what there is.
-    pub(crate) routes: &'static str,
-    /// Reads its table out of the whole file.
-    pub(crate) read: fn(&str) -> Result<Box<dyn RoleConfig>, ConfigError>,
-}
-
-/// The table of a role, checked.
-pub(crate) trait RoleConfig: fmt::Debug + Send {
+/// A role with validated settings.
+pub trait Role: fmt::Debug + Send {
     fn is_enabled(&self) -> bool;
 
-    /// Ports without any of which it stays off if their defaults are taken, with the keys that say so. Others are looked at when they are bound.
-    fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+    /// Returns the ports that the role cannot work without, each with its setting. If one of them
+    /// has its default address and is in use, the role stays off.
+    fn required_ports(&self) -> Vec<(&'static str, SocketAddr)> {
         Vec::new()
     }
 
-    /// Whether its log keeps its entries, which none in an engine does.
-    fn keeps_entries(&self) -> bool {
-        false
-    }
-
-    /// Makes its state, before the node starts.
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError>;
+    /// Creates the role's state machines. The node calls this before it opens its logs.
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError>;
 }
 
-/// The node that a role runs on. Cheap enough to clone.
-#[derive(Clone)]
-pub(crate) struct Node {
-    pub(crate) name: PeerId,
-    pub(crate) data: PathBuf,
-    /// The size of a segment of the write-ahead log.
-    pub(crate) segment_bytes: u32,
-    /// Those that logs begin with.
-    pub(crate) members: Configuration,
-    pub(crate) retention: Retention,
-    pub(crate) http: HttpPorts,
-    pub(crate) registry: Arc<LocalRegistry>,
-    pub(crate) ports: Arc<Ports>,
-    pub(crate) transport: Transport,
-    /// Those that were made, for backups.
-    pub(crate) archives: Archives,
-    /// Authenticates the users of the `config` log.
-    pub(crate) users: Authenticator,
-    /// Whether any port of the node requires a user or an access key.
-    pub(crate) has_login: bool,
+/// A role cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum RoleError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("{0}: {1}")]
+    Io(String, io::Error),
 }
 
-impl Node {
-    /// Where that is kept which has ended in a log.
-    pub(crate) fn archive(&self, log: &str) -> Result<Archive, ServeError> {
-        let path = self.data.join("archive").join(format!("{log}.redb"));
-        let archive = Archive::new(path, self.retention).map_err(io("an archive's thread"))?;
-        let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push((log.to_owned(), archive.clone()));
-        Ok(archive)
+impl RoleError {
+    /// Returns a function that attributes an I/O error to `what`.
+    pub fn io(what: impl ToString) -> impl FnOnce(io::Error) -> Self {
+        let what = what.to_string();
+        move |error| Self::Io(what, error)
     }
+}
 
-    /// Prepares a role whose state is a service of `storage/service-host`, in a log of its own. It is started once this node is a member of that.
-    pub(crate) fn host<S: Service, R: Running + 'static, F>(
-        &self,
-        group: &'static str,
-        service: S,
-        start: impl FnOnce(Self, Options<S>) -> F + Send + 'static,
-    ) -> Result<Prepared, ServeError>
-    where
-        F: Future<Output = Result<R, ServeError>> + Send,
-    {
-        self.host_with(group, service, |own, _, options| start(own, options))
+/// A replicated log that a role needs.
+pub struct LogSpec {
+    pub name: &'static str,
+    /// Creates the state machine on the log's thread.
+    pub machine: Box<dyn FnOnce() -> Box<dyn StateMachine> + Send>,
+}
+
+impl LogSpec {
+    pub fn new(
+        name: &'static str,
+        machine: impl FnOnce() -> Box<dyn StateMachine> + Send + 'static,
+    ) -> Self {
+        let machine = Box::new(machine);
+        Self { name, machine }
     }
+}
 
-    /// The same for a role that needs the node itself.
-    pub(crate) fn host_with<S: Service, R: Running + 'static, F>(
-        &self,
-        group: &'static str,
-        service: S,
-        start: impl FnOnce(Self, NodeHandle, Options<S>) -> F + Send + 'static,
-    ) -> Result<Prepared, ServeError>
+/// Starts a role after the node has opened its logs.
+pub type Start = Box<dyn FnOnce(Node) -> Task<'static, Result<Box<dyn Running>, RoleError>> + Send>;
+
+/// A role whose state machines exist.
+pub struct Prepared {
+    pub logs: Vec<LogSpec>,
+    /// The logs that must be current before an admin route responds to a GET.
+    pub reads: Vec<&'static str>,
+    pub start: Start,
+}
+
+impl Prepared {
+    /// Returns a role that reads all of its `logs`.
+    pub fn new<R, F>(logs: Vec<LogSpec>, start: impl FnOnce(Node) -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Result<R, ServeError>> + Send,
+        R: Running + 'static,
+        F: Future<Output = Result<R, RoleError>> + Send,
     {
-        let (options, log) = self.log(group, service)?;
-        let own = self.clone();
-        Ok(Prepared {
-            groups: vec![options],
-            reads: vec![group],
-            start: Box::new(move |node| {
-                Box::pin(async move {
-                    let options = log.open(&node).await?;
-                    let running = start(own, node, options).await?;
-                    Ok(Box::new(running) as Box<dyn Running>)
-                })
+        Self {
+            reads: logs.iter().map(|log| log.name).collect(),
+            logs,
+            start: Box::new(|node| {
+                Box::pin(async { Ok(Box::new(start(node).await?) as Box<dyn Running>) })
             }),
-        })
-    }
-
-    /// A log with a service of `storage/service-host` as its state.
-    pub(crate) fn log<S: Service>(
-        &self,
-        group: &'static str,
-        service: S,
-    ) -> Result<(GroupOptions, ServiceLog<S>), ServeError> {
-        let (state, signals) = State::new(service, Some(self.archive(group)?));
-        let replica = state.clone();
-        let options = GroupOptions::new(group, self.members.clone(), move || replica.machine());
-        let log = ServiceLog {
-            group,
-            state,
-            signals,
-        };
-        Ok((options, log))
+        }
     }
 }
 
-/// A log whose node has not started yet.
-pub(crate) struct ServiceLog<S: Service> {
-    pub(crate) group: &'static str,
-    state: State<S>,
-    signals: Signals<S>,
-}
-
-impl<S: Service> ServiceLog<S> {
-    /// What its service runs with, once this node is a member.
-    pub(crate) async fn open(self, node: &NodeHandle) -> Result<Options<S>, ServeError> {
-        opened(self.state.archive())?;
-        until_member(node, self.group).await;
-        Ok(Options {
-            state: self.state,
-            signals: self.signals,
-            propose: proposer(node.clone(), self.group),
-            barrier: barrier(node.clone(), self.group),
-        })
-    }
-}
-
-/// A role with its state.
-pub(crate) struct Prepared {
-    pub(crate) groups: Vec<GroupOptions>,
-    /// The groups that have to be up to date before its routes answer.
-    pub(crate) reads: Vec<&'static str>,
-    /// Starts it once the node runs.
-    pub(crate) start: Start,
-}
-
-pub(crate) type Start =
-    Box<dyn FnOnce(NodeHandle) -> Task<'static, Result<Box<dyn Running>, ServeError>> + Send>;
-
-/// A role that runs.
-pub(crate) trait Running: Send + Sync {
-    /// What the administration serves under `/NAME/v1/`.
+/// A role that has started.
+pub trait Running: Send + Sync {
+    /// Returns the admin routes under `/NAME/v1/`.
     fn routes(&self) -> Router;
 
-    /// Reads its metrics.
+    /// Adds the role's metrics to `readings`.
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()>;
 
-    /// How its archives do, by log.
+    /// Returns the status of each log's archive.
     fn archives(&self) -> Vec<(&'static str, Status)> {
         Vec::new()
     }

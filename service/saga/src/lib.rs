@@ -17,3 +17,5 @@ pub mod expr;
 pub mod fuzz;
 pub mod host;
 pub mod lang;
+#[cfg(feature = "role")]
+pub mod role;

@@ -10,8 +10,8 @@
 
 pub mod api;
 mod cron;
+pub mod role;
 mod schedule;
-pub mod sim;
 pub mod state;
 pub mod xxl_dump;
 

@@ -9,4 +9,3 @@ mod misfires;
 mod results;
 mod snapshots;
 mod world;
-mod worlds;

@@ -9,4 +9,5 @@
 //! - There is one log: transactions share row locks. Sagas do not, and may have many.
 
 pub mod api;
+pub mod role;
 pub mod state;

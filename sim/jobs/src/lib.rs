@@ -7,8 +7,8 @@ use diwan_service_host::Service as _;
 use diwan_sim::service::{Script, live};
 use diwan_sim::{Random, Report};
 
-use crate::Schedule;
-use crate::state::{
+use diwan_scheduler::Schedule;
+use diwan_scheduler::state::{
     Command, CommandResult, Effect, Gap, Misfire, OnUnknown, Outcome, Reason, Route, RunState,
     Scheduler, Spec, Why,
 };

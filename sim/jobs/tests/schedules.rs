@@ -1,4 +1,6 @@
-use diwan_scheduler::sim::{run, run_briefly};
+//! Fixed seeds of the scheduler's simulation.
+
+use diwan_job_sim::{run, run_briefly};
 
 #[test]
 fn each_due_time_is_decided_once_while_leaders_die() {

@@ -91,7 +91,7 @@ pub(crate) fn run(arguments: &LogArguments) -> Result<ExitCode, Box<dyn std::err
 
 /// The logs that a node may have, unless its configuration names the first one otherwise.
 fn known() -> impl Iterator<Item = &'static str> {
-    std::iter::once("system").chain(diwan_node::logs())
+    std::iter::once("system").chain(diwan_node::external_logs())
 }
 
 async fn copy(

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args};
-use diwan_node::{Overrides, ServeError, role_options, settings_help};
+use diwan_node::{Overrides, ROLES, ServeError, settings_help};
 use diwan_raft::PeerId;
 
 use crate::table::table;
@@ -134,8 +134,8 @@ struct TurnedOff(Vec<&'static str>);
 
 impl clap::FromArgMatches for TurnedOff {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let off = role_options().filter(|(_, option, _)| matches.get_flag(option));
-        Ok(Self(off.map(|(name, ..)| name).collect()))
+        let off = ROLES.iter().filter(|role| matches.get_flag(role.off.0));
+        Ok(Self(off.map(|role| role.name).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -146,7 +146,8 @@ impl clap::FromArgMatches for TurnedOff {
 
 impl clap::Args for TurnedOff {
     fn augment_args(command: clap::Command) -> clap::Command {
-        command.args(role_options().map(|(_, option, help)| {
+        command.args(ROLES.iter().map(|role| {
+            let (option, help) = role.off;
             let option = Arg::new(option).long(option);
             option.help(help).action(ArgAction::SetTrue)
         }))

@@ -92,7 +92,7 @@ pub fn sim(command: &Sim) -> ExitCode {
         Sim::Tx(schedules) => many(schedules, |seed| {
             diwan_tx_sim::run(&diwan_tx_sim::Options { seed, flaw: None })
         }),
-        Sim::Job(schedules) => many(schedules, |seed| diwan_scheduler::sim::run(seed, false)),
+        Sim::Job(schedules) => many(schedules, |seed| diwan_job_sim::run(seed, false)),
         Sim::Log(schedules) => many(schedules, |seed| {
             engine::run(&engine::Options { seed, flaw: None })
         }),

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use diwan_node::read_barrier::STALE;
+use diwan_role::read_barrier::STALE;
 
 /// GETs JSON. What is no success is an error with what the node says.
 pub(crate) async fn get(addr: SocketAddr, path: &str, timeout: Duration) -> Result<Value, String> {

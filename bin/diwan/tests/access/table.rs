@@ -95,7 +95,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
     let rows = rows();
     let listed: BTreeSet<&str> = rows.iter().filter_map(|row| Some(row.route()?.1)).collect();
     let mut files = Vec::new();
-    for directory in ["service", "node/src"] {
+    for directory in ["service", "node/src", "proxy/db/src"] {
         sources(&repository().join(directory), &mut files);
     }
     let mut count = 0;

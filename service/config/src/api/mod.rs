@@ -4,7 +4,7 @@ mod admin;
 mod apollo;
 mod console;
 mod encoded;
-pub mod export;
+pub(crate) mod export;
 pub mod export_format;
 mod grpc;
 mod http;

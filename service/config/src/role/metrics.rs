@@ -1,8 +1,9 @@
 //! The metrics of configurations.
 
 use diwan_auth::Principal;
-use diwan_config::api::Configuration;
 use diwan_metrics::Readings;
+
+use crate::api::Configuration;
 
 pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
     let caller = Principal::unrestricted();

@@ -9,26 +9,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use diwan_archive::Status;
-use diwan_config::api::{self, Configuration, Nodes, WATCHERS_CLASS};
-use diwan_config::state::Configs;
+use diwan_http::server::{DEFAULT_BYTES_MAX, Syntax};
 use diwan_metrics::Readings;
-use diwan_runtime::NodeHandle;
-use diwan_service_host::Options;
-use serde::Deserialize;
-use tokio::sync::watch;
+use diwan_nacos::Parameters;
+use diwan_role::settings::ConfigError;
+use diwan_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section,
+};
+use diwan_service_host::{Options, Service as _};
 
-pub(crate) use diwan_config::api::export::FILE_BYTES_MAX as IMPORT_BYTES_MAX;
-pub(crate) use users::users_only;
+use crate::api::{self, Configuration, Nodes, WATCHERS_CLASS};
+use crate::state::{Command, Configs};
 
-use super::ServeError;
-use super::group::{caller, members, watch_members};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::settings::{ConfigError, role_section};
+pub use users::users_only;
 
 /// The group whose log holds the releases.
-pub(crate) const GROUP: &str = "config";
+const GROUP: &str = "config";
 /// A node that says nothing for so long is left out of an answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL: Duration = Duration::from_millis(50);
@@ -46,31 +46,61 @@ const APOLLO_PATHS: [&str; 4] = [
 
 const NAMING_PATHS: [&str; 3] = ["/nacos/v1/ns/", "/nacos/v2/ns/", "/nacos/v3/client/ns/"];
 
-pub(crate) const ROLE: Role = Role {
-    name: "config",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a configuration service",
     off: ("no-config", "Serve no configuration"),
-    keys: Config::KEYS,
     logs: &[GROUP],
-    came_later: true,
+strict_defaults: &[("login", true)],
+shared_logins: &["login"],
+ports: &[
+PortKind::new("config.nacos", TlsSupport::Full, &[&["config.login"]]).on_loopback_unless(&["login", "open"]),
+PortKind::new("config.apollo", TlsSupport::Full, &[&["config.login"]]).on_loopback_unless(&["login", "open"]),
+],
+body_rules,
+after_restore: Some(|wall_ms| Configs::encode(&[Command::Restored { wall_ms }])),
     routes: "\
 GET  /config/v1/items             configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
 PUT  /config/v1/items/{namespace}/{group}/{data id}    a new value; DELETE; POST /rollback, /rollout, /promote, /halt
 GET  /config/v1/users             who may log in; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
 ",
-    read,
+..RoleDescriptor::new("config", Config::KEYS, read)
 };
 
+/// A long poll keeps its memory for up to a minute. This fits the 10,000 keys that it may have.
+const LISTENER_BYTES_MAX: usize = 4 << 20;
+
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    let is_import = || Parameters::new(head.uri.query(), &[]).get("import") == "true";
+    let bytes_max = match head.uri.path() {
+        "/nacos/v1/cs/configs" if is_import() => api::export::FILE_BYTES_MAX,
+        "/nacos/v1/cs/configs" | "/nacos/v2/cs/config" | "/nacos/v3/admin/cs/config" => {
+            api::NACOS_BODY_BYTES_MAX
+        }
+        "/nacos/v1/cs/configs/listener" => LISTENER_BYTES_MAX,
+        path if path.starts_with("/nacos/") => DEFAULT_BYTES_MAX,
+        _ => return None,
+    };
+    Some((bytes_max, Syntax::Form))
+}
+
 role_section! { config: Config {
+    /// serve configurations
     enabled: bool = true,
+    /// Nacos' clients; their gRPC is at the port 1000 higher
     nacos: SocketAddr = NACOS,
+    /// Apollo's clients
     apollo: SocketAddr = APOLLO,
+    /// Nacos' clients must log in, and Apollo's clients must sign their requests
     login: bool = false,
+    /// allow clients outside loopback to read and change every value without a login
     open: bool = false,
-    check_forms: bool = true,
+    /// reject JSON, YAML, TOML and XML values that do not parse
+    validate_format | "check_forms": bool = true,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     for (key, addr) in [("nacos", table.nacos), ("apollo", table.apollo)] {
         if !addr.ip().is_loopback() && !table.open && !table.login {
@@ -82,14 +112,14 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     Ok(Box::new(table))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        node.host_with(GROUP, Configs::default(), move |own, node, options| {
-            self.start(own, node, options)
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        storage.host(GROUP, Configs::default(), |node, options| {
+            self.start(node, options)
         })
     }
 }
@@ -101,46 +131,42 @@ fn grpc(http: SocketAddr) -> SocketAddr {
 impl Config {
     async fn start(
         self,
-        own: Node,
-        node: NodeHandle,
+        node: Node,
         options: Options<Configs>,
-    ) -> Result<Configuration, ServeError> {
-        let (tell, all) = watch::channel(members(&node, GROUP).await);
-        tokio::spawn(watch_members(node.clone(), GROUP, tell));
+    ) -> Result<Configuration, RoleError> {
+        let all = node.watch_members(GROUP).await;
         let configuration = Configuration::start(
             options,
-            self.check_forms,
-            self.login.then(|| own.users.clone()),
+            self.validate_format,
+            self.login.then(|| node.users.clone()),
         );
-        if let Some(audit) = own.http.audit() {
-            configuration.on_change(Box::new(audit.at(grpc(self.nacos)).changed("Nacos")));
-        }
+        configuration.on_change(node.ports.audit(grpc(self.nacos), "Nacos"));
         let configuration = configuration.among(Nodes {
-            name: own.name.to_string(),
+            name: node.name.clone(),
             all,
-            call: caller(node.clone(), WATCHERS_CLASS, CALL_TIMEOUT),
+            call: node.cluster.caller(WATCHERS_CLASS, CALL_TIMEOUT),
         });
         let asked = configuration.clone();
-        node.serve(
+        node.cluster.serve(
             WATCHERS_CLASS,
-            Arc::new(move |content, reply| {
+            Box::new(move |content, reply| {
                 if let Some(answer) = asked.asked(&content) {
-                    reply.send(answer);
+                    reply(answer);
                 }
             }),
         );
-        users::load(&own, &configuration).await;
-        let nacos = self.serve_nacos(&own, &configuration).await;
+        users::load(&node, &configuration).await;
+        let nacos = self.serve_nacos(&node, &configuration).await;
         let apollo = api::apollo(configuration.clone());
-        let apollo = own
-            .http
+        let apollo = node
+            .ports
             .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
             .await;
         for (key, addr, listens) in [
             ("config.nacos", self.nacos, nacos),
             ("config.apollo", self.apollo, apollo.map(drop)),
         ] {
-            own.ports.served("configurations", (key, addr), listens)?;
+            node.ports.served("configurations", (key, addr), listens)?;
         }
         tracing::info!(nacos = %self.nacos, apollo = %self.apollo, "configurations");
         Ok(configuration)
@@ -149,20 +175,20 @@ impl Config {
 
 impl Config {
     /// Both ports of Nacos' clients, for configurations and for services.
-    async fn serve_nacos(&self, own: &Node, configuration: &Configuration) -> std::io::Result<()> {
-        let listener = own.transport.listen("config.nacos", grpc(self.nacos))?;
+    async fn serve_nacos(&self, node: &Node, configuration: &Configuration) -> std::io::Result<()> {
+        let listener = node.ports.listen("config.nacos", grpc(self.nacos))?;
         let files = from_fn_with_state(configuration.clone(), api::export::exchange);
         let http = api::nacos(configuration.clone()).layer(files);
         let http = api::guarded(configuration.clone(), http);
-        own.http
+        node.ports
             .serve_under("config.nacos", self.nacos, &["/nacos/"], http)
             .await?;
-        let services = naming::routes(own.registry.clone());
+        let services = naming::routes(node.registry.clone());
         let services = api::guarded(configuration.clone(), services);
-        own.http
+        node.ports
             .serve_under("config.nacos", self.nacos, &NAMING_PATHS, services)
             .await?;
-        let naming = Arc::new(naming::Registry(own.registry.clone()));
+        let naming = Arc::new(naming::Registry(node.registry.clone()));
         tokio::spawn(api::serve(listener, configuration.clone(), Some(naming)));
         Ok(())
     }

@@ -7,12 +7,11 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use diwan_auth::Principal;
-use diwan_config::api::{Connection, Naming};
 use diwan_nacos::{Code, Failure, Payload};
+use diwan_role::{LocalRegistry, Task};
 use tower::ServiceExt as _;
 
-use crate::registry::LocalRegistry;
-use crate::role::Task;
+use crate::api::{Connection, Naming};
 
 /// Over gRPC.
 pub(crate) struct Registry(pub(crate) Arc<LocalRegistry>);
@@ -21,10 +20,10 @@ pub(crate) struct Registry(pub(crate) Arc<LocalRegistry>);
 pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
     let forward =
         async |State(registry): State<Arc<LocalRegistry>>, request: Request| match registry
-            .http
+            .service
             .get()
         {
-            Some(http) => match http.clone().nacos().oneshot(request).await {
+            Some(registry) => match registry.nacos_routes().oneshot(request).await {
                 Ok(response) => response,
                 Err(never) => match never {},
             },
@@ -42,7 +41,7 @@ impl Naming for Registry {
         caller: Principal,
         request: diwan_nacos::Request,
     ) -> Task<'static, Result<Payload, Failure>> {
-        let registry = self.0.http.get().cloned();
+        let registry = self.0.service.get().cloned();
         Box::pin(async move {
             let without = || Failure::new(Code::ServerError, WITHOUT_REGISTRY);
             let registry = registry.ok_or_else(without)?;
@@ -51,13 +50,15 @@ impl Naming for Registry {
                 let session = connection.session.get();
                 session.is_some_and(|session| session.pushes.try_send(Ok(payload)).is_ok())
             });
-            registry.answer_nacos(id, peer, push, caller, request).await
+            registry
+                .nacos_request(id, peer, push, caller, request)
+                .await
         })
     }
 
     fn ended(&self, connection: &Connection) {
-        if let Some(http) = self.0.http.get() {
-            http.nacos_ended(connection.id);
+        if let Some(registry) = self.0.service.get() {
+            registry.nacos_closed(connection.id);
         }
     }
 }

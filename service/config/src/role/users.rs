@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use axum::Router;
-use diwan_config::api::Configuration;
-use diwan_config::state::Configs;
 use diwan_metrics::Readings;
+use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task};
 
 use super::GROUP;
-use crate::ServeError;
-use crate::role::{Node, Prepared, RoleConfig, Running, Task};
+use crate::api::Configuration;
+use crate::state::Configs;
 
 /// Interval of the warning that the log has no leader yet.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -24,20 +23,20 @@ pub(crate) async fn load(node: &Node, configuration: &Configuration) {
 }
 
 /// Returns the role for a node that has `--no-config` and a login. It opens no ports.
-pub(crate) fn users_only() -> Box<dyn RoleConfig> {
+pub fn users_only() -> Box<dyn Role> {
     Box::new(UsersOnly)
 }
 
 #[derive(Debug)]
 struct UsersOnly;
 
-impl RoleConfig for UsersOnly {
+impl Role for UsersOnly {
     fn is_enabled(&self) -> bool {
         true
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        node.host(GROUP, Configs::default(), |node, options| async move {
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        storage.host(GROUP, Configs::default(), |node, options| async move {
             let configuration = Configuration::start(options, true, None);
             load(&node, &configuration).await;
             Ok(RunningUsers(configuration))

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use diwan_metrics::Readings;
-use diwan_mq::api::{Lag, Messages};
-use diwan_mq::state::{Name, Totals};
+
+use crate::api::{Lag, Messages};
+use crate::state::{Name, Totals};
 
 /// What a gauge shows of a group.
 type Reading = fn(&Lag) -> u64;

@@ -11,62 +11,92 @@ use std::time::Duration;
 use axum::Router;
 use diwan_auth::Authenticator;
 use diwan_metrics::Readings;
-use diwan_mq::api::{EntryLog, Messages, PortPolicies, Settings, Users};
-use diwan_mq::state::{Addresses, Broker, Checks};
 use diwan_net::{ClientAuth, Pem, ServerTls};
-use diwan_runtime::NodeHandle;
-use diwan_service_host::Options;
-use serde::Deserialize;
-use tokio::sync::watch;
+use diwan_role::secrets::users;
+use diwan_role::settings::{ConfigError, within};
+use diwan_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section,
+};
+use diwan_service_host::{Options, Service as _};
 
-use super::group::{advertised, members, watch_members};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::security::users;
-use super::settings::{ConfigError, role_section, within};
-use super::{ServeError, io};
+use crate::api::{EntryLog, Messages, PortPolicies, Settings, Users};
+use crate::state::{Addresses, Broker, Checks, Command};
 
 /// The groups whose logs hold the messages, the first one all of them unless `mq.logs` says otherwise.
-pub(crate) const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
+const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-pub(crate) const ROLE: Role = Role {
-    name: "mq",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a message queue",
     off: ("no-mq", "Queue no messages"),
-    keys: Config::KEYS,
     logs: &GROUPS,
-    came_later: true,
+strict_defaults: &[("login", true)],
+shared_logins: &["login"],
+own_logins: &["users_file"],
+ports: &[port("mq.name_server"), port("mq.broker"), port("mq.grpc")],
+keeps_entries: true,
+after_restore: Some(|_| Broker::encode(&[Command::Restored])),
     routes: "\
 GET  /mq/v1/topics                topics, if this node queues messages; /{topic}; PUT, DELETE; /{topic}/messages; POST sends one
 GET  /mq/v1/groups                groups of consumers; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
 GET  /mq/v1/messages/{id}         what has become of a message; /mq/v1/transactions?stuck=true
 ",
-    read,
+..RoleDescriptor::new("mq", Config::KEYS, read)
 };
 
+const fn port(key: &'static str) -> PortKind {
+    PortKind::new(key, TlsSupport::Full, &[&["mq.login", "mq.users_file"]]).on_loopback_unless(&[
+        "login",
+        "users_file",
+        "open",
+    ])
+}
+
 role_section! { mq: Config {
+    /// queue messages
     enabled: bool = true,
+    /// RocketMQ's clients that ask where the queue is
     name_server: SocketAddr = SocketAddr::new(LOOPBACK, 9876),
+    /// RocketMQ's clients
     broker: SocketAddr = SocketAddr::new(LOOPBACK, 10911),
+    /// RocketMQ's clients of the second generation
     grpc: SocketAddr = SocketAddr::new(LOOPBACK, 8081),
+    /// where clients are sent to, if it is not where it listens
     advertise: Option<String> = None,
+    /// number of logs over which queues are spread; each further log uses the next ports
     logs: u16 = 1,
+    /// allow clients outside loopback to read and send every message without a key
     open: bool = false,
+    /// sending to an unknown topic creates it
     create_topics: bool = true,
+    /// how long messages are kept
     keep_hours: u64 = 72,
+    /// above this disk usage, messages that all groups have consumed are deleted early
     disk_percent: u64 = 75,
+    /// with less free disk space, sends are rejected; consumers continue
     reserve_mb: u64 = 256,
+    /// above disk_percent, also delete messages that some group has not consumed
     drop_unconsumed: bool = false,
+    /// keep expired messages that no group reads, including dead letters
     keep_unread: bool = false,
+    /// a message that is sent again after a lost response is stored once
     send_once: bool = true,
+    /// a line for each access key: the key, its secret, and what it may do
     users_file: Option<PathBuf> = None,
+    /// clients must sign their requests with keys of `diwan user key`
     login: bool = false,
+    /// time zone of gRPC clients, such as Asia/Shanghai; their signed dates must be current there
+    /// or in UTC
     client_time_zone: Option<String> = None,
+    /// delay before a producer is asked for the outcome of a transaction
     transaction_check_after_ms: u64 = 6_000,
+    /// interval at which that check is repeated
     transaction_check_every_ms: u64 = 30_000,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     for (key, addr) in table.ports() {
         let is_guarded = table.login || table.users_file.is_some();
@@ -113,53 +143,37 @@ struct Queue {
     users: Users,
 }
 
-impl RoleConfig for Queue {
+impl Role for Queue {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
 
-    fn keeps_entries(&self) -> bool {
-        true
-    }
-
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        let reads = GROUPS[..self.table.logs.into()].to_vec();
-        let (mut groups, mut logs) = (Vec::new(), Vec::new());
-        for &group in &reads {
-            let (mut options, log) = node.log(group, Broker::default())?;
-            options.keeps_entries = true;
-            groups.push(options);
-            logs.push(log);
-        }
-        let own = node.clone();
-        Ok(Prepared {
-            groups,
-            reads,
-            start: Box::new(move |node| {
-                Box::pin(async move {
-                    let unserved = GROUPS.get(usize::from(self.table.logs));
-                    if let Some(log) = unserved.filter(|log| node.has_stored(log)) {
-                        let why = format!(
-                            "mq.logs = {}, but the data directory has the log {log}, whose messages nobody would get: set it as it was",
-                            self.table.logs
-                        );
-                        return Err(ServeError::Config(ConfigError(why)));
-                    }
-                    if self.table.login {
-                        tokio::spawn(follow_keys(own.users.clone(), self.users.clone()));
-                    }
-                    let mut all = Vec::new();
-                    for (number, log) in (0..).zip(logs) {
-                        let group = log.group;
-                        let options = log.open(&node).await?;
-                        all.push(self.start(&own, &node, (number, group), options).await?);
-                    }
-                    Messages::join(&all);
-                    self.listen(&own, &all)?;
-                    Ok(Box::new(Queues(all)) as Box<dyn Running>)
-                })
-            }),
-        })
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        let names = GROUPS[..self.table.logs.into()].iter();
+        let logs = names.map(|name| storage.log(name, Broker::default()));
+        let (specs, logs): (_, Vec<_>) = logs.collect::<Result<_, _>>()?;
+        Ok(Prepared::new(specs, async move |node| {
+            let unserved = GROUPS.get(usize::from(self.table.logs));
+            if let Some(log) = unserved.filter(|log| node.cluster.has_stored(log)) {
+                let why = format!(
+                    "mq.logs = {}, but the data directory has the log {log}, whose messages would not be delivered: restore the previous value",
+                    self.table.logs
+                );
+                return Err(ConfigError(why).into());
+            }
+            if self.table.login {
+                tokio::spawn(follow_keys(node.users.clone(), self.users.clone()));
+            }
+            let mut all = Vec::new();
+            for (number, log) in (0..).zip(logs) {
+                let group = log.name;
+                let options = log.open(&node).await?;
+                all.push(self.start(&node, (number, group), options).await?);
+            }
+            Messages::join(&all);
+            self.listen(&node, &all)?;
+            Ok(Queues(all))
+        }))
     }
 }
 
@@ -191,20 +205,18 @@ fn advertised_behind(first: String, log: u16) -> String {
 impl Queue {
     async fn start(
         &self,
-        own: &Node,
-        node: &NodeHandle,
+        node: &Node,
         (number, group): (u16, &'static str),
         options: Options<Broker>,
-    ) -> Result<Messages, ServeError> {
+    ) -> Result<Messages, RoleError> {
         let table = &self.table;
-        let gone = || io("the log of messages")(ErrorKind::NotFound.into());
-        let log = node.entries(group).await.ok_or_else(gone)?;
+        let gone = || RoleError::io("the log of messages")(ErrorKind::NotFound.into());
+        let log = node.cluster.entries(group).await.ok_or_else(gone)?;
         let at = |addr| {
-            let first = advertised("mq", addr, table.advertise.as_deref(), &own.name);
+            let first = node.advertised("mq", addr, table.advertise.as_deref());
             advertised_behind(first, number)
         };
-        let (tell, all) = watch::channel(members(node, group).await);
-        tokio::spawn(watch_members(node.clone(), group, tell));
+        let all = node.watch_members(group).await;
         let settings = Settings {
             number,
             name_server: (number == 0).then_some(table.name_server),
@@ -215,7 +227,7 @@ impl Queue {
                 broker: at(table.broker),
                 grpc: at(table.grpc),
             },
-            node: own.name.to_string(),
+            node: node.name.clone(),
             members: all,
             broker_name: match number {
                 0 => "diwan".to_owned(),
@@ -224,9 +236,9 @@ impl Queue {
             cluster: "DefaultCluster".to_owned(),
             creates_topics: table.create_topics,
             keep: Duration::from_secs(3_600 * table.keep_hours),
-            disk: (own.data.clone(), table.disk_percent),
+            disk: (node.data.clone(), table.disk_percent),
             reserve_bytes: table.reserve_mb.saturating_mul(1 << 20),
-            segment_bytes: own.segment_bytes.into(),
+            segment_bytes: node.segment_bytes.into(),
             even_unconsumed: table.drop_unconsumed,
             keeps_unread: table.keep_unread,
             checks: Checks {
@@ -237,45 +249,35 @@ impl Queue {
             send_once: table.send_once,
             users: self.users.clone(),
         };
-        let (node, handle, reader) = (node.clone(), node.clone(), log.clone());
+        let (reader, shortener, points) = (log.clone(), log.clone(), log.clone());
         let log = EntryLog {
             entries: Arc::new(move |index| {
-                let entry = log.read(index)?;
+                let entry = reader.read(index)?;
                 Ok(entry.map(|(time, commands)| (time.0 / 1_000, commands)))
             }),
-            shorten: Arc::new(move || node.run(move |node| node.snapshot(group))),
-            truncation_points: Arc::new(move || {
-                let node = handle.clone();
-                Box::pin(async move {
-                    let points = node.ask(move |node| node.truncation_points(group));
-                    points.await.unwrap_or_default()
-                })
-            }),
-            disk_bytes: Arc::new(move |range| reader.disk_bytes(range)),
+            shorten: Arc::new(move || shortener.shorten()),
+            truncation_points: Arc::new(move || points.truncation_points()),
+            disk_bytes: Arc::new(move |range| log.disk_bytes(range)),
         };
         let messages = Messages::start(options, settings, log);
-        if let Some(audit) = own.http.audit() {
-            messages.on_change(Box::new(
-                audit.at(behind(table.broker, number)).changed("RocketMQ"),
-            ));
-        }
+        messages.on_change(node.ports.audit(behind(table.broker, number), "RocketMQ"));
         Ok(messages)
     }
 
-    fn listen(&self, own: &Node, logs: &[Messages]) -> Result<(), ServeError> {
+    fn listen(&self, node: &Node, logs: &[Messages]) -> Result<(), RoleError> {
         let table = &self.table;
         let policies = PortPolicies {
-            name_server: own.transport.policy("mq.name_server"),
-            broker: own.transport.policy("mq.broker"),
-            grpc: own.transport.policy("mq.grpc"),
+            name_server: node.ports.policy("mq.name_server"),
+            broker: node.ports.policy("mq.broker"),
+            grpc: node.ports.policy("mq.grpc"),
         };
         let listen = |log: &Messages| {
             log.listen_with(policies.clone())
-                .map_err(io("the message queue's threads"))
+                .map_err(RoleError::io("the message queue's threads"))
         };
         let listens: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
         for (port, listens) in table.ports().into_iter().zip(listens.into_iter().flatten()) {
-            own.ports.served("message queue", port, listens)?;
+            node.ports.served("message queue", port, listens)?;
         }
         tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue");
         Ok(())
@@ -298,9 +300,10 @@ async fn follow_keys(authenticator: Authenticator, keys: Users) {
 }
 
 /// Clients of the second generation speak TLS unless told otherwise, and take any certificate.
-fn certificate() -> Result<ServerTls, ServeError> {
-    let failed =
-        |error: &dyn ToString| io("a certificate")(std::io::Error::other(error.to_string()));
+fn certificate() -> Result<ServerTls, RoleError> {
+    let failed = |error: &dyn ToString| {
+        RoleError::io("a certificate")(std::io::Error::other(error.to_string()))
+    };
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
     let made = made.map_err(|error| failed(&error))?;
     let pem = Pem {

@@ -7,13 +7,12 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
-use diwan_auth::{
-    AuthError, Authenticator, Login, Role, bearer_token, constant_time_eq, json_rejection,
-};
+use diwan_auth::{AuthError, Login, Role, bearer_token, constant_time_eq, json_rejection};
+use diwan_role::Node;
+use diwan_role::secrets::secret;
+use diwan_role::settings::ConfigError;
 
 use super::Config;
-use crate::security::secret;
-use crate::settings::ConfigError;
 
 const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=1_024;
 /// Clients read these routes to find out whether the server is up.
@@ -46,14 +45,14 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(settings: &Config, users: &Authenticator) -> Result<Self, ConfigError> {
+    pub(crate) fn new(settings: &Config, node: &Node) -> Result<Self, ConfigError> {
         let write_token = write_token(settings)?;
         if let Some(token) = &write_token {
             // The node sends its own spans to its OTLP port.
-            diwan::trace::set_token(token);
+            node.traces.set_token(token);
         }
         Ok(Self {
-            readers: Login::shared(users, settings.login),
+            readers: Login::shared(&node.users, settings.login),
             write_token,
         })
     }

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_metrics::Readings;
-use diwan_observe::api::{Observe, Protocol};
+
+use crate::api::{Observe, Protocol};
 
 pub(crate) fn read(observe: &Observe, readings: &Readings) {
     let (counters, size) = (observe.store().counters(), observe.store().size());

@@ -3,30 +3,28 @@
 mod access;
 mod metrics;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan::trace::{Options, Tracer};
+use axum::http::request::Parts;
+use diwan_http::server::Syntax;
+use diwan_http::server::serve_in;
 use diwan_metrics::Readings;
 use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_observe::api::{NODES_CLASS, Nodes, Observe};
-use diwan_observe::store::{Retention, Store};
-use diwan_runtime::NodeHandle;
-use serde::Deserialize;
+use diwan_role::settings::{ConfigError, within};
+use diwan_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section,
+};
 use tokio::sync::watch;
 
-use super::group::caller;
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::settings::{ConfigError, role_section, within};
-use super::transport::OWN_TRACES;
-use super::{ServeError, all_logs, io as failed};
+use crate::api::{NODES_CLASS, Nodes, Observe};
+use crate::store::{Retention, Store};
 use access::Access;
-use diwan_http::server::serve_in;
 
 const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
@@ -46,35 +44,67 @@ const ZIPKIN: SocketAddr = local(9411);
 const JAEGER: SocketAddr = local(16686);
 const LOOKOUT: SocketAddr = local(7200);
 
-pub(crate) const ROLE: Role = Role {
-    name: "observe",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a store of traces",
     off: ("no-observe", "Take and show no traces"),
-    keys: Config::KEYS,
-    logs: &[],
-    came_later: true,
+strict_defaults: &[("login", true)],
+shared_logins: &["login"],
+ports: &[
+PortKind::new("observe.otlp_grpc", TlsSupport::Full, &[WRITE_TOKEN]),
+PortKind::new("observe.otlp_http", TlsSupport::Full, &[WRITE_TOKEN]),
+PortKind::new("observe.zipkin", TlsSupport::Full, &[WRITE_TOKEN]),
+PortKind::new("observe.jaeger", TlsSupport::Full, &[&["observe.login"]]),
+PortKind::new("observe.lookout", TlsSupport::Full, &[WRITE_TOKEN, &["observe.login"]]),
+PortKind::new(OWN_TRACES, TlsSupport::Loopback, &[]),
+],
+body_rules,
     routes: "\
 GET  /observe/v1/status           traces of all nodes, if this one keeps any: what came, what was dropped and why
 GET  /observe/v1/services         what services did in the last minute: calls, errors, how long they took
 GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: its spans in order
 ",
-    read,
+..RoleDescriptor::new("observe", Config::KEYS, read)
 };
 
+/// The loopback port to which a node sends its own spans. It has no setting.
+const OWN_TRACES: &str = "observe.own_traces";
+const WRITE_TOKEN: &[&str] = &["observe.write_token_file"];
+
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    let syntax = match head.uri.path() {
+        "/v1/traces" | "/api/v2/spans" | "/datas" => Syntax::CheckedByRoute,
+        "/diwan/v1/kept" => Syntax::Json,
+        _ => return None,
+    };
+    Some((crate::api::REQUEST_BYTES_MAX, syntax))
+}
+
 role_section! { observe: Config {
+    /// take and show traces
     enabled: bool = true,
+    /// OpenTelemetry's libraries, over gRPC
     otlp_grpc: SocketAddr = OTLP_GRPC,
+    /// OpenTelemetry's libraries, over HTTP
     otlp_http: SocketAddr = OTLP_HTTP,
+    /// Zipkin's libraries
     zipkin: SocketAddr = ZIPKIN,
+    /// Jaeger's pages and clients
     jaeger: SocketAddr = JAEGER,
+    /// SOFALookout's clients, and Prometheus for their metrics
     lookout: SocketAddr = LOOKOUT,
+    /// older spans are deleted
     keep_hours: u64 = 72,
+    /// the oldest spans are deleted when the store exceeds this size
     bytes_max: u64 = 2 << 30,
+    /// reading traces and metrics needs a user of `diwan user`
     login: bool = false,
+    /// file with the bearer token that clients need to send spans and metrics
     write_token_file: Option<PathBuf> = None,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     within("observe.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
     within("observe.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
@@ -82,29 +112,19 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     Ok(Box::new(table))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        let own = node.clone();
-        Ok(Prepared {
-            groups: Vec::new(),
-            reads: Vec::new(),
-            start: Box::new(move |node| {
-                Box::pin(async move {
-                    let running = self.start(own, node).await?;
-                    Ok(Box::new(running) as Box<dyn Running>)
-                })
-            }),
-        })
+    fn prepare(self: Box<Self>, _: &Storage) -> Result<Prepared, RoleError> {
+        Ok(Prepared::new(Vec::new(), |node| self.start(node)))
     }
 }
 
 impl Config {
-    async fn start(self, own: Node, node: NodeHandle) -> Result<Observe, ServeError> {
-        let directory = own.data.join("observe");
+    async fn start(self, node: Node) -> Result<Observe, RoleError> {
+        let directory = node.data.join("observe");
         let retention = Retention {
             keep: Duration::from_secs(self.keep_hours * 3_600),
             bytes_max: self.bytes_max,
@@ -112,15 +132,15 @@ impl Config {
         let what = format!("traces in {}", directory.display());
         let opening = tokio::task::spawn_blocking(move || Store::open(directory, retention));
         let store = opening.await.map_err(io::Error::other).flatten();
-        let observe = Observe::new(store.map_err(failed(what))?);
-        let observe = among_nodes(observe, own.name.to_string(), &node);
-        let access = Access::new(&self, &own.users).map_err(ServeError::Config)?;
-        let http = |key, addr, router| own.http.serve(key, addr, access.guard(router));
+        let observe = Observe::new(store.map_err(RoleError::io(what))?);
+        let observe = among_nodes(observe, &node);
+        let access = Access::new(&self, &node)?;
+        let http = |key, addr, router| node.serve_http(key, addr, access.guard(router));
         let ports = [
             (
                 "observe.otlp_grpc",
                 self.otlp_grpc,
-                grpc(&own, self.otlp_grpc, access.guard(observe.otlp_grpc())),
+                grpc(&node, self.otlp_grpc, access.guard(observe.otlp_grpc())),
             ),
             (
                 "observe.otlp_http",
@@ -144,41 +164,30 @@ impl Config {
             ),
         ];
         for (key, addr, listens) in ports {
-            own.ports.served("traces", (key, addr), listens)?;
+            node.ports.served("traces", (key, addr), listens)?;
         }
-        if own.transport.requires_tls("observe.otlp_http") {
+        if node.ports.requires_tls("observe.otlp_http") {
             // The node's own exporter has no TLS, so it gets a separate port on loopback.
             let router = access.guard(observe.otlp());
-            let served = own.http.serve_under(OWN_TRACES, local(0), &["/"], router);
-            trace_own_calls(served.await.map_err(failed(OWN_TRACES))?);
-        } else if !own.ports.taken().contains("observe.otlp_http") {
-            trace_own_calls(self.otlp_http);
+            let served = node.ports.serve_under(OWN_TRACES, local(0), &["/"], router);
+            node.traces
+                .connect(served.await.map_err(RoleError::io(OWN_TRACES))?);
+        } else if !node.ports.is_in_use("observe.otlp_http") {
+            node.traces.connect(self.otlp_http);
         }
         tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "traces");
         Ok(observe)
     }
 }
 
-/// The node's calls are in traces, too: it is who calls the participants of sagas.
-fn trace_own_calls(otlp_http: SocketAddr) {
-    let ip = match otlp_http.ip() {
-        ip if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        ip => ip,
-    };
-    let to = SocketAddr::new(ip, otlp_http.port()).to_string();
-    if let Err(error) = Tracer::global().connect(Options::new(to, "diwan")) {
-        tracing::warn!(%error, "calls of this node are in no trace");
-    }
-}
-
 /// Asks the other nodes, and answers them.
-fn among_nodes(observe: Observe, own: String, node: &NodeHandle) -> Observe {
+fn among_nodes(observe: Observe, node: &Node) -> Observe {
     let (tell, others) = watch::channel(Vec::new());
     let observe = observe.among(Nodes {
         others,
-        call: caller(node.clone(), NODES_CLASS, CALL_TIMEOUT),
+        call: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
     });
-    tokio::spawn(watch_others(own, node.clone(), tell));
+    tokio::spawn(watch_others(node.clone(), tell));
     let learning = observe.clone();
     tokio::spawn(async move {
         let mut known = HashMap::new();
@@ -188,14 +197,14 @@ fn among_nodes(observe: Observe, own: String, node: &NodeHandle) -> Observe {
         }
     });
     let (received, runtime) = (observe.clone(), tokio::runtime::Handle::current());
-    node.serve(
+    node.cluster.serve(
         NODES_CLASS,
-        Arc::new(move |content, reply| {
+        Box::new(move |content, reply| {
             let received = received.clone();
             runtime.spawn(async move {
                 // Otherwise it is told that there was a failure.
                 if let Some(answer) = received.received_from_node(&content).await {
-                    reply.send(answer);
+                    reply(answer);
                 }
             });
         }),
@@ -203,24 +212,18 @@ fn among_nodes(observe: Observe, own: String, node: &NodeHandle) -> Observe {
     observe
 }
 
-/// All members of any group but this one.
-async fn watch_others(own: String, node: NodeHandle, tell: watch::Sender<Vec<String>>) {
-    while !tell.is_closed() {
-        let members = node.ask(|node| {
-            let groups = node.metrics().groups.into_iter().map(|group| group.name);
-            let logs = all_logs().map(str::to_owned).chain(groups);
-            let members = logs.flat_map(|log| node.members(&log));
-            members.collect::<BTreeSet<String>>()
-        });
-        let members = members.await.unwrap_or_default().into_iter();
-        let others: Vec<String> = members.filter(|name| *name != own).collect();
-        tell.send_if_modified(|known| std::mem::replace(known, others.clone()) != others);
+/// Publishes the members of all logs except this node.
+async fn watch_others(node: Node, sender: watch::Sender<Vec<String>>) {
+    while !sender.is_closed() {
+        let mut others = node.cluster.all_members().await;
+        others.retain(|name| *name != node.name);
+        sender.send_if_modified(|known| std::mem::replace(known, others.clone()) != others);
         tokio::time::sleep(MEMBERS_EVERY).await;
     }
 }
 
-fn grpc(own: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
-    let listener = own.transport.listen("observe.otlp_grpc", addr)?;
+fn grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
+    let listener = node.ports.listen("observe.otlp_grpc", addr)?;
     tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }

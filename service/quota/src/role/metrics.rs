@@ -1,7 +1,8 @@
 //! The metrics of shared limits.
 
 use diwan_metrics::Readings;
-use diwan_quota::api::Quota;
+
+use crate::api::Quota;
 
 pub(crate) fn read(quota: &Quota, readings: &Readings) {
     let totals = quota.totals();

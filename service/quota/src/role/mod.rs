@@ -3,28 +3,26 @@
 mod metrics;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use diwan_archive::Status;
-use diwan_auth::BrowserPolicy;
+use diwan_auth::{BrowserPolicy, reject_foreign_pages};
+use diwan_http::server::Syntax;
 use diwan_metrics::Readings;
-use diwan_quota::api::{self, Quota};
-use diwan_quota::state::Quotas;
-use diwan_runtime::NodeHandle;
+use diwan_role::settings::ConfigError;
+use diwan_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section,
+};
 use diwan_service_host::Options;
-use serde::Deserialize;
-use tokio::sync::watch;
 
-use super::ServeError;
-use super::access::reject_foreign_pages;
-use super::group::{advertised, caller, members, watch_members};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::settings::{ConfigError, role_section};
+use crate::api::{self, Quota};
+use crate::state::Quotas;
 
 /// The group whose log holds the rules.
 const GROUP: &str = "quota";
@@ -36,31 +34,52 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
 const COMMANDS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
-pub(crate) const ROLE: Role = Role {
-    name: "quota",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a token server",
     off: ("no-quota", "Share no limits among Sentinel's clients"),
-    keys: Config::KEYS,
     logs: &[GROUP],
-    came_later: true,
+ports: &[
+PortKind::new("quota.listen", TlsSupport::None, &[]),
+PortKind::new("quota.commands", TlsSupport::Offered, &[]).on_loopback_unless(&["open"]),
+],
+body_rules,
     routes: "\
 GET  /quota/v1/status             limits that applications share, if this node has them; also applications, guarded
 GET  /quota/v1/rules              all rules; /{namespace}; PUT replaces an application's, POST /{namespace}/rollback
 ",
-    read,
+..RoleDescriptor::new("quota", Config::KEYS, read)
 };
 
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    let syntax = match head.uri.path() {
+        "/guard/report" => Syntax::Json,
+        "/setRules" | "/setParamFlowRules" => Syntax::Form,
+        path if path.starts_with("/cluster/server/modify") => Syntax::Form,
+        _ => return None,
+    };
+    Some((api::COMMAND_BYTES_MAX, syntax))
+}
+
 role_section! { quota: Config {
+    /// share limits
     enabled: bool = true,
+    /// Sentinel's clients that want tokens
     listen: SocketAddr = LISTEN,
+    /// Sentinel's applications and dashboard, over HTTP
     commands: SocketAddr = COMMANDS,
+    /// where other nodes send its clients
     advertise: Option<String> = None,
+    /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
+    /// allow clients outside loopback to change rules on the `commands` port
     open: bool = false,
+    /// applications may register with another address than they call from
     trust_addresses: bool = false,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     if !table.commands.ip().is_loopback() && !table.open {
         return Err(ConfigError(format!(
@@ -71,54 +90,48 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     Ok(Box::new(table))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        node.host_with(GROUP, Quotas::default(), move |own, handle, options| {
-            self.start(own, handle, options)
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        storage.host(GROUP, Quotas::default(), |node, options| {
+            self.start(node, options)
         })
     }
 }
 
 impl Config {
-    async fn start(
-        self,
-        own: Node,
-        node: NodeHandle,
-        options: Options<Quotas>,
-    ) -> Result<Quota, ServeError> {
-        let (tell, all) = watch::channel(members(&node, GROUP).await);
-        tokio::spawn(watch_members(node.clone(), GROUP, tell));
+    async fn start(self, node: Node, options: Options<Quotas>) -> Result<Quota, RoleError> {
+        let all = node.watch_members(GROUP).await;
         let quota = Quota::start(api::Options {
             host: options,
-            node: own.name.to_string(),
+            node: node.name.clone(),
             all,
-            call: caller(node.clone(), CLASS, CALL_TIMEOUT),
-            advertise: advertised("quota", self.listen, self.advertise.as_deref(), &own.name),
+            call: node.cluster.caller(CLASS, CALL_TIMEOUT),
+            advertise: node.advertised("quota", self.listen, self.advertise.as_deref()),
             trusts_addresses: self.trust_addresses,
         });
         let received = quota.clone();
-        node.serve(
+        node.cluster.serve(
             CLASS,
-            Arc::new(move |content, reply| {
-                received.received(content, |answer| reply.send(answer));
+            Box::new(move |content, reply| {
+                received.received(content, reply);
             }),
         );
-        let tokens = own.transport.listen("quota.listen", self.listen);
+        let tokens = node.ports.listen("quota.listen", self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
         let commands = quota
             .clone()
             .commands()
             .layer(from_fn_with_state(self.open, reject_web_pages));
-        let commands = own.http.serve("quota.commands", self.commands, commands);
+        let commands = node.serve_http("quota.commands", self.commands, commands);
         for (key, addr, listens) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),
         ] {
-            own.ports.served("shared limits", (key, addr), listens)?;
+            node.ports.served("shared limits", (key, addr), listens)?;
         }
         tracing::info!(tokens = %self.listen, commands = %self.commands, "shared limits");
         Ok(quota)

@@ -1,7 +1,8 @@
 //! The registry's metrics.
 
 use diwan_metrics::Readings;
-use diwan_registry::api::Status;
+
+use crate::api::Status;
 
 pub(crate) fn read(status: &Status, readings: &Readings) {
     let counts = &status.counts;

@@ -3,59 +3,75 @@
 mod metrics;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_auth::{Login, RegistryKeys};
+use diwan_auth::{Login, Principal, RegistryKeys};
 use diwan_metrics::Readings;
+use diwan_nacos::{Failure, Payload, Request};
 use diwan_net::ServerOptions;
-use diwan_registry::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
-use diwan_registry::settings::{Settings, Table};
-use diwan_registry::state;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
-use diwan_runtime::{GroupOptions, NodeHandle};
+use diwan_role::settings::{ConfigError, within};
+use diwan_role::{
+    LogSpec, NacosPush, Node, PortKind, Prepared, RegistryService, Role, RoleDescriptor, RoleError,
+    Running, Storage, Task, TlsSupport, role_section, secrets,
+};
 use diwan_service_host::Signals;
-use serde::Deserialize;
-use tokio::sync::watch;
 
-use super::group::{advertised, barrier, caller, members, proposer, until_member, watch_members};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::security::access_keys;
-use super::settings::{ConfigError, role_section, within};
-use super::{ServeError, io};
+use crate::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
+use crate::settings::{Settings, Table};
+use crate::state;
 
 /// The group whose log holds the settings. Its members are the registry's nodes.
 const GROUP: &str = "registry";
 
-pub(crate) const ROLE: Role = Role {
-    name: "registry",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a registry",
     off: ("no-registry", "Be no service registry"),
-    keys: Registry::KEYS,
     logs: &[GROUP],
     came_later: false,
+shared_logins: &["access_keys_file"],
+// Access keys do not protect these ports, because subscribers never sign.
+ports: &[
+PortKind::new("registry.listen", TlsSupport::None, &[]),
+PortKind::new("registry.session_http", TlsSupport::Offered, &[]),
+PortKind::new("registry.meta_http", TlsSupport::Full, &[]),
+PortKind::new("registry.mosn", TlsSupport::Offered, &[]),
+],
     routes: "\
 GET  /registry/v1/nodes           the service registry, if this node is one; also services, instances, subscribers,
                                   push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
 POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
 DELETE /registry/v1/keys          ?name=
 ",
-    read,
+..RoleDescriptor::new("registry", Registry::KEYS, read)
 };
 
 role_section! { registry: Registry {
+    /// be a service registry
     enabled: bool = true,
+    /// clients of SOFARegistry
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9600)),
+    /// clients that ask where the registry is, over HTTP
     session_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9603)),
+    /// SOFARegistry's administration over HTTP
     meta_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9615)),
+    /// where clients are sent to, if it is not where it listens
     advertise: Option<String> = None,
+    /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
+    /// a sidecar's local API, for applications without a registry client; on loopback only
     mosn: Option<SocketAddr> = None,
+    /// registrations have to be signed with one of these keys
     access_keys_file: Option<PathBuf> = None,
+    /// time for which the instances of a broken connection are kept
     grace_ms: u64 = 1500,
+    /// time after which an unresponsive node counts as lost
     lease_ms: u64 = 30_000,
+    /// time for which a sudden shrinking of an instance list is held back
     guard_ms: u64 = 300_000,
 } }
 
@@ -65,7 +81,14 @@ struct Config {
     access_keys: Option<RegistryKeys>,
 }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+/// Reads the keys with which clients sign their registrations.
+fn access_keys(path: &Path) -> Result<RegistryKeys, ConfigError> {
+    let name = "registry.access_keys_file";
+    let keys = RegistryKeys::parse(&secrets::text(name, path)?);
+    keys.map_err(|error| ConfigError(format!("{name} = {path:?}: {error}")))
+}
+
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Registry::read(text)?;
     if let Some(mosn) = table.mosn
         && !mosn.ip().is_loopback()
@@ -85,42 +108,32 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     }))
 }
 
-/// This node's registry, for its other roles.
-#[derive(Default)]
-pub(crate) struct LocalRegistry {
-    /// The registry's Bolt address. It is not set if the role is off.
-    pub(crate) address: OnceLock<SocketAddr>,
-    /// Once it runs.
-    pub(crate) http: OnceLock<Http>,
-}
-
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
 
-    fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+    fn required_ports(&self) -> Vec<(&'static str, SocketAddr)> {
         vec![
             ("registry.listen", self.table.listen),
             ("registry.session_http", self.table.session_http),
         ]
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         let (settings, signals) = Settings::new();
-        let (node, replica) = (node.clone(), settings.clone());
-        let _ = node.registry.address.set(self.table.listen);
-        let group = GroupOptions::new(GROUP, node.members.clone(), move || replica.machine());
+        let _ = storage.registry.address.set(self.table.listen);
+        let replica = settings.clone();
+        let log = LogSpec::new(GROUP, move || replica.machine());
+        let prepared = Prepared::new(vec![log], async |node| {
+            let http = self.start(&node, settings, signals).await?;
+            let _ = node.registry.service.set(Arc::new(http.clone()));
+            Ok(http)
+        });
+        // Discovery must work without a leader.
         Ok(Prepared {
-            groups: vec![group],
             reads: Vec::new(),
-            start: Box::new(move |handle| {
-                Box::pin(async move {
-                    let http = self.start(&node, &handle, settings, signals).await?;
-                    let _ = node.registry.http.set(http.clone());
-                    Ok(Box::new(http) as Box<dyn Running>)
-                })
-            }),
+            ..prepared
         })
     }
 }
@@ -128,19 +141,17 @@ impl RoleConfig for Config {
 impl Config {
     async fn start(
         self,
-        own: &Node,
-        node: &NodeHandle,
+        node: &Node,
         settings: Settings,
         signals: Signals<Table>,
-    ) -> Result<Http, ServeError> {
+    ) -> Result<Http, RoleError> {
         let Self { table, access_keys } = self;
         let listen = table.listen;
-        let advertise = advertised("registry", listen, table.advertise.as_deref(), &own.name);
-        until_member(node, GROUP).await;
-        let (tell, all) = watch::channel(members(node, GROUP).await);
-        tokio::spawn(watch_members(node.clone(), GROUP, tell));
-        let propose = proposer(node.clone(), GROUP);
-        let barrier = barrier(node.clone(), GROUP);
+        let advertise = node.advertised("registry", listen, table.advertise.as_deref());
+        node.until_member(GROUP).await;
+        let all = node.watch_members(GROUP).await;
+        let propose = node.cluster.proposer(GROUP);
+        let barrier = node.cluster.barrier(GROUP);
         let host = settings.start(signals, propose, barrier);
         // Nothing is to be pushed that an operator has stopped.
         if !host.read(SETTINGS_TIMEOUT).await {
@@ -155,52 +166,52 @@ impl Config {
                 grace: Duration::from_millis(table.grace_ms),
                 lease: Duration::from_millis(table.lease_ms),
                 guard_max: Duration::from_millis(table.guard_ms),
-                seed: diwan_runtime::random(),
+                seed: u64::from_ne_bytes(diwan_auth::random_bytes()),
                 ..state::Config::default()
             },
             server: ServerOptions {
-                policy: own.transport.policy("registry.listen"),
+                policy: node.ports.policy("registry.listen"),
                 ..ServerOptions::default()
             },
             settings,
             nodes: Some(Nodes {
-                name: own.name.to_string(),
+                name: node.name.clone(),
                 all: all.clone(),
-                call: caller(node.clone(), CLASS, CALL_TIMEOUT),
+                call: node.cluster.caller(CLASS, CALL_TIMEOUT),
             }),
-            directory: Some(own.data.join("registry")),
+            directory: Some(node.data.join("registry")),
             access_keys,
         })
-        .map_err(io(format!(
+        .map_err(RoleError::io(format!(
             "registry at {listen} (registry.listen; --no-registry if this node is not to be one)"
         )))?;
         let received = registry.clone();
-        node.serve(
+        node.cluster.serve(
             CLASS,
-            Arc::new(move |content, reply| {
-                received.received(content, |answer| reply.send(answer));
+            Box::new(move |content, reply| {
+                received.received(content, reply);
             }),
         );
         let asked = registry.clone();
-        node.serve(
+        node.cluster.serve(
             OPERATE_CLASS,
-            Arc::new(move |content, reply| {
-                asked.asked(&content, |answer| reply.send(answer));
+            Box::new(move |content, reply| {
+                asked.asked(&content, reply);
             }),
         );
         let http = Http {
             registry: registry.clone(),
             settings: host,
             nodes: Some(Nodes {
-                name: own.name.to_string(),
+                name: node.name.clone(),
                 all,
-                call: caller(node.clone(), OPERATE_CLASS, CALL_TIMEOUT),
+                call: node.cluster.caller(OPERATE_CLASS, CALL_TIMEOUT),
             }),
         };
         let operators = Operators {
             registry: registry.clone(),
-            login: Login::shared(&own.users, true),
-            always_required: own.has_login,
+            login: Login::shared(&node.users, true),
+            always_required: node.has_login,
         };
         let mut ports = vec![
             (
@@ -220,16 +231,41 @@ impl Config {
             ports.push((
                 "registry.mosn",
                 addr,
-                api::mosn(registry.clone(), ip, &own.name.to_string()),
+                api::mosn(registry.clone(), ip, &node.name),
             ));
         }
         for (key, addr, router) in ports {
-            let served = own.http.serve(key, addr, router).await;
-            own.ports
+            let served = node.serve_http(key, addr, router).await;
+            node.ports
                 .served("registry over HTTP", (key, addr), served)?;
         }
         tracing::info!(%listen, http = %table.session_http, "registry");
         Ok(http)
+    }
+}
+
+impl RegistryService for Http {
+    fn admin_routes(&self) -> Router {
+        self.routes()
+    }
+
+    fn nacos_routes(&self) -> Router {
+        self.clone().nacos()
+    }
+
+    fn nacos_request(
+        &self,
+        connection: u64,
+        peer: SocketAddr,
+        push: NacosPush,
+        caller: Principal,
+        request: Request,
+    ) -> Task<'_, Result<Payload, Failure>> {
+        Box::pin(self.answer_nacos(connection, peer, push, caller, request))
+    }
+
+    fn nacos_closed(&self, connection: u64) {
+        self.nacos_ended(connection);
     }
 }
 

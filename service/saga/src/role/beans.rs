@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
+use diwan_role::LocalRegistry;
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tower::ServiceExt as _;
-
-use crate::registry::LocalRegistry;
 
 /// Services that are looked through, and the bytes of their list.
 const SERVICES_MAX: usize = 100_000;
@@ -55,7 +54,7 @@ impl Beans {
     async fn services(&self) -> Result<Vec<String>, String> {
         let http = self
             .registry
-            .http
+            .service
             .get()
             .ok_or("this node is no registry, or not yet")?;
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
@@ -63,7 +62,7 @@ impl Beans {
             .extension(diwan_auth::Principal::unrestricted())
             .body(Body::empty());
         let request = request.map_err(|error| error.to_string())?;
-        let response = match http.clone().operator().oneshot(request).await {
+        let response = match http.admin_routes().oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
         };

@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan::hessian::{Throwable, Value};
-use diwan::rpc::client::CallOptions;
-use diwan::rpc::registry::{RegistryClient, RegistryOptions, Servers};
-use diwan::rpc::{Consumer, ConsumerOptions, ErrorKind, RpcError};
-use diwan::trace::{SpanContext, Tracer, in_span};
-use diwan_saga::engine::{Call, Exception, Kind, Outcome};
-use diwan_saga::host::{Invoker, Promise, Shared, TRACE};
+use diwan_generic::{CallError, MethodCall, SignatureCache};
+use diwan_hessian::{Throwable, Value};
+use diwan_java::Types;
+use diwan_java::{from_value, from_value_as_before};
+use diwan_rpc::client::CallOptions;
+use diwan_rpc::registry::{RegistryClient, RegistryOptions, Servers};
+use diwan_rpc::{Consumer, ConsumerOptions, ErrorKind, RpcError};
+use diwan_trace::{SpanContext, Tracer, in_span};
 use tokio::time::Instant;
 
 use super::beans::Beans;
 use super::concurrency::ConcurrencyLimit;
-use diwan_generic::{CallError, MethodCall, SignatureCache};
-use diwan_java::Types;
-use diwan_java::{from_value, from_value_as_before};
+use crate::engine::{Call, Exception, Kind, Outcome};
+use crate::host::{Invoker, Promise, Shared, TRACE};
 
 /// A participant that does not answer within this is asked again, if its state's `Retry` says so, or by recovery.
 const TIMEOUT: Duration = Duration::from_secs(30);

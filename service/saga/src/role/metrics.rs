@@ -1,7 +1,8 @@
 //! The sagas' metrics.
 
 use diwan_metrics::Readings;
-use diwan_saga::host::Counts;
+
+use crate::host::Counts;
 
 /// A participant: its service, how many calls it is given at once, and for how many it had no room.
 type Participant = (String, (usize, u64));

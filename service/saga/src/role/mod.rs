@@ -13,24 +13,23 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::{Router, middleware};
-use diwan::trace::SpanContext;
 use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
+use diwan_java::Types;
 use diwan_metrics::Readings;
-use diwan_runtime::{GroupOptions, NodeHandle};
-use diwan_saga::engine;
-use diwan_saga::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
-use serde::Deserialize;
+use diwan_role::read_barrier::{Groups, current};
+use diwan_role::secrets::users;
+use diwan_role::settings::{ConfigError, within};
+use diwan_role::{
+    LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
+    TlsSupport, role_section,
+};
+use diwan_trace::SpanContext;
 use tokio::sync::mpsc;
 
-use super::group::{opened, proposer};
-use super::read_barrier::{Groups, current};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::security::users;
-use super::settings::{ConfigError, role_section, within};
-use super::{ServeError, io};
+use crate::engine;
+use crate::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
 use beans::Beans;
-use diwan_java::Types;
 use invoke::Participants;
 
 /// While nobody leads the first log it is asked again after this.
@@ -42,29 +41,45 @@ const GROUPS: [&str; 16] = [
     "saga-9", "saga-10", "saga-11", "saga-12", "saga-13", "saga-14", "saga-15",
 ];
 
-pub(crate) const ROLE: Role = Role {
-    name: "saga",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a host of sagas",
     off: ("no-saga", "Run no sagas"),
-    keys: Saga::KEYS,
     logs: &GROUPS,
     came_later: false,
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    own_logins: &["users_file"],
+    ports: &[PortKind::new(
+        "saga.listen",
+        TlsSupport::Full,
+        &[&["saga.login", "saga.users_file"]],
+    )
+    .on_loopback_unless(&["login", "users_file"])],
     routes: "\
 GET  /saga/v1/machines            sagas, if this node runs them: their machines; POST loads one
 GET  /saga/v1/sagas               those that run; POST starts one; /{id}
 POST /saga/v1/sagas/{id}/{what}   what an operator decides
 ",
-    read,
+    ..RoleDescriptor::new("saga", Saga::KEYS, read)
 };
 
 role_section! { saga: Saga {
+    /// run sagas
     enabled: bool = true,
+    /// applications that start sagas, over HTTP
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8792)),
+    /// time for which a finished saga stays in memory
     keep_ended_ms: u64 = 60_000,
+    /// number of logs over which sagas are spread; the same on all nodes, and cannot be changed
     logs: usize = 1,
+    /// file with a name and a password per line, for logins over HTTP
     users_file: Option<PathBuf> = None,
+    /// require a login, and accept the users of `diwan user`
     login: bool = false,
+    /// the application's classes, written by diwan saga types
     types_file: Option<PathBuf> = None,
+    /// maps the service names in saga definitions to RPC services
     services: BTreeMap<String, String> = BTreeMap::new(),
 } }
 
@@ -90,7 +105,7 @@ async fn translate_trace(mut request: Request) -> Request {
     request
 }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Saga::read(text)?;
     within("saga.logs", table.logs as u64, 1, GROUPS.len() as u64)?;
     let users = users("saga.users_file", table.users_file.as_deref())?;
@@ -104,78 +119,68 @@ struct Log {
     signals: mpsc::UnboundedReceiver<Signal>,
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
 
-    fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+    fn required_ports(&self) -> Vec<(&'static str, SocketAddr)> {
         vec![("saga.listen", self.table.listen)]
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         let types = self
             .table
             .types_file
             .as_deref()
             .map(diwan_generic::read_types);
         let types = types.transpose();
-        let types = types.map_err(|why| io("saga.types_file")(std::io::Error::other(why)))?;
+        let types =
+            types.map_err(|why| RoleError::io("saga.types_file")(std::io::Error::other(why)))?;
         let bounds = engine::Config {
             retention_ms: self.table.keep_ended_ms,
             ..engine::Config::default()
         };
-        let reads = GROUPS[..self.table.logs].to_vec();
-        let (mut logs, mut groups) = (Vec::new(), Vec::new());
-        for &group in &reads {
-            let (shared, signals) = Shared::new(bounds.clone(), Some(node.archive(group)?));
-            let (members, replica) = (node.members.clone(), shared.clone());
-            groups.push(GroupOptions::new(group, members, move || replica.machine()));
+        let (mut logs, mut specs) = (Vec::new(), Vec::new());
+        for &group in &GROUPS[..self.table.logs] {
+            let (shared, signals) = Shared::new(bounds.clone(), Some(storage.archive(group)?));
+            let replica = shared.clone();
+            specs.push(LogSpec::new(group, move || replica.machine()));
             logs.push(Log {
                 group,
                 shared,
                 signals,
             });
         }
-        let node = node.clone();
-        Ok(Prepared {
-            groups,
-            reads,
-            start: Box::new(move |handle| {
-                Box::pin(async move {
-                    let types = types.unwrap_or_default();
-                    let sagas = self.start(&node, &handle, logs, types).await?;
-                    Ok(Box::new(sagas) as Box<dyn Running>)
-                })
-            }),
-        })
+        Ok(Prepared::new(specs, async |node| {
+            self.start(&node, logs, types.unwrap_or_default()).await
+        }))
     }
 }
 
 impl Config {
     async fn start(
         self,
-        own: &Node,
-        node: &NodeHandle,
+        node: &Node,
         logs: Vec<Log>,
         types: Types,
-    ) -> Result<RunningSagas, ServeError> {
+    ) -> Result<RunningSagas, RoleError> {
         let names: Vec<&'static str> = logs.iter().map(|log| log.group).collect();
-        let groups = Groups::new(node, &names);
+        let groups = Groups::new(&*node.cluster, &names);
         let beans = Beans {
             table: Arc::new(self.table.services),
-            registry: own.registry.clone(),
+            registry: node.registry.clone(),
         };
-        let registry = own.registry.address.get().copied();
+        let registry = node.registry.address.get().copied();
         let sagas = logs.iter().map(|log| log.shared.clone()).collect();
         let participants = Arc::new(Participants::new(registry, beans, types, sagas));
         let mut hosts = Vec::new();
         for log in logs {
-            opened(log.shared.archive())?;
+            node.open_archive(log.shared.archive())?;
             hosts.push(host::start(host::Options {
                 shared: log.shared,
                 signals: log.signals,
-                propose: in_words(proposer(node.clone(), log.group)),
+                propose: in_words(node.cluster.proposer(log.group)),
                 invoker: participants.clone(),
             }));
         }
@@ -184,13 +189,13 @@ impl Config {
         tokio::spawn(know_java(hosts.clone(), participants.clone()));
         let questions = middleware::from_fn_with_state(groups, current);
         let addr = self.table.listen;
-        let login = Login::new(self.users, self.table.login.then(|| own.users.clone()));
+        let login = Login::new(self.users, self.table.login.then(|| node.users.clone()));
         if !addr.ip().is_loopback() && !login.is_enabled() {
             tracing::warn!(listen = %addr, "whoever reaches this port starts sagas and decides about them: set saga.login, or name users in saga.users_file");
         }
         let router = login.require_by_method(router(&hosts).layer(questions));
-        let served = own.http.serve("saga.listen", addr, router).await;
-        served.map_err(io(format!(
+        let served = node.serve_http("saga.listen", addr, router).await;
+        served.map_err(RoleError::io(format!(
             "sagas at {addr} (saga.listen; --no-saga if this node is to run none)"
         )))?;
         tracing::info!(listen = %addr, "sagas");
@@ -241,11 +246,11 @@ async fn know_java(hosts: Hosts, participants: Arc<Participants>) {
 }
 
 /// A node with another number of logs ends.
-async fn agree(hosts: Hosts, node: NodeHandle) {
+async fn agree(hosts: Hosts, node: Node) {
     loop {
         match hosts.agree().await {
             Ok(()) => return,
-            Err(HostError::Refused(why)) => return node.run(move |node| node.fail(why)),
+            Err(HostError::Refused(why)) => return node.cluster.fail(why),
             Err(HostError::Log(_) | HostError::Archive(_)) => tokio::time::sleep(PAUSE).await,
         }
     }

@@ -8,12 +8,12 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use diwan_auth::{
-    AuthError, Authenticator, Login, Role, bearer_token, constant_time_eq, json_rejection,
+    AuthError, Authenticator, LOCAL_ONLY, Login, Role, bearer_token, constant_time_eq,
+    json_rejection, reject_foreign_pages,
 };
-use diwan_scheduler::api::TOKEN;
 
 use super::Config;
-use crate::access::{LOCAL_ONLY, reject_foreign_pages};
+use crate::api::TOKEN;
 
 #[derive(Clone)]
 struct Access {

@@ -1,7 +1,8 @@
 //! The metrics of scheduled jobs.
 
 use diwan_metrics::Readings;
-use diwan_scheduler::api::Jobs;
+
+use crate::api::Jobs;
 
 pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
     let (counts, executors, totals) =

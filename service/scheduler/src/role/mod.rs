@@ -8,31 +8,40 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use axum::Router;
+use axum::http::request::Parts;
 use diwan_archive::Status;
+use diwan_http::server::Syntax;
 use diwan_metrics::Readings;
 use diwan_net::ClientTls;
-use diwan_scheduler::api::{self, Jobs};
-use diwan_scheduler::state::Scheduler;
-use diwan_service_host::Options;
-use serde::Deserialize;
+use diwan_role::settings::ConfigError;
+use diwan_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section,
+};
+use diwan_service_host::{Options, Service as _};
 
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::settings::{ConfigError, role_section};
-use super::{ServeError, io};
+use crate::api::{self, Jobs};
+use crate::state::{Command, Scheduler};
 
 /// The group whose log holds jobs and runs.
-pub(crate) const GROUP: &str = "job";
+const GROUP: &str = "job";
 /// XXL-JOB's, which Apollo's clients have, too: the path tells them apart.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const PATHS: [&str; 2] = ["/xxl-job-admin/", "/job/v1/"];
 
-pub(crate) const ROLE: Role = Role {
-    name: "job",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a scheduler of jobs",
     off: ("no-job", "Schedule no jobs"),
-    keys: Config::KEYS,
     logs: &[GROUP],
-    came_later: true,
+secrets: &["access_token"],
+strict_defaults: &[("login", true), ("token_manages_jobs", false)],
+shared_logins: &["login"],
+ports: &[
+PortKind::new("job.listen", TlsSupport::Full, &[&["job.access_token"]]).on_loopback_unless(&["access_token"]),
+],
+body_rules,
+after_restore: Some(|wall_ms| Scheduler::encode(&[Command::Restored { wall_ms }])),
     routes: "\
 GET  /job/v1/jobs           scheduled jobs, if this node has them; /{name}; PUT creates or replaces one, DELETE removes it
 POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
@@ -41,19 +50,32 @@ GET  /job/v1/jobs/{name}/scripts    its last ten scripts
 GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
 GET  /job/v1/executors
 ",
-    read,
+..RoleDescriptor::new("job", Config::KEYS, read)
 };
 
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    (head.uri.path() == "/xxl-job-admin/api/callback")
+        .then_some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
+}
+
 role_section! { job: Config {
+    /// schedule jobs
     enabled: bool = true,
+    /// XXL-JOB's executors
     listen: SocketAddr = LISTEN,
+    /// the executors' accessToken
     access_token: String = String::new(),
+    /// whether that token may also create, change and run jobs
     token_manages_jobs: bool = true,
+    /// the users of `diwan user` may manage jobs on that port; other callers need the token
     login: bool = false,
+    /// PEM file of authorities that https:// addresses of alarms and executors are trusted by, in
+    /// place of the system's
     ca_file: Option<PathBuf> = None,
 } }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     let listen = table.listen;
     if !listen.ip().is_loopback() && table.access_token.is_empty() {
@@ -70,36 +92,40 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     Ok(Box::new(table))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        node.host(GROUP, Scheduler::default(), move |own, options| {
-            self.start(own, options)
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        storage.host(GROUP, Scheduler::default(), move |node, options| {
+            self.start(node, options)
         })
     }
 }
 
 impl Config {
-    async fn start(self, own: Node, options: Options<Scheduler>) -> Result<Jobs, ServeError> {
+    async fn start(self, node: Node, options: Options<Scheduler>) -> Result<Jobs, RoleError> {
         let addr = self.listen;
         let trust = self.ca_file.as_deref();
         let trust = trust.map(|file| ClientTls::from_files(file, "localhost", None));
         let trust = trust.transpose();
         let trust =
-            trust.map_err(|why| ServeError::Config(ConfigError(format!("job.ca_file: {why}"))))?;
-        let jobs = Jobs::start(spans::traced(options), &self.access_token, trust);
-        let jobs = jobs.map_err(io("the scheduler's thread"))?;
-        let api = access::guard(jobs.clone().operator(), &self, &own.users);
+            trust.map_err(|why| RoleError::Config(ConfigError(format!("job.ca_file: {why}"))))?;
+        let jobs = Jobs::start(
+            spans::traced(options, node.traces.clone()),
+            &self.access_token,
+            trust,
+        );
+        let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
+        let api = access::guard(jobs.clone().operator(), &self, &node.users);
         let router = api::admin(jobs.clone()).merge(api);
-        let listens = own
-            .http
+        let listens = node
+            .ports
             .serve_under("job.listen", addr, &PATHS, router)
             .await;
         let listens = listens.map(drop);
-        own.ports
+        node.ports
             .served("executors", ("job.listen", addr), listens)?;
         tracing::info!(%addr, "scheduled jobs");
         Ok(jobs)

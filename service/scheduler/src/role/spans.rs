@@ -4,23 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan::trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
-use diwan_call::{Outcome, Record};
-use diwan_scheduler::api::traceparent;
-use diwan_scheduler::state::{Effect, Run, RunState, Scheduler};
+use diwan_role::{AttributeValue, FinishedSpan, OwnTraces};
 use diwan_service_host::{Options, Signal};
 use tokio::sync::mpsc;
 
+use crate::api::traceparent;
+use crate::state::{Effect, Run, RunState, Scheduler};
+
 /// How often it is looked which runs have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-const MS: u64 = 1_000_000;
 
 /// Runs that this node sends, or one that led before it.
 #[derive(Default)]
 struct OpenRuns(BTreeMap<u64, Arc<Run>>);
 
 /// Learns of runs from what the log tells the scheduler.
-pub(crate) fn traced(options: Options<Scheduler>) -> Options<Scheduler> {
+pub(crate) fn traced(
+    options: Options<Scheduler>,
+    traces: Arc<dyn OwnTraces>,
+) -> Options<Scheduler> {
     let Options {
         state,
         mut signals,
@@ -36,7 +38,7 @@ pub(crate) fn traced(options: Options<Scheduler>) -> Options<Scheduler> {
             tokio::select! {
                 signal = signals.recv() => {
                     let Some(signal) = signal else { return };
-                    if Tracer::global().is_on() {
+                    if traces.is_on() {
                         sent.hear(&signal, || open(&known.lock()));
                     }
                     if pass_on.send(signal).is_err() {
@@ -45,7 +47,7 @@ pub(crate) fn traced(options: Options<Scheduler>) -> Options<Scheduler> {
                 }
                 _ = timer.tick() => {
                     for run in sent.ended(&known.lock()) {
-                        Tracer::global().ended(span(&run));
+                        traces.record(span(&run));
                     }
                 }
             }
@@ -97,50 +99,33 @@ impl OpenRuns {
     }
 }
 
-/// The place that its executor is told.
-fn place(run: &Run) -> SpanContext {
-    let parent = traceparent(run.job as u64, run.id);
-    let header = |name: &str| (name == "traceparent").then_some(&*parent);
-    SpanContext::from_http(header).unwrap_or_default()
-}
-
-fn span(run: &Run) -> Ended {
-    let context = place(run);
-    context.set("job.run", run.id as i64);
-    context.set("job.attempt", run.attempt);
+fn span(run: &Run) -> FinishedSpan {
+    let integer = |key, value| (key, AttributeValue::Integer(value));
+    let mut attributes = vec![
+        integer("job.run", run.id as i64),
+        integer("job.attempt", run.attempt.into()),
+    ];
     if run.shards > 1 {
-        context.set("job.shard", run.shard);
+        attributes.push(integer("job.shard", run.shard.into()));
     }
     if let Some(executor) = &run.executor {
-        context.set("job.executor", executor.clone());
+        attributes.push(("job.executor", AttributeValue::Text(executor.to_string())));
     }
     let outcome = run.outcome.as_ref();
     if let Some(outcome) = outcome {
-        context.set("result.code", outcome.code);
+        attributes.push(integer("result.code", outcome.code.into()));
     }
-    let has_failed = !matches!(run.state, RunState::Succeeded | RunState::Skipped);
-    if let Some(outcome) = outcome.filter(|one| has_failed && !one.message.is_empty()) {
-        context.set(ERROR_MESSAGE, outcome.message.clone());
-    }
-    let name: Arc<str> = run.name.as_str().into();
-    let began_ns = run.send_at_ms.max(run.due_ms) * MS;
-    Ended {
-        context: Arc::new(context),
-        kind: Kind::Internal,
-        service: name.clone(),
-        method: name,
-        record: Record {
-            began_ns,
-            ended_ns: run.ended_ms.map_or(began_ns, |ms| began_ns.max(ms * MS)),
-            outcome: match has_failed {
-                true => Outcome::Failed,
-                false => Outcome::Done,
-            },
-        },
-        result: match has_failed {
-            true => ResultCode::Exception,
-            false => ResultCode::Success,
-        },
-        remote: None,
+    let failed = !matches!(run.state, RunState::Succeeded | RunState::Skipped);
+    let message = outcome.filter(|outcome| failed && !outcome.message.is_empty());
+    let start_ms = run.send_at_ms.max(run.due_ms);
+    FinishedSpan {
+        // The executor receives the same header.
+        traceparent: traceparent(run.job as u64, run.id),
+        name: run.name.as_str().into(),
+        start_ms,
+        end_ms: run.ended_ms.map_or(start_ms, |ms| ms.max(start_ms)),
+        failed,
+        error_message: message.map(|outcome| outcome.message.to_string()),
+        attributes,
     }
 }

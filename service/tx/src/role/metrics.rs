@@ -2,7 +2,8 @@
 
 use diwan_metrics::Readings;
 use diwan_seata::GlobalStatus;
-use diwan_tx::api::Status;
+
+use crate::api::Status;
 
 pub(crate) fn read(status: &Status, readings: &Readings) {
     let figures = [

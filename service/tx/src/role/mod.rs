@@ -13,49 +13,61 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use diwan_archive::Status;
 use diwan_auth::{Login, PasswordFile};
-use diwan_log::ProposalError;
 use diwan_metrics::Readings;
 use diwan_net::ServerOptions;
-use diwan_runtime::{GroupOptions, NodeHandle};
-use diwan_service_host::SubmitError;
-use diwan_tx::api::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
-use diwan_tx::state::{self, Coordinator, Shared, Signal};
-use serde::Deserialize;
-use tokio::sync::{mpsc, watch};
+use diwan_role::read_barrier::{Groups, current};
+use diwan_role::secrets::users;
+use diwan_role::settings::ConfigError;
+use diwan_role::{
+    LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
+    TlsSupport, role_section,
+};
+use diwan_service_host::Service as _;
+use tokio::sync::mpsc;
 
-use super::group::{advertised, caller, members, opened, watch_members};
-use super::read_barrier::{Groups, current};
-use super::role::{Node, Prepared, Role, RoleConfig, Running, Task};
-use super::security::users;
-use super::settings::{ConfigError, role_section};
-use super::{ServeError, io};
+use crate::api::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
+use crate::state::{self, Coordinator, Shared, Signal};
 
 /// The group whose log holds the transactions. Its members are the coordinator's nodes.
-pub(crate) const GROUP: &str = "tx";
+const GROUP: &str = "tx";
 /// Another node may wait for its branches' first answers before it answers: longer than those may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(crate) const ROLE: Role = Role {
-    name: "tx",
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a coordinator of transactions",
     off: ("no-tx", "Coordinate no distributed transactions"),
-    keys: Tx::KEYS,
     logs: &[GROUP],
     came_later: false,
+strict_defaults: &[("login", true)],
+shared_logins: &["login"],
+own_logins: &["users_file"],
+ports: &[
+PortKind::new("tx.listen", TlsSupport::None, &[]),
+PortKind::new("tx.http", TlsSupport::Full, &[&["tx.login", "tx.users_file"]]).on_loopback_unless(&["login", "users_file"]),
+],
+after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),
     routes: "\
 GET  /tx/v1/transactions          distributed transactions, if this node coordinates them; ?stuck=true, status=, contains=; /{xid}; locks
 POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
 ",
-    read,
+..RoleDescriptor::new("tx", Tx::KEYS, read)
 };
 
 role_section! { tx: Tx {
+    /// coordinate distributed transactions
     enabled: bool = true,
+    /// Seata's clients
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8091)),
+    /// where clients are sent to, if it is not where it listens
     advertise: Option<String> = None,
+    /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
+    /// Seata's clients that ask where the coordinator is, and its console
     http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7091)),
+    /// file with a name and a password per line, for logins over HTTP
     users_file: Option<PathBuf> = None,
+    /// require a login, and accept the users of `diwan user`
     login: bool = false,
 } }
 
@@ -65,7 +77,7 @@ struct Config {
     users: PasswordFile,
 }
 
-fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
+fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Tx::read(text)?;
     let users = users("tx.users_file", table.users_file.as_deref())?;
     if users.0.is_empty() && !table.login && !table.http.ip().is_loopback() {
@@ -77,53 +89,47 @@ fn read(text: &str) -> Result<Box<dyn RoleConfig>, ConfigError> {
     Ok(Box::new(Config { table, users }))
 }
 
-impl RoleConfig for Config {
+impl Role for Config {
     fn is_enabled(&self) -> bool {
         self.table.enabled
     }
 
-    fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+    fn required_ports(&self) -> Vec<(&'static str, SocketAddr)> {
         vec![("tx.listen", self.table.listen)]
     }
 
-    fn prepare(self: Box<Self>, node: &Node) -> Result<Prepared, ServeError> {
-        let state = Coordinator::new(state::Config::default(), diwan_runtime::random());
-        let (shared, signals) = Shared::new(state, Some(node.archive(GROUP)?));
-        let (node, replica) = (node.clone(), shared.clone());
-        let group = GroupOptions::new(GROUP, node.members.clone(), move || replica.machine());
-        Ok(Prepared {
-            groups: vec![group],
-            reads: vec![GROUP],
-            start: Box::new(move |handle| {
-                Box::pin(async move {
-                    let coordinator = self.start(&node, &handle, shared, signals).await?;
-                    Ok(Box::new(coordinator) as Box<dyn Running>)
-                })
-            }),
-        })
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        let state = Coordinator::new(
+            state::Config::default(),
+            u64::from_ne_bytes(diwan_auth::random_bytes()),
+        );
+        let (shared, signals) = Shared::new(state, Some(storage.archive(GROUP)?));
+        let replica = shared.clone();
+        let log = LogSpec::new(GROUP, move || replica.machine());
+        Ok(Prepared::new(vec![log], async |node| {
+            self.start(&node, shared, signals).await
+        }))
     }
 }
 
 impl Config {
     async fn start(
         self,
-        own: &Node,
-        node: &NodeHandle,
+        node: &Node,
         shared: Shared,
         signals: mpsc::UnboundedReceiver<Signal>,
-    ) -> Result<Handle, ServeError> {
+    ) -> Result<Handle, RoleError> {
         let Self { table, users } = self;
         let Tx { listen, http, .. } = table;
-        let advertise = advertised("tx", listen, table.advertise.as_deref(), &own.name);
-        opened(shared.archive())?;
-        let (tell, all) = watch::channel(members(node, GROUP).await);
-        tokio::spawn(watch_members(node.clone(), GROUP, tell));
+        let advertise = node.advertised("tx", listen, table.advertise.as_deref());
+        node.open_archive(shared.archive())?;
+        let all = node.watch_members(GROUP).await;
         let coordinator = api::start(api::Options {
             listen,
             control: control(&advertise, http),
             advertise,
             server: ServerOptions {
-                policy: own.transport.policy("tx.listen"),
+                policy: node.ports.policy("tx.listen"),
                 ..api::server_options()
             },
             shared,
@@ -131,27 +137,28 @@ impl Config {
             propose: proposer(node.clone()),
             barrier: barrier(node.clone()),
             nodes: Some(Nodes {
-                name: own.name.to_string(),
+                name: node.name.clone(),
                 all,
-                call: caller(node.clone(), TX_CLASS, CALL_TIMEOUT),
+                call: node.cluster.caller(TX_CLASS, CALL_TIMEOUT),
             }),
             decision_timeout: api::DECISION_TIMEOUT,
         })
-        .map_err(io(format!(
+        .map_err(RoleError::io(format!(
             "coordinator at {listen} (tx.listen; --no-tx if this node is not to be one)"
         )))?;
         let received = coordinator.clone();
-        node.serve(
+        node.cluster.serve(
             TX_CLASS,
-            Arc::new(move |content, reply| {
-                received.received(content, |answer| reply.send(answer));
+            Box::new(move |content, reply| {
+                received.received(content, reply);
             }),
         );
-        let questions = middleware::from_fn_with_state(Groups::new(node, &[GROUP]), ask_console);
-        let login = Login::new(users, table.login.then(|| own.users.clone()));
+        let questions =
+            middleware::from_fn_with_state(Groups::new(&*node.cluster, &[GROUP]), ask_console);
+        let login = Login::new(users, table.login.then(|| node.users.clone()));
         let console = coordinator.clone().console(login).layer(questions);
-        let served = own.http.serve("tx.http", http, console).await;
-        own.ports
+        let served = node.serve_http("tx.http", http, console).await;
+        node.ports
             .served("coordinator over HTTP", ("tx.http", http), served)?;
         tracing::info!(%listen, %http, "coordinator of transactions");
         Ok(coordinator)
@@ -196,25 +203,11 @@ fn control(advertise: &str, http: SocketAddr) -> String {
     format!("{host}:{}", http.port())
 }
 
-/// Proposes here: the edge knows who leads.
-fn proposer(node: NodeHandle) -> Proposer {
-    Arc::new(move |command, done| {
-        node.run(move |node| {
-            node.propose(GROUP, command, move |result| {
-                done(match result {
-                    Ok(committed) => Ok(committed.answer),
-                    Err(error @ ProposalError::Unknown) => {
-                        Err(SubmitError::Unknown(error.to_string()))
-                    }
-                    Err(error) => Err(SubmitError::NotDone(error.to_string())),
-                });
-            });
-        });
-    })
+/// Proposes on this node only, because the API forwards requests to the leader itself.
+fn proposer(node: Node) -> Proposer {
+    Arc::new(move |command, done| node.cluster.propose_here(GROUP, command, done))
 }
 
-fn barrier(node: NodeHandle) -> Barrier {
-    Arc::new(move |done| {
-        node.run(move |node| node.read(GROUP, move |result| done(result.is_ok())));
-    })
+fn barrier(node: Node) -> Barrier {
+    Arc::new(move |done| node.cluster.read_here(GROUP, done))
 }

@@ -1,0 +1,50 @@
+//! The table of roles. A new role needs one line here and nothing else in this crate.
+
+use bytes::Bytes;
+use diwan_role::RoleDescriptor;
+
+/// The roles that a node can have.
+pub static ROLES: [&RoleDescriptor; 9] = [
+    &diwan_registry::role::ROLE,
+    &diwan_tx::role::ROLE,
+    &diwan_saga::role::ROLE,
+    &diwan_config::role::ROLE,
+    &diwan_scheduler::role::ROLE,
+    &diwan_quota::role::ROLE,
+    &diwan_observe::role::ROLE,
+    &diwan_mq::role::ROLE,
+    &diwan_db::role::ROLE,
+];
+
+/// Returns the names of all logs that roles can have.
+pub fn all_logs() -> impl Iterator<Item = &'static str> {
+    let (retaining, others): (Vec<_>, Vec<_>) =
+        ROLES.into_iter().partition(|role| role.keeps_entries);
+    others
+        .into_iter()
+        .chain(retaining)
+        .flat_map(|role| role.logs)
+        .copied()
+}
+
+/// Returns the names of the logs that an external log store can hold.
+pub fn external_logs() -> impl Iterator<Item = &'static str> {
+    let roles = ROLES.into_iter().filter(|role| !role.keeps_entries);
+    roles.flat_map(|role| role.logs).copied()
+}
+
+/// Returns the roles whose first log is missing from `logs`.
+pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
+    let lacks = |role: &&RoleDescriptor| role.logs.first().is_some_and(|log| !logs.contains(log));
+    ROLES
+        .into_iter()
+        .filter(lacks)
+        .map(|role| role.name)
+        .collect()
+}
+
+/// Returns the command that marks `log` as possibly incomplete, if its role has one.
+pub fn after_restore(log: &str) -> Option<Bytes> {
+    let role = ROLES.iter().find(|role| role.logs.contains(&log))?;
+    Some(role.after_restore?(diwan_call::now_ns() / 1_000_000))
+}

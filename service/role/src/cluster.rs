@@ -1,0 +1,76 @@
+//! A role's access to its logs and to the other nodes.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_log::LogTime;
+use diwan_service_host::{Barrier, Proposer, SubmitError};
+
+use crate::Task;
+
+/// Sends the response to a call from another node. Dropping it reports a failure to the caller.
+pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
+
+/// Handles a call from another node. It runs on a network thread and must not block.
+pub type Handler = Box<dyn Fn(Bytes, Reply) + Send + Sync>;
+
+/// The logs and peers of a node, whether Raft or an external store keeps the logs.
+pub trait Cluster: Send + Sync {
+    /// Returns the members of `log`. The list is empty while this node is not one of them.
+    fn members(&self, log: &'static str) -> Task<'_, Vec<String>>;
+
+    /// Returns the members of all logs, sorted.
+    fn all_members(&self) -> Task<'_, Vec<String>>;
+
+    fn proposer(&self, log: &'static str) -> Proposer;
+
+    fn barrier(&self, log: &'static str) -> Barrier;
+
+    /// Proposes an entry on this node only, without forwarding it to the leader.
+    fn propose_here(
+        &self,
+        log: &'static str,
+        entry: Bytes,
+        done: Box<dyn FnOnce(Result<Bytes, SubmitError>) + Send>,
+    );
+
+    /// Calls `done` with true once this node's copy of `log` is current.
+    fn read_here(&self, log: &'static str, done: Box<dyn FnOnce(bool) + Send>);
+
+    /// Returns a client for the handler that other nodes have registered under `class`.
+    fn caller(
+        &self,
+        class: &'static str,
+        timeout: Duration,
+    ) -> Arc<dyn Fn(&str, Bytes) -> Task<'static, Result<Bytes, String>> + Send + Sync>;
+
+    /// Registers the handler for calls from other nodes under `class`.
+    fn serve(&self, class: &'static str, handler: Handler);
+
+    /// Returns true if the data directory contains `log`, even if no role has opened it.
+    fn has_stored(&self, log: &str) -> bool;
+
+    /// Returns the entries of a log whose role has `keeps_entries`.
+    fn entries(&self, log: &'static str) -> Task<'_, Option<Arc<dyn RetainedEntries>>>;
+
+    /// Stops the node with an error.
+    fn fail(&self, reason: String);
+}
+
+/// The entries of a log that doubles as a store.
+pub trait RetainedEntries: Send + Sync {
+    /// Returns the time and commands of an entry, or `None` if the entry is not on disk.
+    fn read(&self, index: u64) -> io::Result<Option<(LogTime, Bytes)>>;
+
+    /// Requests a snapshot, after which unreferenced entries are deleted.
+    fn shorten(&self);
+
+    /// Returns the last deleted entry, followed by the index of each later snapshot.
+    fn truncation_points(&self) -> Task<'static, Vec<u64>>;
+
+    /// Returns the disk space of a range of entries.
+    fn disk_bytes(&self, range: Range<u64>) -> u64;
+}

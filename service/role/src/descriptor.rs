@@ -1,0 +1,74 @@
+//! The facts about a role that the node needs before it has read any settings.
+
+use axum::http::request::Parts;
+use bytes::Bytes;
+use diwan_http::server::Syntax;
+
+use crate::settings::{ConfigError, Keys};
+use crate::{PortKind, Role};
+
+/// Reads a role's table from the whole settings file.
+type ReadSettings = fn(&str) -> Result<Box<dyn Role>, ConfigError>;
+
+/// Describes a role. Build one with `..RoleDescriptor::new(..)` to omit the fields that do not
+/// apply.
+#[derive(Debug)]
+pub struct RoleDescriptor {
+    /// The name of the role's settings table. Its admin routes are under `/NAME/v1/`.
+    pub name: &'static str,
+    /// Completes the sentence "this node is ...".
+    pub title: &'static str,
+    /// The command-line option that turns the role off, and the option's help.
+    pub off: (&'static str, &'static str),
+    pub keys: Keys,
+    pub read: ReadSettings,
+    /// Keys whose values are never printed.
+    pub secrets: &'static [&'static str],
+    /// The defaults that `security.strict` changes.
+    pub strict_defaults: &'static [(&'static str, bool)],
+    /// Keys that make the role accept the users of the `config` log.
+    pub shared_logins: &'static [&'static str],
+    /// Keys that name a file with the role's own users.
+    pub own_logins: &'static [&'static str],
+    pub ports: &'static [PortKind],
+    /// Returns the body limit and syntax of an HTTP request to one of the role's routes, if they
+    /// are not the defaults. Roles can share a port, so the path must identify the role.
+    pub body_rules: fn(&Parts) -> Option<(usize, Syntax)>,
+    /// All logs that the role can have.
+    pub logs: &'static [&'static str],
+    /// The role reads its data from log entries, which an external log store does not keep.
+    pub keeps_entries: bool,
+    /// The role is newer than the first release. A node is ready without its logs, because the
+    /// other members of a cluster that is being upgraded do not have them.
+    pub came_later: bool,
+    /// Encodes the command that marks a log as possibly incomplete, after a restore or
+    /// `reset-peers`. The argument is the wall time in milliseconds. A role needs this if it must
+    /// not repeat or contradict what it did in the lost entries.
+    pub after_restore: Option<fn(u64) -> Bytes>,
+    /// The role's lines in the route list of `GET /`.
+    pub routes: &'static str,
+}
+
+impl RoleDescriptor {
+    /// Describes a role without ports, logs or routes.
+    pub const fn new(name: &'static str, keys: Keys, read: ReadSettings) -> Self {
+        Self {
+            name,
+            title: name,
+            off: ("", ""),
+            keys,
+            read,
+            secrets: &[],
+            strict_defaults: &[],
+            shared_logins: &[],
+            own_logins: &[],
+            ports: &[],
+            body_rules: |_| None,
+            logs: &[],
+            keeps_entries: false,
+            came_later: true,
+            after_restore: None,
+            routes: "",
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The interface between a node and its roles.
+//!
+//! A service crate exports one [`RoleDescriptor`], and the node lists it in its table of roles.
+//! The node reads the role's settings, calls [`Role::prepare`], opens the logs, and then starts the
+//! role. A role reaches the node only through [`Node`], so it depends on neither Raft nor another
+//! service.
+
+mod cluster;
+mod descriptor;
+mod local_registry;
+mod node;
+mod own_traces;
+mod port;
+pub mod read_barrier;
+mod role;
+pub mod secrets;
+pub mod settings;
+
+pub use cluster::{Cluster, Handler, Reply, RetainedEntries};
+pub use descriptor::RoleDescriptor;
+pub use local_registry::{LocalRegistry, NacosPush, RegistryService};
+pub use node::{Node, ServiceLog, Storage};
+pub use own_traces::{AttributeValue, FinishedSpan, OwnTraces};
+pub use port::{AuditHook, Listeners, PortKind, TlsSupport};
+pub use role::{LogSpec, Prepared, Role, RoleError, Running, Start, Task};

@@ -1,0 +1,208 @@
+//! The parts of a node that a role can use.
+
+use std::future::Future;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use diwan_archive::{Archive, Retention};
+use diwan_auth::Authenticator;
+use diwan_service_host::{Options, Service, Signals, State};
+use tokio::sync::watch;
+
+use crate::{Cluster, Listeners, LocalRegistry, LogSpec, OwnTraces, Prepared, RoleError, Running};
+
+/// Interval at which a role checks the members of its logs.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node before its logs are open.
+pub struct Storage {
+    pub data: PathBuf,
+    pub retention: Retention,
+    /// The archives that roles have created, by log. Backups include them.
+    pub archives: Arc<Mutex<Vec<(String, Archive)>>>,
+    pub registry: Arc<LocalRegistry>,
+}
+
+impl Storage {
+    /// Creates the archive of a log's finished objects.
+    pub fn archive(&self, log: &str) -> Result<Archive, RoleError> {
+        let path = self.data.join("archive").join(format!("{log}.redb"));
+        let archive = Archive::new(path, self.retention);
+        let archive = archive.map_err(RoleError::io("an archive's thread"))?;
+        let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push((log.to_owned(), archive.clone()));
+        Ok(archive)
+    }
+
+    /// Creates a log with an archive, and with `service` as its state machine.
+    pub fn log<S: Service>(
+        &self,
+        name: &'static str,
+        service: S,
+    ) -> Result<(LogSpec, ServiceLog<S>), RoleError> {
+        let (state, signals) = State::new(service, Some(self.archive(name)?));
+        let replica = state.clone();
+        let spec = LogSpec::new(name, move || replica.machine());
+        Ok((
+            spec,
+            ServiceLog {
+                name,
+                state,
+                signals,
+            },
+        ))
+    }
+
+    /// Prepares a role that has one log. `start` runs once this node is a member of the log.
+    pub fn host<S: Service, R: Running + 'static, F>(
+        &self,
+        name: &'static str,
+        service: S,
+        start: impl FnOnce(Node, Options<S>) -> F + Send + 'static,
+    ) -> Result<Prepared, RoleError>
+    where
+        F: Future<Output = Result<R, RoleError>> + Send,
+    {
+        let (spec, log) = self.log(name, service)?;
+        Ok(Prepared::new(vec![spec], async |node| {
+            let options = log.open(&node).await?;
+            start(node, options).await
+        }))
+    }
+}
+
+/// A service's log that is not open yet.
+pub struct ServiceLog<S: Service> {
+    pub name: &'static str,
+    state: State<S>,
+    signals: Signals<S>,
+}
+
+impl<S: Service> ServiceLog<S> {
+    /// Waits until this node is a member of the log, and returns the options of its service host.
+    pub async fn open(self, node: &Node) -> Result<Options<S>, RoleError> {
+        node.open_archive(self.state.archive())?;
+        node.until_member(self.name).await;
+        Ok(Options {
+            state: self.state,
+            signals: self.signals,
+            propose: node.cluster.proposer(self.name),
+            barrier: node.cluster.barrier(self.name),
+        })
+    }
+}
+
+/// A running node. It is cheap to clone.
+#[derive(Clone)]
+pub struct Node {
+    /// The node's name in the cluster.
+    pub name: String,
+    /// The host part of `name`.
+    pub host: String,
+    pub data: PathBuf,
+    /// The size of a segment of the write-ahead log.
+    pub segment_bytes: u32,
+    pub cluster: Arc<dyn Cluster>,
+    pub ports: Arc<dyn Listeners>,
+    pub registry: Arc<LocalRegistry>,
+    pub traces: Arc<dyn OwnTraces>,
+    /// Authenticates the users of the `config` log.
+    pub users: Authenticator,
+    /// Whether any port of the node requires a user or an access key.
+    pub has_login: bool,
+}
+
+impl Node {
+    /// Opens an archive. This must wait until the node has locked its data directory.
+    pub fn open_archive(&self, archive: Option<&Archive>) -> Result<(), RoleError> {
+        let opened = archive.map_or(Ok(()), Archive::open);
+        opened.map_err(|error| RoleError::io("an archive")(io::Error::other(error)))
+    }
+
+    /// Waits until this node is a member of `log`.
+    pub async fn until_member(&self, log: &'static str) {
+        if self.cluster.members(log).await.is_empty() {
+            tracing::info!(
+                "waiting until this node is a member of the group `{log}`: `diwan raft add-peer --group {log}`"
+            );
+        }
+        while self.cluster.members(log).await.is_empty() {
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+        }
+    }
+
+    /// Returns a channel with the current members of `log`.
+    pub async fn watch_members(&self, log: &'static str) -> watch::Receiver<Vec<String>> {
+        let cluster = self.cluster.clone();
+        let (sender, receiver) = watch::channel(cluster.members(log).await);
+        tokio::spawn(async move {
+            while !sender.is_closed() {
+                tokio::time::sleep(MEMBERS_INTERVAL).await;
+                let now = cluster.members(log).await;
+                sender.send_if_modified(|known| {
+                    !now.is_empty() && std::mem::replace(known, now.clone()) != now
+                });
+            }
+        });
+        receiver
+    }
+
+    /// Serves every path at `addr` that no other role serves there. `key` is the port's setting.
+    pub async fn serve_http(&self, key: &str, addr: SocketAddr, router: Router) -> io::Result<()> {
+        self.ports
+            .serve_under(key, addr, &["/"], router)
+            .await
+            .map(drop)
+    }
+
+    /// Returns the address that the clients of `role` are sent to.
+    pub fn advertised(&self, role: &str, listen: SocketAddr, advertise: Option<&str>) -> String {
+        advertised(role, listen, advertise, &self.host)
+    }
+}
+
+/// A port that listens on all addresses, as in a container, is advertised with the node's host.
+fn advertised(role: &str, listen: SocketAddr, advertise: Option<&str>, host: &str) -> String {
+    match advertise {
+        Some(advertise) => advertise.to_owned(),
+        None if listen.ip().is_unspecified() => {
+            let ip: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
+            if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
+                tracing::warn!(
+                    "{role}.listen is {listen}, but its clients are sent to {host}, where only this machine finds it: set {role}.advertise"
+                );
+            }
+            match ip {
+                Some(IpAddr::V6(ip)) => format!("[{ip}]:{}", listen.port()),
+                _ => format!("{host}:{}", listen.port()),
+            }
+        }
+        None => listen.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_never_sent_to_all_addresses() {
+        for (listen, advertise, host, expected) in [
+            ("0.0.0.0:8091", None, "10.0.0.1", "10.0.0.1:8091"),
+            ("[::]:8091", None, "10.0.0.1", "10.0.0.1:8091"),
+            ("0.0.0.0:8091", None, "diwan-0", "diwan-0:8091"),
+            ("0.0.0.0:8091", None, "127.0.0.1", "127.0.0.1:8091"),
+            ("10.0.0.2:8091", None, "10.0.0.1", "10.0.0.2:8091"),
+            ("0.0.0.0:8091", Some("a:1"), "10.0.0.1", "a:1"),
+        ] {
+            assert_eq!(
+                advertised("tx", listen.parse().unwrap(), advertise, host),
+                expected
+            );
+        }
+    }
+}

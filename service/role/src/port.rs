@@ -1,0 +1,110 @@
+//! A role's ports: their fixed properties, and the node's interface for opening them.
+
+use std::io;
+use std::net::SocketAddr;
+
+use axum::Router;
+use diwan_net::{Listener, PortPolicy};
+
+use crate::{RoleError, Task};
+
+/// The TLS support of a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsSupport {
+    /// The port has no TLS, because its clients have none.
+    None,
+    /// The port offers TLS, but must also accept plaintext because its stock clients have no TLS.
+    Offered,
+    /// The port follows all TLS settings of the `[security]` table.
+    Full,
+    /// The port has TLS settings of its own, and ignores the `[security]` table.
+    Separate,
+    /// The port is always on loopback, and ignores the `[security]` table.
+    Loopback,
+}
+
+/// The fixed properties of a port.
+#[derive(Debug)]
+pub struct PortKind {
+    /// The setting that contains the port's address.
+    pub key: &'static str,
+    pub tls: TlsSupport,
+    /// The settings that turn authentication on. Each inner list needs one setting that is set.
+    /// The outer list is empty if some of the port's requests never need a credential.
+    pub authentication: &'static [&'static [&'static str]],
+    /// `--host` moves the port off loopback only if one of these keys of its table is set. The list
+    /// is empty if the port always moves.
+    pub leaves_loopback_with: &'static [&'static str],
+}
+
+impl PortKind {
+    pub const fn new(
+        key: &'static str,
+        tls: TlsSupport,
+        authentication: &'static [&'static [&'static str]],
+    ) -> Self {
+        Self {
+            key,
+            tls,
+            authentication,
+            leaves_loopback_with: &[],
+        }
+    }
+
+    /// Sets [`leaves_loopback_with`](Self::leaves_loopback_with).
+    pub const fn on_loopback_unless(mut self, keys: &'static [&'static str]) -> Self {
+        self.leaves_loopback_with = keys;
+        self
+    }
+
+    /// Returns the table that contains the port's setting.
+    pub fn table(&self) -> &'static str {
+        self.key.split_once('.').map_or("", |(table, _)| table)
+    }
+
+    /// Returns true if the `[security]` table applies to the port.
+    pub fn is_for_clients(&self) -> bool {
+        !matches!(self.tls, TlsSupport::Separate | TlsSupport::Loopback)
+    }
+}
+
+/// Records a change in the audit log. The arguments are the client's address, its user, the change
+/// and whether it succeeded.
+pub type AuditHook = Box<dyn Fn(SocketAddr, Option<&str>, &str, bool) + Send + Sync>;
+
+/// Opens ports with the node's allow lists, TLS and limits. Each `key` must be that of a
+/// [`PortKind`] in the role's descriptor.
+pub trait Listeners: Send + Sync {
+    fn policy(&self, key: &str) -> PortPolicy;
+
+    /// Returns true if the port rejects plaintext.
+    fn requires_tls(&self, key: &str) -> bool;
+
+    fn listen(&self, key: &str, addr: SocketAddr) -> io::Result<Listener> {
+        Listener::bind(addr, self.policy(key))
+    }
+
+    /// Serves the HTTP requests whose path starts with one of `paths`, and returns the bound
+    /// address. Roles can share a port. The longest matching path wins.
+    fn serve_under<'a>(
+        &'a self,
+        key: &'a str,
+        addr: SocketAddr,
+        paths: &'a [&'static str],
+        router: Router,
+    ) -> Task<'a, io::Result<SocketAddr>>;
+
+    /// Checks the result of opening a port. A default port that is in use causes only a warning.
+    fn served(
+        &self,
+        what: &str,
+        port: (&'static str, SocketAddr),
+        result: io::Result<()>,
+    ) -> Result<(), RoleError>;
+
+    /// Returns true if [`served`](Self::served) has found the default port in use.
+    fn is_in_use(&self, key: &str) -> bool;
+
+    /// Returns the hook for changes that arrive at `addr` over a protocol other than HTTP.
+    fn audit(&self, addr: SocketAddr, protocol: &'static str) -> AuditHook;
+}

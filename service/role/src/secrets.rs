@@ -1,0 +1,63 @@
+//! Reads the files with passwords, keys and tokens that settings name.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use diwan_auth::PasswordFile;
+
+use crate::settings::ConfigError;
+
+const TEXT_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads a text file like [`secret`]. `name` is the setting that contains `path`.
+pub fn text(name: &str, path: &Path) -> Result<String, ConfigError> {
+    let text = String::from_utf8(secret(name, path, TEXT_BYTES_MAX)?);
+    text.map_err(|_| ConfigError(format!("{name} = {path:?}: the file is not UTF-8")))
+}
+
+/// Reads a file with a name and a password on each line. Without a path, there are no users.
+pub fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigError> {
+    let Some(path) = path else {
+        return Ok(PasswordFile::default());
+    };
+    let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
+    let text = text(name, path)?;
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let users = lines.map(|line| {
+        let parts = line.split_once(char::is_whitespace);
+        let (user, password) =
+            parts.ok_or_else(|| wrong("a line without a password".to_owned()))?;
+        Ok((user.to_owned(), password.trim().to_owned()))
+    });
+    let users = PasswordFile(users.collect::<Result<_, _>>()?);
+    match users.0.is_empty() {
+        true => Err(wrong("the file contains no users".to_owned())),
+        false => Ok(users),
+    }
+}
+
+/// Reads a file that other users of the host must not be able to access.
+pub fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, ConfigError> {
+    let wrong = |what: String| ConfigError(format!("{name} = {path:?}: {what}"));
+    let io = |error: std::io::Error| wrong(error.to_string());
+    let file = File::open(path).map_err(io)?;
+    let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
+    if mode & 0o007 != 0 {
+        return Err(wrong(format!(
+            "every user of this host can access it (mode {mode:03o}); restrict it with `chmod o-rwx`"
+        )));
+    }
+    let mut secret = Vec::new();
+    let mut file = file.take(bytes_max + 1);
+    file.read_to_end(&mut secret).map_err(io)?;
+    if secret.len() as u64 > bytes_max {
+        return Err(wrong(format!("more than {bytes_max} bytes")));
+    }
+    Ok(secret)
+}
