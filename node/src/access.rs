@@ -1,11 +1,11 @@
 //! Authorisation of the admin API, and the check that keeps foreign web pages off a port.
 
 use axum::Extension;
-use axum::extract::{Query, Request, State};
+use axum::extract::{Query, Request};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_auth::{BrowserPolicy, Denied, Principal, Role, json_rejection};
+use diwan_auth::{Denied, Principal, Role, json_rejection};
 
 /// Prefixes of the routes that only an administrator may use.
 const SECRET: [&str; 5] = [

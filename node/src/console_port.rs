@@ -21,13 +21,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::access::reject_foreign_pages;
 use super::admin::{self, Admin, error};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
 use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::settings::{Console, Tls};
 use super::{ServeError, certificate, console, io as failed};
 use crate::ConfigError;
+use diwan_auth::reject_foreign_pages;
 use diwan_http::server::{serve_connection, with_body_rules};
 
 const COOKIE: &str = "diwan-session";

@@ -3,8 +3,9 @@
 
 use toml::{Table, Value};
 
-use super::settings::{full_name, keys, malformed, tables};
+use super::settings::{full_name, keys, tables};
 use crate::ConfigError;
+use diwan_role::settings::malformed;
 
 const PREFIX: &str = "DIWAN__";
 

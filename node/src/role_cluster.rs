@@ -10,9 +10,11 @@ use bytes::Bytes;
 use diwan_log::{LogTime, ProposalError};
 use diwan_raft::PeerId;
 use diwan_role::{Cluster, Handler, RetainedEntries, Task};
-use diwan_runtime::{Entries, NodeHandle, ProposeError};
-use diwan_service_host::{Barrier, Proposer, SubmitError};
-use tokio::sync::oneshot;
+use diwan_runtime::{EntryReader, NodeHandle, ProposeError, ServiceError};
+use diwan_service_host::{
+    AttemptError, Barrier, CallError, Caller, OnAccepted, OnOutcome, PendingCall, Proposal,
+    Proposer,
+};
 
 use crate::roles::all_logs;
 
@@ -40,40 +42,26 @@ impl Cluster for NodeCluster {
         })
     }
 
-    fn proposer(&self, log: &'static str) -> Proposer {
-        proposer(self.0.clone(), log)
+    fn proposer(&self, group: &'static str) -> Arc<dyn Proposer> {
+        Arc::new(GroupLog {
+            node: self.0.clone(),
+            group,
+        })
     }
 
-    fn barrier(&self, log: &'static str) -> Barrier {
-        barrier(self.0.clone(), log)
+    fn barrier(&self, group: &'static str) -> Arc<dyn Barrier> {
+        Arc::new(GroupLog {
+            node: self.0.clone(),
+            group,
+        })
     }
 
-    fn propose_here(
-        &self,
-        log: &'static str,
-        entry: Bytes,
-        done: Box<dyn FnOnce(Result<Bytes, SubmitError>) + Send>,
-    ) {
-        self.0.run(move |node| {
-            node.propose(log, entry, move |result| {
-                done(match result {
-                    Ok(committed) => Ok(committed.answer),
-                    Err(error @ ProposalError::Unknown) => {
-                        Err(SubmitError::Unknown(error.to_string()))
-                    }
-                    Err(error) => Err(SubmitError::NotDone(error.to_string())),
-                });
-            });
-        });
-    }
-
-    fn read_here(&self, log: &'static str, done: Box<dyn FnOnce(bool) + Send>) {
-        self.0
-            .run(move |node| node.read(log, move |result| done(result.is_ok())));
-    }
-
-    fn caller(&self, class: &'static str, timeout: Duration) -> diwan_registry::api::Caller {
-        caller(self.0.clone(), class, timeout)
+    fn caller(&self, class: &'static str, timeout: Duration) -> Arc<dyn Caller> {
+        Arc::new(NodeCaller {
+            node: self.0.clone(),
+            class,
+            timeout,
+        })
     }
 
     fn serve(&self, class: &'static str, handler: Handler) {
@@ -104,7 +92,7 @@ impl Cluster for NodeCluster {
 struct LogEntries {
     node: NodeHandle,
     log: &'static str,
-    entries: Entries,
+    entries: EntryReader,
 }
 
 impl RetainedEntries for LogEntries {
@@ -131,42 +119,77 @@ impl RetainedEntries for LogEntries {
     }
 }
 
-/// The way to the other nodes for what is said under a class.
-fn caller(node: NodeHandle, class: &'static str, timeout: Duration) -> diwan_registry::api::Caller {
-    Arc::new(move |to: &str, content: Bytes| {
-        let (node, to) = (node.clone(), to.parse::<PeerId>());
-        Box::pin(async move {
-            let to = to.map_err(|error| error.to_string())?;
-            let answer = node.call(to, class, content, timeout).await;
-            answer.map_err(|error| error.to_string())
-        })
-    })
+struct NodeCaller {
+    node: NodeHandle,
+    class: &'static str,
+    timeout: Duration,
 }
 
-/// The way into a group's log.
-fn proposer(node: NodeHandle, group: &'static str) -> Proposer {
-    Arc::new(move |entry, taken| {
-        let node = node.clone();
+impl Caller for NodeCaller {
+    fn request(&self, to: &str, request: Bytes) -> PendingCall {
+        let (node, class, timeout) = (self.node.clone(), self.class, self.timeout);
+        let to = to.parse::<PeerId>();
         Box::pin(async move {
-            let committed = node.propose_telling(group, entry, taken).await;
-            let committed = committed.map_err(|error| match error {
-                ProposeError::Unknown(why) => SubmitError::Unknown(why),
-                error => SubmitError::NotDone(error.to_string()),
-            });
-            Ok(committed?.answer)
+            let to = to.map_err(|error| CallError::NotSent(error.to_string()))?;
+            let response = node.call(to, class, request, timeout).await;
+            response.map_err(|error| match error {
+                ServiceError::NotSent(why) | ServiceError::Unsendable(why) => {
+                    CallError::NotSent(why)
+                }
+                ServiceError::NoAnswer(why) => CallError::NoResponse(why),
+            })
         })
-    })
+    }
 }
 
-/// What is waited for before a group's state is read.
-fn barrier(node: NodeHandle, group: &'static str) -> Barrier {
-    Arc::new(move || {
-        let (tell, told) = oneshot::channel();
-        node.run(move |node| {
-            node.read(group, move |result| {
-                let _ = tell.send(result.is_ok());
+/// The log of one group, which is either a Raft group or an external log.
+struct GroupLog {
+    node: NodeHandle,
+    group: &'static str,
+}
+
+impl Proposer for GroupLog {
+    fn propose(&self, entry: Bytes, on_accepted: Option<OnAccepted>) -> Proposal {
+        let (node, group) = (self.node.clone(), self.group);
+        Box::pin(async move {
+            match node.try_propose(group, entry, on_accepted).await {
+                Ok(committed) => Ok(committed.answer),
+                Err(error @ ProposeError::NoLeader) => {
+                    Err(AttemptError::Unavailable(error.to_string()))
+                }
+                Err(ProposeError::Refused(why)) => Err(AttemptError::Rejected(why)),
+                Err(ProposeError::Unknown(why)) => Err(AttemptError::Unknown(why)),
+            }
+        })
+    }
+
+    fn propose_locally(&self, entry: Bytes, on_outcome: OnOutcome) {
+        let group = self.group;
+        self.node.run(move |node| {
+            node.propose(group, entry, move |result| {
+                on_outcome(
+                    result
+                        .map(|committed| committed.answer)
+                        .map_err(attempt_error),
+                );
             });
         });
-        Box::pin(async { told.await.unwrap_or(false) })
-    })
+    }
+}
+
+fn attempt_error(error: ProposalError) -> AttemptError {
+    let why = error.to_string();
+    match error {
+        ProposalError::NotLeader { .. } | ProposalError::Busy => AttemptError::Unavailable(why),
+        _ if error.is_unknown() => AttemptError::Unknown(why),
+        _ => AttemptError::Rejected(why),
+    }
+}
+
+impl Barrier for GroupLog {
+    fn confirm(&self, done: Box<dyn FnOnce(bool) + Send>) {
+        let group = self.group;
+        self.node
+            .run(move |node| node.read(group, move |result| done(result.is_ok())));
+    }
 }

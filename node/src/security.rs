@@ -1,11 +1,7 @@
 //! The cluster's token and TLS, from the files that the configuration names.
 
-use std::fs::File;
-use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use diwan_auth::{PasswordFile, RegistryKeys};
 use diwan_runtime::{ClusterToken, NodeTls, TlsError};
 
 use super::login;
@@ -81,6 +77,8 @@ pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use std::fs;
 
     use super::*;

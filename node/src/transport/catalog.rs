@@ -21,7 +21,9 @@ static OWN_PORTS: [PortKind; 4] = [
 ];
 
 pub(crate) fn all_ports() -> impl Iterator<Item = &'static PortKind> {
-    OWN_all_ports().chain(ROLES.into_iter().flat_map(|role| role.ports))
+    OWN_PORTS
+        .iter()
+        .chain(ROLES.into_iter().flat_map(|role| role.ports))
 }
 
 /// Returns the setting for the port's own allow list, which overrides `security.allow`.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::own_allow_key;
 use super::port::Port;
 use diwan_role::TlsSupport;
 
@@ -120,7 +121,7 @@ fn fix(port: &Port, status: Status) -> String {
             _ => format!("set {tls}"),
         };
     }
-    let allow_key = super::catalog::own_allow_key(port.kind).unwrap_or("security.allow");
+    let allow_key = own_allow_key(port.kind).unwrap_or_else(|| "security.allow".to_owned());
     let allow = if port.allow.is_empty() {
         format!("list the clients' networks in {allow_key}")
     } else {

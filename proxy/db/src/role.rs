@@ -56,18 +56,18 @@ impl Role for Config {
 /// Answers proxies from now on. One that gets no answer asks again, or another node.
 fn serve(node: &Node, logs: &NodeLogs) {
     let (logs, runtime) = (logs.clone(), Handle::current());
-    let propose = node.cluster.proposer(GROUP);
+    let proposer = node.cluster.proposer(GROUP);
     let is_current = node.cluster.barrier(GROUP);
     node.cluster.serve(
         NODE_CLASS,
         Box::new(move |request: Bytes, reply| {
-            let (propose, logs, is_current) = (propose.clone(), logs.clone(), is_current.clone());
+            let (proposer, logs, is_current) = (proposer.clone(), logs.clone(), is_current.clone());
             runtime.spawn(async move {
                 if NodeLogs::is_change(&request) {
-                    if let Ok(response) = propose(request, None).await {
+                    if let Ok(response) = proposer.propose(request, None).await {
                         reply(response);
                     }
-                } else if is_current().await {
+                } else if is_current.confirmed().await {
                     reply(logs.read(request));
                 }
             });

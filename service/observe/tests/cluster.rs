@@ -12,6 +12,7 @@ use diwan_call::{Outcome, Record};
 use diwan_observe::api::{Nodes, Observe, STALE};
 use diwan_observe::store::{Retention, Store};
 use diwan_otlp::ResourceSpans;
+use diwan_service_host::{CallError, caller_fn};
 use diwan_trace::{Ended, Keeper, Kind, ResultCode, SpanContext};
 use prost::Message as _;
 use serde_json::Value;
@@ -38,16 +39,15 @@ fn start(directory: &Path, number: usize, living: &Living) -> Observe {
     let call = move |to: &str, content: Bytes| {
         let to: usize = to.parse().unwrap();
         let to = all.lock().unwrap().get(&to).cloned();
-        let called = async move {
-            let to = to.ok_or("connection refused")?;
+        async move {
+            let to = to.ok_or(CallError::NotSent("connection refused".into()))?;
             let answer = to.received_from_node(&content).await;
-            answer.ok_or_else(|| "no answer".to_owned())
-        };
-        Box::pin(called) as diwan_observe::api::Called
+            answer.ok_or_else(|| CallError::NoResponse("no answer".into()))
+        }
     };
     let node = Observe::new(store).among(Nodes {
         others: watch::channel(others).1,
-        call: Arc::new(call),
+        call: caller_fn(call),
     });
     living.lock().unwrap().insert(number, node.clone());
     node
@@ -147,15 +147,13 @@ async fn a_trace_is_asked_of_the_programs_of_other_nodes() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_hangs_is_waited_for_once() {
     let directory = tempfile::tempdir().unwrap();
-    let hangs = |_: &str, _| {
-        Box::pin(async {
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            Err("1: no answer".to_owned())
-        }) as diwan_observe::api::Called
+    let hangs = |_: &str, _| async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        Err(CallError::NoResponse("1: no answer".into()))
     };
     let node = start(directory.path(), 0, &Living::default()).among(Nodes {
         others: watch::channel(vec!["1".to_owned()]).1,
-        call: Arc::new(hangs),
+        call: caller_fn(hangs),
     });
     for (ms, why) in [(3_000, "no answer"), (500, "still no answer")] {
         let began = tokio::time::Instant::now();

@@ -198,8 +198,8 @@ impl Settings {
     pub fn start(
         &self,
         signals: Signals<Table>,
-        propose: Proposer,
-        barrier: Barrier,
+        propose: Arc<dyn Proposer>,
+        barrier: Arc<dyn Barrier>,
     ) -> Host<Table> {
         let options = Options {
             state: self.state.clone(),

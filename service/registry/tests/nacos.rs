@@ -12,7 +12,7 @@ use diwan_nacos::Request;
 use diwan_registry::api::{self, Http, Options};
 use diwan_registry::settings::Settings;
 use diwan_registry::state::Config;
-use diwan_service_host::{Barrier, Proposer};
+use diwan_service_host::{barrier_fn, proposer_fn};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tower::ServiceExt as _;
@@ -24,7 +24,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 fn start(settings: Option<Settings>) -> (Http, Settings) {
     let (new, signals) = Settings::new();
     let machine = Mutex::new(new.machine());
-    let propose: Proposer = Arc::new(move |data: Bytes, _| {
+    let propose = proposer_fn(move |data: Bytes, _| {
         let answer = machine.lock().unwrap().apply(Command {
             index: 1,
             epoch: 1,
@@ -32,9 +32,9 @@ fn start(settings: Option<Settings>) -> (Http, Settings) {
             version: 1,
             data: &data,
         });
-        Box::pin(async move { Ok(answer) })
+        async { Ok(answer) }
     });
-    let barrier: Barrier = Arc::new(|| Box::pin(async { true }));
+    let barrier = barrier_fn(|| true);
     let host = new.start(signals, propose, barrier);
     let settings = settings.unwrap_or(new);
     let registry = api::start(Options {

@@ -7,7 +7,7 @@ use diwan_log::{Command, LogTime, StateMachine};
 use diwan_registry::settings::{CHANGED, Change, Settings, Table, VALUE_BYTES_MAX};
 use diwan_registry::state::ServiceName;
 use diwan_registry_wire::Version;
-use diwan_service_host::{Barrier, Proposer, Service as _};
+use diwan_service_host::{Service as _, barrier_fn, proposer_fn};
 
 fn apply(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     machine.apply(Command {
@@ -38,11 +38,11 @@ async fn each_change_is_newer_and_a_snapshot_brings_them_back() {
     settings.watch(move |_, setting| tell.send(setting.clone()).unwrap());
     let machine = Arc::new(Mutex::new(settings.machine()));
     let log = machine.clone();
-    let propose: Proposer = Arc::new(move |entry, _| {
+    let propose = proposer_fn(move |entry, _| {
         let answer = apply(&mut **log.lock().unwrap(), &entry);
-        Box::pin(async move { Ok(answer) })
+        async { Ok(answer) }
     });
-    let barrier: Barrier = Arc::new(|| Box::pin(async { true }));
+    let barrier = barrier_fn(|| true);
     let host = settings.start(signals, propose, barrier);
     let mut last = Version::default();
     for value in [Some("on"), None, Some("off")] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_log::LogTime;
-use diwan_service_host::{Barrier, Proposer, SubmitError};
+use diwan_service_host::{Barrier, Caller, Proposer};
 
 use crate::Task;
 
@@ -25,27 +25,12 @@ pub trait Cluster: Send + Sync {
     /// Returns the members of all logs, sorted.
     fn all_members(&self) -> Task<'_, Vec<String>>;
 
-    fn proposer(&self, log: &'static str) -> Proposer;
+    fn proposer(&self, log: &'static str) -> Arc<dyn Proposer>;
 
-    fn barrier(&self, log: &'static str) -> Barrier;
-
-    /// Proposes an entry on this node only, without forwarding it to the leader.
-    fn propose_here(
-        &self,
-        log: &'static str,
-        entry: Bytes,
-        done: Box<dyn FnOnce(Result<Bytes, SubmitError>) + Send>,
-    );
-
-    /// Calls `done` with true once this node's copy of `log` is current.
-    fn read_here(&self, log: &'static str, done: Box<dyn FnOnce(bool) + Send>);
+    fn barrier(&self, log: &'static str) -> Arc<dyn Barrier>;
 
     /// Returns a client for the handler that other nodes have registered under `class`.
-    fn caller(
-        &self,
-        class: &'static str,
-        timeout: Duration,
-    ) -> Arc<dyn Fn(&str, Bytes) -> Task<'static, Result<Bytes, String>> + Send + Sync>;
+    fn caller(&self, class: &'static str, timeout: Duration) -> Arc<dyn Caller>;
 
     /// Registers the handler for calls from other nodes under `class`.
     fn serve(&self, class: &'static str, handler: Handler);

@@ -18,7 +18,7 @@ pub const STALE: &str = "diwan-stale";
 
 /// The logs that a route reads.
 #[derive(Clone)]
-pub struct Groups(Arc<[Barrier]>);
+pub struct Groups(Arc<[Arc<dyn Barrier>]>);
 
 impl Groups {
     pub fn new(cluster: &dyn Cluster, names: &[&'static str]) -> Self {

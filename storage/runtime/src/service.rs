@@ -276,9 +276,7 @@ impl NodeHandle {
     ) -> Result<Committed, ProposeError> {
         let mut result = Err(ProposeError::NoLeader);
         for _ in 0..PROPOSE_TRIES {
-            result = self
-                .propose_once(group, command.clone(), taken.take())
-                .await;
+            result = self.try_propose(group, command.clone(), taken.take()).await;
             if result != Err(ProposeError::NoLeader) {
                 break;
             }
@@ -287,7 +285,11 @@ impl NodeHandle {
         result
     }
 
-    async fn propose_once(
+    /// Makes one attempt to propose a command to a group's leader, for callers that have their own
+    /// retry loop. `taken` is as in [`propose_telling`](Self::propose_telling).
+    /// # Errors
+    /// The command was not applied, or its outcome is unknown.
+    pub async fn try_propose(
         &self,
         group: &'static str,
         command: Bytes,

@@ -1,22 +1,34 @@
-//! What every replicated service needs between its state and its edge, written once. A service is a [`Service`]: commands with their
-//! encoding, what they do to its state, when it is next due, and what is left for the leader to do. It gets a [`Host`], which submits
-//! commands and waits for reads on any node, says to the log that time has passed, hands the leader its effects, and keeps what has ended in
-//! an archive.
+//! Runs a deterministic state machine on a replicated log.
+//!
+//! A [`Service`] defines its commands, their encoding, their effect on its state, its next due time
+//! and the side effects that the leader must execute. Its [`Host`] submits commands and waits for
+//! read barriers on any node, appends timer entries, passes effects to the leader, and moves
+//! finished objects to an archive.
+//!
+//! A service reaches its log through [`Proposer`] and [`Barrier`], and its peers through
+//! [`Caller`]. It therefore does not depend on Raft or on the network.
 
 pub mod json;
 
+mod batch;
+mod caller;
 mod clock;
 mod host;
+mod log;
 mod replica;
 mod service;
+mod submit;
 mod timer;
 mod wall;
 
+pub use batch::{Batch, Batcher};
+pub use caller::{CallError, Caller, PendingCall, caller_fn};
 pub use clock::Clock;
-pub use host::{
-    Barrier, Early, Host, OnChange, OnTaken, Options, Proposal, Proposer, SubmitError, entry_takes,
-    read, start,
+pub use host::{Early, Host, OnChange, Options, start};
+pub use log::{
+    AttemptError, Barrier, OnAccepted, OnOutcome, Proposal, Proposer, barrier_fn, proposer_fn, read,
 };
 pub use replica::{Leader, Signal, Signals, State};
 pub use service::{Context, Ended, Output, Service};
+pub use submit::SubmitError;
 pub use wall::WallOffset;

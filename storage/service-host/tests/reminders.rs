@@ -12,7 +12,9 @@ use bytes::Bytes;
 use diwan_log::{LogTime, SnapshotWriter};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
-use diwan_service_host::{Context, Host, Output, Service, State, SubmitError, json};
+use diwan_service_host::{
+    AttemptError, Context, Host, Output, Service, State, SubmitError, barrier_fn, json, proposer_fn,
+};
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 use serde::{Deserialize, Serialize};
@@ -157,13 +159,13 @@ fn every_reminder_is_heard_whatever_happens() {
 fn options(
     state: State<Reminders>,
     signals: diwan_service_host::Signals<Reminders>,
-    propose: diwan_service_host::Proposer,
+    propose: Arc<dyn diwan_service_host::Proposer>,
 ) -> diwan_service_host::Options<Reminders> {
     diwan_service_host::Options {
         state,
         signals,
         propose,
-        barrier: Arc::new(|| Box::pin(async { true })),
+        barrier: barrier_fn(|| true),
     }
 }
 
@@ -174,16 +176,14 @@ fn host(
     rings: mpsc::Sender<String>,
 ) -> Host<Reminders> {
     let node = node.clone();
-    let propose = Arc::new(
-        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
-            let node = node.clone();
-            Box::pin(async move {
-                let committed = node.propose("reminders", entry).await;
-                let committed = committed.map_err(|error| SubmitError::Unknown(error.to_string()));
-                Ok(committed?.answer)
-            }) as diwan_service_host::Proposal
-        },
-    );
+    let propose = proposer_fn(move |entry: Bytes, _| {
+        let node = node.clone();
+        Box::pin(async move {
+            let committed = node.propose("reminders", entry).await;
+            let committed = committed.map_err(|error| AttemptError::Unknown(error.to_string()));
+            Ok(committed?.answer)
+        })
+    });
     let options = options(state, signals, propose);
     let ring = move |host: &Host<Reminders>, name: String| {
         rings.send(name.clone()).unwrap();
@@ -255,18 +255,16 @@ async fn what_a_snapshot_holds_rings_though_nobody_asks() {
         .unwrap();
     machine.event(&diwan_log::Event::StartLeading { epoch: 2 });
     let machine = Arc::new(std::sync::Mutex::new(machine));
-    let propose = Arc::new(
-        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
-            let answer = machine.lock().unwrap().apply(diwan_log::Command {
-                index: 9,
-                epoch: 2,
-                time: LogTime(1_800_000_000_000_001),
-                version: 1,
-                data: &entry,
-            });
-            Box::pin(async move { Ok(answer) }) as diwan_service_host::Proposal
-        },
-    );
+    let propose = proposer_fn(move |entry: Bytes, _| {
+        let answer = machine.lock().unwrap().apply(diwan_log::Command {
+            index: 9,
+            epoch: 2,
+            time: LogTime(1_800_000_000_000_001),
+            version: 1,
+            data: &entry,
+        });
+        Box::pin(async move { Ok(answer) })
+    });
     let options = options(state, signals, propose);
     let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
     diwan_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
@@ -278,14 +276,12 @@ async fn what_a_snapshot_holds_rings_though_nobody_asks() {
 async fn what_comes_together_makes_no_entry_too_large_for_others() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    let propose = Arc::new(
-        move |entry: Bytes, _: Option<diwan_service_host::OnTaken>| {
-            let count = Reminders::decode(&entry).len();
-            tell.send(count).unwrap();
-            let answers = Reminders::encode_answers(&vec![true; count]);
-            Box::pin(async { Ok(answers) }) as diwan_service_host::Proposal
-        },
-    );
+    let propose = proposer_fn(move |entry: Bytes, _| {
+        let count = Reminders::decode(&entry).len();
+        tell.send(count).unwrap();
+        let answers = Reminders::encode_answers(&vec![true; count]);
+        Box::pin(async { Ok(answers) })
+    });
     let options = options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
     let heard = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
@@ -303,24 +299,77 @@ async fn a_command_that_may_be_lost_waits_for_no_disk() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
     // A leader whose disk is slow: it says what has become of an entry when it is asked to.
-    let propose = Arc::new(
-        move |_: Bytes, taken: Option<diwan_service_host::OnTaken>| {
-            let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
-            tell.send(durable).unwrap();
-            taken.unwrap()();
-            Box::pin(async {
-                answer
-                    .await
-                    .map_err(|_| SubmitError::Unknown("died".into()))
-            }) as diwan_service_host::Proposal
-        },
-    );
+    let propose = proposer_fn(move |_: Bytes, taken| {
+        let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
+        tell.send(durable).unwrap();
+        taken.unwrap()();
+        Box::pin(async {
+            answer
+                .await
+                .map_err(|_| AttemptError::Unknown("died".into()))
+        })
+    });
     let options = options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
     let heard = || Command::Heard("tea".to_owned());
-    let Ok(diwan_service_host::Early::Taken(rest)) = host.submit_early(vec![heard()]).await else {
+    let Ok(diwan_service_host::Early::Accepted(rest)) =
+        host.submit_early(vec![heard()], Duration::ZERO).await
+    else {
         panic!("it waited");
     };
     drop(told.recv().await);
-    assert!(matches!(rest.await, Ok(Err(SubmitError::Unknown(_)))));
+    assert!(matches!(rest.await, Err(SubmitError::Unknown(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_submission_retries_only_what_is_safe_and_keeps_its_deadline() {
+    use AttemptError::{Rejected, Unavailable, Unknown};
+    let timeout = Duration::from_secs(3);
+    // The milliseconds until `submit`, `submit_once` and `submit_repeatedly` fail.
+    for (error, expected_ms) in [
+        (Unavailable("no leader".into()), [2_000, 3_000, 3_000]),
+        (Rejected("disk full".into()), [0, 3_000, 3_100]),
+        (Unknown("leader changed".into()), [0, 0, 3_100]),
+    ] {
+        let (state, signals) = State::new(Reminders::default(), None);
+        let failure = error.clone();
+        let propose = proposer_fn(move |entry, _| {
+            assert_eq!(Reminders::decode(&entry).len(), 1);
+            std::future::ready(Err(failure.clone()))
+        });
+        let host = diwan_service_host::start(options(state, signals, propose), |_, _| {}, |()| {});
+        for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
+            let (started, command) = (tokio::time::Instant::now(), Command::Heard("tea".into()));
+            let result = match kind {
+                0 => host.submit(command).await,
+                1 => host.submit_once(command, timeout).await,
+                _ => host.submit_repeatedly(command, timeout).await,
+            };
+            assert_eq!(result, Err(error.clone().into()));
+            assert_eq!(
+                started.elapsed().as_millis(),
+                expected_ms,
+                "{error}, {kind}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_command_is_retried_if_it_was_not_applied() {
+    let (state, signals) = State::new(Reminders::default(), None);
+    let propose = proposer_fn(|_, on_accepted| async {
+        let Some(on_accepted) = on_accepted else {
+            return Ok(Reminders::encode_answers(&[true]));
+        };
+        on_accepted();
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        Err(AttemptError::Unavailable("no leader".into()))
+    });
+    let host = diwan_service_host::start(options(state, signals, propose), |_, _| {}, |()| {});
+    let early = host.submit_early(vec![Command::Heard("tea".into())], Duration::from_secs(1));
+    let Ok(diwan_service_host::Early::Accepted(outcome)) = early.await else {
+        panic!("it was not accepted");
+    };
+    assert_eq!(outcome.await, Ok(vec![true]));
 }

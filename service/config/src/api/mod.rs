@@ -37,7 +37,7 @@ pub use apollo::apollo;
 pub use grpc::{Connection, Naming, serve, serve_streams};
 pub use http::nacos;
 pub use login::{forbidden, guarded};
-pub use nodes::{Called, Caller, Nodes, WATCHERS_CLASS};
+pub use nodes::{Nodes, WATCHERS_CLASS};
 pub use operations::import_namespace;
 pub use reads::Unconfirmed;
 pub use rejections::Rejections;

@@ -1,12 +1,11 @@
 //! Clients are at all nodes: who has which value is asked everywhere.
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_auth::Readable;
+use diwan_service_host::Caller;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -17,12 +16,6 @@ use crate::state::{Client, Key};
 /// The class under which nodes ask each other who watches a configuration.
 pub const WATCHERS_CLASS: &str = "diwan.ConfigWatchers";
 
-/// How a call ends: with the other node's answer, or why there is none.
-pub type Called = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
-
-/// Sends a node, by its name, what [`Configuration::asked`] takes there.
-pub type Caller = Arc<dyn Fn(&str, Bytes) -> Called + Send + Sync>;
-
 /// How this node reaches the others.
 #[derive(Clone)]
 pub struct Nodes {
@@ -31,7 +24,7 @@ pub struct Nodes {
     /// The names of all of them, as they change.
     pub all: watch::Receiver<Vec<String>>,
     /// The way to them.
-    pub call: Caller,
+    pub call: Arc<dyn Caller>,
 }
 
 /// A client that has a configuration, as a node tells it to another.
@@ -102,9 +95,10 @@ impl Configuration {
         let mut asked = JoinSet::new();
         let others: Vec<String> = nodes.all.borrow().clone();
         for name in others.into_iter().filter(|name| *name != nodes.name) {
-            let called = (nodes.call)(&name, question.clone());
+            let called = nodes.call.request(&name, question.clone());
             asked.spawn(async move {
-                let answer = called.await.and_then(|answer| {
+                let answer = called.await.map_err(|error| error.to_string());
+                let answer = answer.and_then(|answer| {
                     serde_json::from_slice(&answer).map_err(|error| error.to_string())
                 });
                 (name, answer)

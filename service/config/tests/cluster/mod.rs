@@ -12,7 +12,7 @@ use diwan_auth::Principal;
 use diwan_config::api::{self, Configuration};
 use diwan_config::state::{About, Audience, Command, Configs, Key, Publish};
 use diwan_log::{Command as Entry, LogTime, StateMachine};
-use diwan_service_host::{Options, State};
+use diwan_service_host::{Options, State, barrier_fn, proposer_fn};
 use tower::ServiceExt as _;
 
 /// A node's copy of the log.
@@ -79,14 +79,11 @@ impl Cluster {
             Options {
                 state: state.clone(),
                 signals,
-                propose: Arc::new(move |entry, _| {
+                propose: proposer_fn(move |entry, _| {
                     let answer = shared.lock().unwrap().append(&entry);
-                    Box::pin(async move { Ok(answer) })
+                    async { Ok(answer) }
                 }),
-                barrier: Arc::new(move || {
-                    let is_there = !asked.lock().unwrap().replicas[place].is_cut_off;
-                    Box::pin(async move { is_there })
-                }),
+                barrier: barrier_fn(move || !asked.lock().unwrap().replicas[place].is_cut_off),
             },
             true,
             None,

@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_rocketmq::{Properties, key};
 use diwan_service_host::{Early, Service as _, SubmitError};
-use tokio::sync::oneshot;
 
 use super::message::Outgoing;
-use super::{ChangeError, Messages, changed, route};
+use super::{ChangeError, Messages, SUBMIT_TIMEOUT, changed, route};
 use crate::state::{
     Broker, Command, CommandResult, Content, DeliveryTime, NewMessage, Put, Rejection, Stored,
     checksum, key_checksum,
@@ -131,11 +130,10 @@ impl Messages {
             .into_iter()
             .map(|put| Command::Put(Arc::new(put)))
             .collect();
-        let answers = match is_early {
-            false => log.change_all(commands).await?,
-            true => match self.0.host.submit_early(commands.clone()).await {
-                Ok(Early::Taken(rest)) => {
-                    tokio::spawn(self.clone().follow(queues.len(), rest));
+        let answers = if is_early {
+            match self.0.host.submit_early(commands, SUBMIT_TIMEOUT).await {
+                Ok(Early::Accepted(outcome)) => {
+                    tokio::spawn(self.clone().follow(queues.len(), outcome));
                     let sent = queues.into_iter().map(|queue| SendResult {
                         queue,
                         stored: None,
@@ -143,10 +141,10 @@ impl Messages {
                     return Ok(sent.collect());
                 }
                 Ok(Early::Done(answers)) => changed(Ok(answers))?,
-                // Nobody leads now: it is tried again as any other.
-                Err(SubmitError::NotDone(_)) => log.change_all(commands).await?,
-                Err(error) => return Err(error.into()),
-            },
+                Err(error) => changed(Err(error))?,
+            }
+        } else {
+            log.change_all(commands).await?
         };
         let answers = answers.into_iter().map(|answer| match answer {
             CommandResult::Stored(stored) => Ok(SendResult {
@@ -165,14 +163,9 @@ impl Messages {
     async fn follow(
         self,
         count: usize,
-        rest: oneshot::Receiver<Result<Vec<CommandResult>, SubmitError>>,
+        outcome: impl Future<Output = Result<Vec<CommandResult>, SubmitError>>,
     ) {
-        let why = match rest.await {
-            Ok(answers) => changed(answers).err().map(|why| why.to_string()),
-            // The node stops.
-            Err(_) => None,
-        };
-        if let Some(why) = why {
+        if let Err(why) = changed(outcome.await) {
             self.0.not_kept.fetch_add(count as u64, Relaxed);
             tracing::warn!(%why, count, "messages of a topic with durability async are lost, or may be");
         }

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex};
 
 pub use body::BYTES_MAX as REQUEST_BYTES_MAX;
 pub use fuzz::{edge_seeds, fuzz_edge};
-pub use nodes::{Called, Caller, NODES_CLASS, Nodes, PeerPosition, STALE};
+pub use nodes::{NODES_CLASS, Nodes, PeerPosition, STALE};
 
 use crate::activity::{Activity, Sent};
 use crate::store::{Batch, Rejections, Store, StoreError};

@@ -1,8 +1,6 @@
 //! Programs send their spans to any node of a cluster: who looks for them at one node is answered for all.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +8,7 @@ use axum::http::HeaderValue;
 use axum::response::Response;
 use bytes::Bytes;
 use diwan_otlp::{from_hex, to_hex};
+use diwan_service_host::{Caller, PendingCall};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,19 +28,13 @@ pub const NODES_CLASS: &str = "diwan.observe";
 /// On an answer to which not every node has added what it has.
 pub const STALE: &str = "diwan-stale";
 
-/// How a call ends: with the other node's answer, or why there is none.
-pub type Called = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
-
-/// Sends a node, by its name, what [`Observe::received_from_node`] takes there.
-pub type Caller = Arc<dyn Fn(&str, Bytes) -> Called + Send + Sync>;
-
 /// How this node reaches the others.
 #[derive(Clone)]
 pub struct Nodes {
     /// The names of all others, as they change.
     pub others: watch::Receiver<Vec<String>>,
     /// The way to them.
-    pub call: Caller,
+    pub call: Arc<dyn Caller>,
 }
 
 /// A node that did not answer the last question has to answer an easy one within this: one that hangs would hold up each step of each answer.
@@ -219,13 +212,13 @@ impl Observe {
         let silent = || self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut asked = JoinSet::new();
         for name in others {
-            let called = (nodes.call)(&name, question.clone());
+            let called = nodes.call.request(&name, question.clone());
             let probe = silent()
                 .contains(&name)
-                .then(|| (nodes.call)(&name, probe()));
+                .then(|| nodes.call.request(&name, probe()));
             asked.spawn(async move {
                 let answer = tokio::select! {
-                    answer = called => answer,
+                    answer = called => answer.map_err(|error| error.to_string()),
                     true = goes_unanswered(probe) => Err("still no answer".to_owned()),
                 };
                 (name, answer.and_then(|answer| read(&answer)))
@@ -259,11 +252,13 @@ impl Observe {
             let heard = known.entry(name.clone()).or_default();
             heard.silent_rounds = heard.silent_rounds.saturating_add(1);
             let question = serde_json::to_vec(&PeerRequest::Kept(heard.last, heard.epoch));
-            let called = (nodes.call)(&name, question.unwrap_or_default().into());
+            let called = nodes
+                .call
+                .request(&name, question.unwrap_or_default().into());
             asked.spawn(async move { (name, called.await) });
         }
         for (name, answer) in asked.join_all().await {
-            if let Ok(answer) = answer.and_then(|answer| json::<KeptResponse>(&answer)) {
+            if let Ok(Ok(answer)) = answer.map(|answer| json::<KeptResponse>(&answer)) {
                 self.kept.learn(answer.ids());
                 let silent = known.get(&name).map_or(0, |heard| heard.silent_rounds);
                 let heard = PeerPosition {
@@ -404,7 +399,7 @@ impl Observe {
     }
 }
 
-async fn goes_unanswered(probe: Option<Called>) -> bool {
+async fn goes_unanswered(probe: Option<PendingCall>) -> bool {
     match probe {
         Some(probe) => tokio::time::timeout(PROBE_TIMEOUT, probe).await.is_err(),
         None => false,

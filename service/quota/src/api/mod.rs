@@ -16,13 +16,11 @@ pub use commands::COMMAND_BYTES_MAX;
 pub(crate) use commands::fuzz;
 
 use std::collections::HashMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use diwan_sentinel::Status;
+use diwan_service_host::Caller;
 use diwan_service_host::{Host, Signal, SubmitError};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
@@ -40,13 +38,6 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a question waits until this node knows again that it leads. Clients wait 20 ms.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(15);
 
-/// Sends a node, by its name, what [`Quota::received`] takes there.
-pub type Caller = Arc<
-    dyn Fn(&str, Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>
-        + Send
-        + Sync,
->;
-
 /// What the service needs.
 pub struct Options {
     /// Its log.
@@ -56,7 +47,7 @@ pub struct Options {
     /// The nodes that have the log.
     pub all: watch::Receiver<Vec<String>>,
     /// The way to them.
-    pub call: Caller,
+    pub call: Arc<dyn Caller>,
     /// Where clients find this node's tokens.
     pub advertise: String,
     /// Applications may name another address than the one that they call from.
@@ -109,7 +100,7 @@ struct Inner {
     advertise: String,
     trusts_addresses: bool,
     all: watch::Receiver<Vec<String>>,
-    call: Caller,
+    call: Arc<dyn Caller>,
     runtime: tokio::runtime::Handle,
     rules: Arc<RwLock<Arc<Ruleset>>>,
     leads: watch::Receiver<Leads>,

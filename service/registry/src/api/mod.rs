@@ -40,7 +40,7 @@ use self::access::Access;
 pub use http::{Http, Operators};
 pub use mosn::{Answered, LocalProvider, LocalServices, local_api, mosn};
 pub use nacos::Push as NacosPush;
-pub use nodes::{Called, Caller, Nodes};
+pub use nodes::Nodes;
 pub use operate::{OPERATE_CLASS, Status};
 
 use crate::settings::Settings;

@@ -1,22 +1,15 @@
 //! The way to the other nodes.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_registry_wire::nodes::{NodesAnswer, NodesMessage};
+use diwan_service_host::Caller;
 use prost::Message as _;
 use tokio::sync::watch;
 
 use super::Shared;
-
-/// How a call ends: with the other node's answer, or why there is none.
-pub type Called = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
-
-/// Sends a node, by its name, what [`super::Handle::received`] takes there.
-pub type Caller = Arc<dyn Fn(&str, Bytes) -> Called + Send + Sync>;
 
 /// How this node reaches the others.
 #[derive(Clone)]
@@ -26,7 +19,7 @@ pub struct Nodes {
     /// The names of all of them, as they change.
     pub all: watch::Receiver<Vec<String>>,
     /// The way to them.
-    pub call: Caller,
+    pub call: Arc<dyn Caller>,
 }
 
 impl Shared {
@@ -35,10 +28,11 @@ impl Shared {
         let Some(nodes) = &self.nodes else { return };
         let messages = self.registry.borrow_mut().to_nodes(self.now());
         for (node, message) in messages {
-            let called = (nodes.call)(&node, message.encode_to_vec().into());
+            let called = nodes.call.request(&node, message.encode_to_vec().into());
             let edge = self.clone();
             tokio::task::spawn_local(async move {
-                let answer = called.await.and_then(|answer| {
+                let answer = called.await.map_err(|error| error.to_string());
+                let answer = answer.and_then(|answer| {
                     NodesAnswer::decode(answer).map_err(|error| error.to_string())
                 });
                 edge.act(|registry, now| match answer {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_archive::{Archive, ArchiveError};
-use diwan_service_host::SubmitError;
+use diwan_service_host::{AttemptError, barrier_fn, proposer_fn};
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -107,16 +107,29 @@ pub fn start(options: Options) -> Host {
         propose,
         invoker,
     } = options;
+    // A string does not reveal whether the entry was applied.
+    let proposer = proposer_fn(move |entry, _| {
+        let proposal = propose(entry);
+        async { proposal.await.map_err(AttemptError::Unknown) }
+    });
+    start_on(proposer, shared, signals, invoker)
+}
+
+/// Like [`start`], with the proposer of a Diwan node.
+#[doc(hidden)]
+pub fn start_on(
+    propose: Arc<dyn diwan_service_host::Proposer>,
+    shared: Shared,
+    signals: mpsc::UnboundedReceiver<Signal>,
+    invoker: Arc<dyn Invoker>,
+) -> Host {
     let waiting: Arc<Mutex<Waiting>> = Arc::default();
     let options = diwan_service_host::Options {
         state: shared.state.clone(),
         signals,
-        propose: Arc::new(move |entry, _| {
-            let proposal = propose(entry);
-            Box::pin(async { proposal.await.map_err(SubmitError::Unknown) })
-        }),
-        // Whoever reads waits before he asks, see the node's routes.
-        barrier: Arc::new(|| Box::pin(async { false })),
+        propose,
+        // The routes of a node pass their own barrier before they read.
+        barrier: barrier_fn(|| false),
     };
     let call = move |host: &diwan_service_host::Host<Sagas>, call: Call| {
         let (host, id) = (host.clone(), call.id);
@@ -160,9 +173,7 @@ impl Host {
         self.host
             .submit(command)
             .await
-            .map_err(|error| match error {
-                SubmitError::NotDone(why) | SubmitError::Unknown(why) => HostError::Log(why),
-            })
+            .map_err(|error| HostError::Log(error.to_string()))
     }
 
     async fn carry_out(&self, command: Command) -> Result<(), HostError> {

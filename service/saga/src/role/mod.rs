@@ -177,12 +177,13 @@ impl Config {
         let mut hosts = Vec::new();
         for log in logs {
             node.open_archive(log.shared.archive())?;
-            hosts.push(host::start(host::Options {
-                shared: log.shared,
-                signals: log.signals,
-                propose: in_words(node.cluster.proposer(log.group)),
-                invoker: participants.clone(),
-            }));
+            let proposer = node.cluster.proposer(log.group);
+            hosts.push(host::start_on(
+                proposer,
+                log.shared,
+                log.signals,
+                participants.clone(),
+            ));
         }
         let hosts = Hosts::new(hosts);
         tokio::spawn(agree(hosts.clone(), node.clone()));
@@ -227,14 +228,6 @@ impl Running for RunningSagas {
             |(host, group): (&host::Host, _)| Some((group, host.shared().archive()?.status()));
         hosts.filter_map(kept).collect()
     }
-}
-
-/// Why a command has no answer, as the sagas' host is told it.
-fn in_words(propose: diwan_service_host::Proposer) -> host::Proposer {
-    Arc::new(move |entry| {
-        let proposal = propose(entry, None);
-        Box::pin(async { proposal.await.map_err(|why| why.to_string()) })
-    })
 }
 
 /// Values of Java have their own forms once the programs of all members know them.

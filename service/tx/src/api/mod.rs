@@ -23,7 +23,7 @@ use diwan_net::{
 };
 use diwan_seata::GlobalStatus;
 use diwan_seata::frame::MAGIC;
-use diwan_service_host::SubmitError;
+use diwan_service_host::{Barrier, Proposer};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
@@ -33,13 +33,6 @@ use queue::RequestQueue;
 
 /// A node that does not say where its ports are within this is not named.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Carries a batch to the log. It is told the answers, or why there are none, on any thread.
-pub type Proposer = Arc<dyn Fn(Bytes, Proposed) + Send + Sync>;
-/// What comes of a batch.
-pub type Proposed = Box<dyn FnOnce(Result<Bytes, SubmitError>) + Send>;
-/// Waits until this node's state is as new as anybody's; is told on any thread, with false if that cannot be said.
-pub type Barrier = Arc<dyn Fn(Box<dyn FnOnce(bool) + Send>) + Send + Sync>;
 
 /// What a coordinator needs to run.
 pub struct Options {
@@ -56,9 +49,9 @@ pub struct Options {
     /// What its log says.
     pub signals: mpsc::UnboundedReceiver<Signal>,
     /// The way into the log.
-    pub propose: Proposer,
+    pub propose: Arc<dyn Proposer>,
     /// Before the state is read.
-    pub barrier: Barrier,
+    pub barrier: Arc<dyn Barrier>,
     /// The other nodes; None for one that is alone.
     pub nodes: Option<peers::Nodes>,
     /// For so long a request waits that is answered only with what was decided; see [`DECISION_TIMEOUT`].
@@ -77,7 +70,7 @@ pub fn server_options() -> ServerOptions {
 /// Nearly as long as clients wait for an answer.
 pub const DECISION_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub use peers::{Caller, Nodes, TX_CLASS};
+pub use peers::{Nodes, TX_CLASS};
 
 /// Who leads, and since when.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -132,7 +125,7 @@ impl Handle {
                 let said = PeerRequest {
                     kind: Some(PeerOperation::Ports(true)),
                 };
-                let called = (nodes.call)(&other, said.encode_to_vec().into());
+                let called = nodes.call.request(&other, said.encode_to_vec().into());
                 let answered = tokio::time::timeout(PORTS_TIMEOUT, called).await;
                 let answered = answered.ok().and_then(Result::ok);
                 let answered = answered.and_then(|content| PeerResponse::decode(&content[..]).ok());

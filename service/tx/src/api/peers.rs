@@ -1,13 +1,12 @@
 //! What the nodes of a coordinator say to each other: requests go to the one that leads, calls leave through the one that the resource
 //! manager is connected to.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_seata::{BranchEnd, BranchStatus, BranchType};
+use diwan_service_host::Caller;
 use prost::{Message, Oneof};
 use tokio::sync::watch;
 
@@ -18,10 +17,6 @@ use crate::state::{CommandResult, Operation};
 /// The class under which nodes speak.
 pub const TX_CLASS: &str = "diwan.tx";
 
-type Called = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
-/// Sends another node something and waits for its answer.
-pub type Caller = Arc<dyn Fn(&str, Bytes) -> Called + Send + Sync>;
-
 /// The other nodes.
 #[derive(Clone)]
 pub struct Nodes {
@@ -30,7 +25,7 @@ pub struct Nodes {
     /// All of them.
     pub all: watch::Receiver<Vec<String>>,
     /// The way to them.
-    pub call: Caller,
+    pub call: Arc<dyn Caller>,
 }
 
 /// From one node to another.

@@ -3,11 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_seata::{BranchEnd, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
-use diwan_service_host::{Leader, Service as _, SubmitError};
+use diwan_service_host::{AttemptError, Barrier, Batch, Batcher, Leader, Proposer, Service as _};
 use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use super::call::{CallResult, Channel, Resources};
 use super::peers::{self, Call, PeerOperation, PeerRequest, PeerResponse, Ports, Read, Reply};
 use super::request::{Rejection, Responder, Shape, message};
-use super::{Barrier, Leadership, Options, Proposer, Task};
+use super::{Leadership, Options, Task};
 use crate::state::{
     CommandResult, Coordinator, Effect, Ended, Global, Kind, Operation, Shared, Signal,
 };
@@ -53,14 +54,14 @@ pub(super) struct PendingRequest {
 
 /// What came of something that the log was asked.
 enum LogReply {
-    Batch(u64, Result<Bytes, SubmitError>),
+    Batch(u64, Result<Bytes, AttemptError>),
     Read(u64, bool),
 }
 
 pub(super) struct RequestQueue {
     shared: Shared,
-    propose: Proposer,
-    barrier: Barrier,
+    propose: Arc<dyn Proposer>,
+    barrier: Arc<dyn Barrier>,
     decision_timeout: Duration,
     nodes: Option<peers::Nodes>,
     tasks: mpsc::UnboundedSender<Task>,
@@ -72,10 +73,10 @@ pub(super) struct RequestQueue {
     /// This node's.
     pub(super) ports: Ports,
     waking: Notify,
-    batch: RefCell<Vec<(Operation, PendingRequest)>>,
+    batcher: RefCell<Batcher<Coordinator, PendingRequest>>,
     reads: RefCell<Vec<(Read, PendingRequest)>>,
     next: Cell<u64>,
-    proposed: RefCell<HashMap<u64, Vec<(Operation, PendingRequest)>>>,
+    proposed: RefCell<HashMap<u64, Batch<Coordinator, PendingRequest>>>,
     reading: RefCell<HashMap<u64, Vec<(Read, PendingRequest)>>>,
     /// Decisions whose branches are being told.
     waiting: RefCell<HashMap<i64, Vec<(Operation, PendingRequest)>>>,
@@ -111,7 +112,7 @@ impl RequestQueue {
                 control: options.control,
             },
             waking: Notify::new(),
-            batch: RefCell::default(),
+            batcher: RefCell::default(),
             reads: RefCell::default(),
             next: Cell::new(0),
             proposed: RefCell::default(),
@@ -205,7 +206,7 @@ impl RequestQueue {
             if let Some(Kind::Commit(id) | Kind::Rollback(id)) = &operation.kind {
                 self.deciding.borrow_mut().insert(*id);
             }
-            self.batch.borrow_mut().push((operation, request));
+            self.batcher.borrow_mut().push([operation], request);
             self.waking.notify_one();
         } else {
             self.forward(PeerOperation::Operation(operation), request);
@@ -243,14 +244,14 @@ impl RequestQueue {
         let message = PeerRequest {
             kind: Some(question.clone()),
         };
-        let called = (nodes.call)(&leader, message.encode_to_vec().into());
+        let called = nodes.call.request(&leader, message.encode_to_vec().into());
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let answered = match called.await {
                 Ok(content) => {
                     PeerResponse::decode(&content[..]).map_err(|error| error.to_string())
                 }
-                Err(why) => Err(why),
+                Err(error) => Err(error.to_string()),
             };
             match answered {
                 Ok(PeerResponse {
@@ -350,30 +351,18 @@ impl RequestQueue {
 
     /// Sends to the log what has come since the last time.
     fn flush(self: &Rc<Self>) {
-        loop {
-            let mut batch = self.batch.borrow_mut();
-            if batch.is_empty() {
-                break;
-            }
-            let taken = batch.len().min(Coordinator::BATCH_MAX);
-            let rest = batch.split_off(taken);
-            let requests = std::mem::replace(&mut *batch, rest);
-            drop(batch);
-            let (operations, requests): (Vec<Operation>, Vec<PendingRequest>) =
-                requests.into_iter().unzip();
-            let entry = Coordinator::encode(&operations);
-            let number = self.number();
-            let requests = operations.into_iter().zip(requests).collect();
-            self.proposed.borrow_mut().insert(number, requests);
+        while let Some(batch) = self.batcher.borrow_mut().pop() {
+            let (number, entry) = (self.number(), Coordinator::encode(&batch.commands));
+            self.proposed.borrow_mut().insert(number, batch);
             let done = self.on_reply(move |result| LogReply::Batch(number, result));
-            (self.propose)(entry, done);
+            self.propose.propose_locally(entry, done);
         }
         let reads = std::mem::take(&mut *self.reads.borrow_mut());
         if !reads.is_empty() {
             let number = self.number();
             self.reading.borrow_mut().insert(number, reads);
             let done = self.on_reply(move |sure| LogReply::Read(number, sure));
-            (self.barrier)(done);
+            self.barrier.confirm(done);
         }
     }
 
@@ -395,12 +384,23 @@ impl RequestQueue {
         })
     }
 
+    /// Removes a proposed batch and returns its requests, each of which has one operation.
+    fn take_proposed(
+        &self,
+        number: u64,
+    ) -> impl Iterator<Item = (Operation, PendingRequest)> + use<> {
+        let batch = self.proposed.borrow_mut().remove(&number);
+        batch.into_iter().flat_map(|batch| {
+            let requests = batch.waiters.into_iter().map(|(request, _)| request);
+            batch.commands.into_iter().zip(requests)
+        })
+    }
+
     fn on_log_reply(self: &Rc<Self>, reply: LogReply) {
         match reply {
             LogReply::Batch(number, Ok(content)) => {
-                let requests = self.proposed.borrow_mut().remove(&number);
                 let mut answers = Coordinator::decode_answers(&content).into_iter();
-                for (operation, request) in requests.unwrap_or_default() {
+                for (operation, request) in self.take_proposed(number) {
                     match answers.next() {
                         Some(answer) => self.answered(operation, request, answer),
                         None => self.refuse(request.reply_to, "the log cannot read this", false),
@@ -409,10 +409,9 @@ impl RequestQueue {
                 self.ticking.set(false);
             }
             LogReply::Batch(number, Err(error)) => {
-                let unknown = matches!(error, SubmitError::Unknown(_));
+                let unknown = matches!(error, AttemptError::Unknown(_));
                 let why = error.to_string();
-                let requests = self.proposed.borrow_mut().remove(&number);
-                for (operation, request) in requests.unwrap_or_default() {
+                for (operation, request) in self.take_proposed(number) {
                     self.not_done(PeerOperation::Operation(operation), request, &why, unknown);
                 }
                 self.ticking.set(false);
@@ -592,7 +591,10 @@ impl RequestQueue {
                     let message = PeerRequest {
                         kind: Some(PeerOperation::Call(Call::new(commit, &end, &client))),
                     };
-                    let called = (nodes.call)(other, message.encode_to_vec().into()).await;
+                    let called = nodes
+                        .call
+                        .request(other, message.encode_to_vec().into())
+                        .await;
                     let answered = called
                         .ok()
                         .and_then(|content| PeerResponse::decode(&content[..]).ok());

@@ -4,7 +4,6 @@ mod metrics;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -25,7 +24,7 @@ use diwan_role::{
 use diwan_service_host::Service as _;
 use tokio::sync::mpsc;
 
-use crate::api::{self, Barrier, Handle, Nodes, Proposer, TX_CLASS};
+use crate::api::{self, Handle, Nodes, TX_CLASS};
 use crate::state::{self, Coordinator, Shared, Signal};
 
 /// The group whose log holds the transactions. Its members are the coordinator's nodes.
@@ -134,8 +133,8 @@ impl Config {
             },
             shared,
             signals,
-            propose: proposer(node.clone()),
-            barrier: barrier(node.clone()),
+            propose: node.cluster.proposer(GROUP),
+            barrier: node.cluster.barrier(GROUP),
             nodes: Some(Nodes {
                 name: node.name.clone(),
                 all,
@@ -201,13 +200,4 @@ fn control(advertise: &str, http: SocketAddr) -> String {
         .rsplit_once(':')
         .map_or(advertise, |(host, _)| host);
     format!("{host}:{}", http.port())
-}
-
-/// Proposes on this node only, because the API forwards requests to the leader itself.
-fn proposer(node: Node) -> Proposer {
-    Arc::new(move |command, done| node.cluster.propose_here(GROUP, command, done))
-}
-
-fn barrier(node: Node) -> Barrier {
-    Arc::new(move |done| node.cluster.read_here(GROUP, done))
 }

@@ -10,8 +10,8 @@ use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Form, Kind as FrameKind, deco
 use diwan_seata::{
     BranchRegister, BranchType, GlobalStatus, Identify, Message as Spoken, Xid, binary,
 };
-use diwan_service_host::SubmitError;
-use diwan_tx::api::{self, Handle, Options, Proposer};
+use diwan_service_host::{AttemptError, Proposer, barrier_fn, proposer_fn};
+use diwan_tx::api::{self, Handle, Options};
 use diwan_tx::state::{Config, Coordinator, Shared};
 
 struct Client(TcpStream);
@@ -128,14 +128,16 @@ fn xid() -> Xid {
 
 /// A coordinator that leads, beside a log that takes nothing.
 fn start() -> Handle {
-    start_beside(|_| Arc::new(|_, done| done(Err(SubmitError::NotDone("the disk is full".into())))))
+    start_beside(|_| {
+        proposer_fn(|_, _| async { Err(AttemptError::Rejected("the disk is full".into())) })
+    })
 }
 
 /// A coordinator that leads, beside a log of one replica.
 fn start_alone() -> Handle {
     start_beside(|machine| {
         let log = Mutex::new((0, machine));
-        Arc::new(move |data, done| {
+        proposer_fn(move |data, _| {
             let (index, machine) = &mut *log.lock().unwrap();
             *index += 1;
             let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
@@ -146,12 +148,12 @@ fn start_alone() -> Handle {
                 version: 1,
                 data: &data,
             });
-            done(Ok(answer));
+            async { Ok(answer) }
         })
     })
 }
 
-fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Proposer) -> Handle {
+fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) -> Handle {
     let (shared, signals) = Shared::new(Coordinator::new(Config::default(), 1), None);
     let mut machine = shared.machine();
     machine.event(&Event::StartLeading { epoch: 1 });
@@ -165,7 +167,7 @@ fn start_beside(log: impl FnOnce(Box<dyn StateMachine>) -> Proposer) -> Handle {
         shared,
         signals,
         propose: log(machine),
-        barrier: Arc::new(|done| done(true)),
+        barrier: barrier_fn(|| true),
         nodes: None,
         decision_timeout: Duration::from_millis(200),
     })

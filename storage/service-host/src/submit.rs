@@ -1,0 +1,179 @@
+//! The path of a command into the log: batching, one attempt per batch, and the retry loop.
+//!
+//! A submission has one deadline. No attempt starts after a failure past the deadline, but a
+//! running attempt is never abandoned, because its outcome would then be unknown. The log ends an
+//! attempt after at most 10 s.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::batch::{Batch, Batcher};
+use crate::log::{AttemptError, OnAccepted, Proposal, Proposer};
+use crate::service::Service;
+
+/// Pause while there is no leader or the leader is overloaded.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(100);
+/// Pause after a rejection.
+const REJECTED_PAUSE: Duration = Duration::from_millis(20);
+/// First and longest pause of the exponential backoff for idempotent commands.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// The reason why a command has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubmitError {
+    /// The command was not applied and never will be.
+    #[error("{0}")]
+    NotDone(String),
+    /// The command may have been applied, or may be applied later.
+    #[error("outcome unknown: {0}")]
+    Unknown(String),
+}
+
+impl From<AttemptError> for SubmitError {
+    fn from(error: AttemptError) -> Self {
+        match error {
+            AttemptError::Unavailable(why) | AttemptError::Rejected(why) => Self::NotDone(why),
+            AttemptError::Unknown(why) => Self::Unknown(why),
+        }
+    }
+}
+
+/// The failures after which a submission is tried again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// Only [`AttemptError::Unavailable`].
+    Unavailable,
+    /// Every failure that certainly applied nothing.
+    NotApplied,
+    /// Also unknown outcomes. The commands must be idempotent.
+    Always,
+}
+
+/// A failed attempt returns its commands, so that a retry does not need a copy of them.
+type Outcome<S> =
+    Result<Vec<<S as Service>::Response>, (AttemptError, Vec<<S as Service>::Command>)>;
+
+struct Waiter<S: Service> {
+    outcome: oneshot::Sender<Outcome<S>>,
+    accepted: Option<oneshot::Sender<()>>,
+}
+
+/// A handle to the task that batches a service's commands.
+pub(crate) struct Submitter<S: Service>(mpsc::UnboundedSender<(Vec<S::Command>, Waiter<S>)>);
+
+impl<S: Service> Clone for Submitter<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S: Service> Submitter<S> {
+    /// Spawns the batching task, which ends when the last handle is dropped.
+    pub(crate) fn start(proposer: Arc<dyn Proposer>) -> Self {
+        let (sender, mut requests) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let (mut received, mut batcher) = (Vec::new(), Batcher::<S, _>::default());
+            while requests.recv_many(&mut received, S::BATCH_MAX).await > 0 {
+                for (commands, waiter) in received.drain(..) {
+                    batcher.push(commands, waiter);
+                }
+                // Entries are pipelined: none waits for the outcome of the previous one.
+                while let Some(mut batch) = batcher.pop() {
+                    let on_accepted = on_accepted(&mut batch);
+                    let proposal = proposer.propose(S::encode(&batch.commands), on_accepted);
+                    tokio::spawn(respond(batch, proposal));
+                }
+            }
+        });
+        Self(sender)
+    }
+
+    /// Applies `commands` in one entry, and returns the last attempt's error if that fails.
+    /// `accepted` is notified if this node appends the first attempt as the leader.
+    pub(crate) async fn submit(
+        &self,
+        mut commands: Vec<S::Command>,
+        retry: Retry,
+        timeout: Duration,
+        mut accepted: Option<oneshot::Sender<()>>,
+    ) -> Result<Vec<S::Response>, SubmitError> {
+        let stopped = || SubmitError::Unknown("the host has stopped".into());
+        let deadline = Instant::now() + timeout;
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let (sender, outcome) = oneshot::channel();
+            let waiter = Waiter {
+                outcome: sender,
+                accepted: accepted.take(),
+            };
+            self.0.send((commands, waiter)).map_err(|_| stopped())?;
+            let error;
+            (error, commands) = match outcome.await.map_err(|_| stopped())? {
+                Ok(responses) => return Ok(responses),
+                Err(failure) => failure,
+            };
+            let has_expired = Instant::now() >= deadline;
+            if retry == Retry::Always
+                && (has_expired || !matches!(error, AttemptError::Unavailable(_)))
+            {
+                tracing::warn!(why = %error, has_expired, "a command is not in the log yet");
+            }
+            let pause = match (&error, retry) {
+                _ if has_expired => return Err(error.into()),
+                (AttemptError::Unavailable(_), _) => UNAVAILABLE_PAUSE,
+                (AttemptError::Rejected(_), Retry::NotApplied) => REJECTED_PAUSE,
+                (_, Retry::Always) => {
+                    let next = BACKOFF_MAX.min(backoff * 2);
+                    std::mem::replace(&mut backoff, next)
+                }
+                _ => return Err(error.into()),
+            };
+            sleep(pause).await;
+        }
+    }
+}
+
+fn on_accepted<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<OnAccepted> {
+    let waiters = batch.waiters.iter_mut();
+    let senders: Vec<_> = waiters.filter_map(|(it, _)| it.accepted.take()).collect();
+    if senders.is_empty() {
+        return None;
+    }
+    Some(Box::new(move || {
+        for sender in senders {
+            let _ = sender.send(());
+        }
+    }))
+}
+
+/// Passes each request its part of the entry's outcome.
+async fn respond<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
+    let responses = proposal.await.map(|content| S::decode_answers(&content));
+    let mut responses = responses.map(Vec::into_iter);
+    let mut commands = batch.commands.into_iter();
+    for (waiter, count) in batch.waiters {
+        let own_commands = commands.by_ref().take(count);
+        let outcome = match &mut responses {
+            Ok(responses) if responses.len() >= count => {
+                own_commands.for_each(drop);
+                Ok(responses.by_ref().take(count).collect())
+            }
+            Ok(responses) => {
+                responses.for_each(drop);
+                Err((unknown_command(), own_commands.collect()))
+            }
+            Err(error) => Err((error.clone(), own_commands.collect())),
+        };
+        // The submitter may have been cancelled.
+        let _ = waiter.outcome.send(outcome);
+    }
+}
+
+/// A state machine returns no response for a command that it cannot decode.
+pub(crate) fn unknown_command() -> AttemptError {
+    AttemptError::Rejected("the log does not know this command".into())
+}
