@@ -14,6 +14,7 @@ mod engines;
 mod full_disk;
 mod guard;
 mod job;
+mod layers;
 mod limits;
 mod log;
 mod mq;

@@ -1,0 +1,103 @@
+//! Checks the layer rule of ARCHITECTURE.md against `cargo metadata`.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+/// The top-level directories that each layer may depend on, in addition to its own.
+const LAYERS: [(&str, &[&str]); 9] = [
+    ("wire", &[]),
+    ("core", &["wire"]),
+    ("storage", &["wire", "core"]),
+    ("app", &["wire", "core"]),
+    ("service", &["wire", "core", "storage"]),
+    ("proxy", &["wire", "core", "storage", "app", "service"]),
+    (
+        "sim",
+        &["wire", "core", "storage", "app", "service", "proxy"],
+    ),
+    (
+        "node",
+        &["wire", "core", "storage", "app", "service", "proxy"],
+    ),
+    (
+        "bin",
+        &[
+            "wire", "core", "storage", "app", "service", "proxy", "sim", "node", "examples",
+        ],
+    ),
+];
+
+/// Directories with programs that use the product and may depend on any part of it.
+const USERS: [&str; 3] = ["bench", "examples", "interop"];
+
+/// Crates that may use one more layer, but only behind a feature.
+const EXCEPTIONS: [(&str, &str); 2] = [("app/diwan", "storage"), ("service/saga", "app")];
+
+fn layer(directory: &str) -> &str {
+    directory.split('/').next().unwrap()
+}
+
+/// Returns true if the crate in `from` may depend on the crate in `to`.
+fn is_allowed(from: &str, to: &str, is_optional: bool) -> bool {
+    if USERS.contains(&layer(from)) || is_optional && EXCEPTIONS.contains(&(from, layer(to))) {
+        return true;
+    }
+    if layer(from) == "service" && layer(to) == "service" {
+        return to == "service/role";
+    }
+    let rule = LAYERS.iter().find(|(name, _)| *name == layer(from));
+    rule.is_some_and(|(name, below)| *name == layer(to) || below.contains(&layer(to)))
+}
+
+#[test]
+fn crates_depend_only_on_their_own_layer_and_those_below() {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let root = metadata["workspace_root"].as_str().unwrap();
+    let relative = |path: &Path| path.strip_prefix(root).unwrap().display().to_string();
+    let (mut checked, mut violations) = (0, Vec::new());
+    for package in metadata["packages"].as_array().unwrap() {
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let from = relative(manifest.parent().unwrap());
+        for dependency in package["dependencies"].as_array().unwrap() {
+            // Tests may use any crate, such as a simulator or a real server.
+            let Some(path) = dependency["path"]
+                .as_str()
+                .filter(|_| dependency["kind"] != "dev")
+            else {
+                continue;
+            };
+            let to = relative(Path::new(path));
+            checked += 1;
+            if !is_allowed(&from, &to, dependency["optional"] == true) {
+                violations.push(format!("{from} depends on {to}"));
+            }
+        }
+    }
+    assert!(checked > 100, "{checked}");
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn upward_and_sideways_dependencies_are_rejected() {
+    for (from, to, is_optional) in [
+        ("wire/bolt", "core/net", false),
+        ("core/net", "storage/log", false),
+        ("service/mq", "app/trace", true),
+        ("service/config", "service/registry", false),
+        ("service/scheduler", "sim/cluster", false),
+        ("app/rpc", "service/registry", false),
+        ("app/diwan", "storage/raft", false),
+        ("node", "sim/cluster", false),
+        ("unknown/crate", "wire/bolt", false),
+    ] {
+        assert!(!is_allowed(from, to, is_optional), "{from} -> {to}");
+    }
+}
