@@ -27,12 +27,13 @@ const CLUSTER: [&str; 5] = [
 
 /// Routes that a viewer with namespaces may read. They have no application data, or their handlers
 /// authorise each name. The same holds for the routes below `/config/v1/items/`.
-const NAMESPACED: [&str; 11] = [
+const NAMESPACED: [&str; 12] = [
     "/",
     "/cluster",
     "/config/v1/items",
     "/console.js",
     "/livez",
+    "/openapi.json",
     "/readyz",
     "/registry/v1/instances",
     "/registry/v1/push-history",

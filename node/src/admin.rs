@@ -80,6 +80,7 @@ const ROUTES: &str = "\
 GET  /livez                       200 while the node works
 GET  /readyz                      200 while every group here has a leader and this member knows it
 GET  /metrics                     Prometheus text
+GET  /openapi.json                this API as an OpenAPI document
 GET  /raft                        the groups of this node
 GET  /raft/GROUP                  one group as this member sees it
 GET  /raft/GROUP/peers            its members; ?alive=true: those that answer
@@ -125,6 +126,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/livez", get(live))
         .route("/readyz", get(ready))
         .route("/metrics", get(prometheus))
+        .route("/openapi.json", get(openapi))
         .route("/raft", get(groups))
         .route("/raft/{group}", get(group))
         .route("/raft/{group}/peers", get(peers))
@@ -178,6 +180,11 @@ pub(crate) fn gone() -> Response {
         "the node has stopped",
         json!({}),
     )
+}
+
+async fn openapi() -> Response {
+    let document = include_str!("../../docs/openapi.json");
+    ([(header::CONTENT_TYPE, "application/json")], document).into_response()
 }
 
 pub(crate) async fn live(State(admin): State<Admin>) -> Response {

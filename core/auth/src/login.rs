@@ -5,14 +5,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::json;
+use diwan_admin::{ApiError, ErrorCode};
 use tokio::time::Instant;
 
 use crate::authenticator::lock;
@@ -31,7 +31,13 @@ pub type Rejection = fn(StatusCode, &str) -> Response;
 
 /// Returns the error response of Diwan's own APIs.
 pub fn json_rejection(status: StatusCode, message: &str) -> Response {
-    (status, Json(json!({ "error": message }))).into_response()
+    ApiError::with_status(status, message).into_response()
+}
+
+impl From<crate::Denied> for ApiError {
+    fn from(denied: crate::Denied) -> Self {
+        Self::new(ErrorCode::Forbidden, denied)
+    }
 }
 
 /// Passwords by user name, from a `users_file`. These users may do everything on their port.

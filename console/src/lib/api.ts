@@ -1,0 +1,1098 @@
+// Generated from wire/admin as described in docs/admin-api.md. Do not edit.
+
+/** The body of every unsuccessful response. */
+export interface ApiError {
+  /** A description for people. Its wording may change. */
+  error: string;
+  code: ErrorCode;
+}
+
+/** The clients that receive a gray release. */
+export type Audience = { percent: number } | { ips: string[] } | { label: { name: string; value: string } };
+
+/** The behaviour of an executor that is already running the job. */
+export type Block = "SERIAL_EXECUTION" | "DISCARD_LATER" | "COVER_EARLY";
+
+export interface Branch {
+  id: number | string;
+  id_text: string;
+  /** `AT`, `TCC`, `SAGA` or `XA`. */
+  type: string;
+  status: string;
+  resource: string;
+  client: string;
+  /** The locked rows. */
+  lock_key: string;
+  /** The application's data. */
+  data: string;
+}
+
+/** The number of branches in a list of transactions, and the branches of a single transaction. */
+export type Branches = number | Branch[];
+
+export interface ConfigItem {
+  /** `NAMESPACE/GROUP/DATA-ID`. */
+  name: string;
+  namespace: string;
+  group: string;
+  data_id: string;
+  revision: number;
+  /** Null if the item was deleted or has only gray releases. */
+  live: Release | null;
+  grays: Record<string, GrayRelease>;
+  /** Previous releases. Absent in lists. */
+  earlier?: Release[] | null;
+}
+
+export interface ConfigItemList {
+  items: ConfigItem[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ConsumerGroup {
+  name: string;
+  members: number;
+  lag: number;
+  unacknowledged: number;
+  ordered: boolean;
+  /** The number of dead letters. */
+  dead: number;
+}
+
+export interface ConsumerGroupDetails {
+  name: string;
+  config: ConsumerGroupSettings;
+  members: string[];
+  queues: QueueProgress[];
+}
+
+export interface ConsumerGroupList {
+  groups: ConsumerGroup[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ConsumerGroupSettings {
+  name: string;
+  is_enabled: boolean;
+  is_ordered: boolean;
+  retries_max: number;
+  /** The delay before each retry. */
+  retry_ms: number[];
+  attributes: Record<string, string>;
+}
+
+export interface DeadLetterList {
+  messages: Message[];
+  more: boolean;
+  total: number | null;
+  /** The number of dead letters, regardless of the filter. */
+  count: number;
+}
+
+/** The number of dead letters that were resent or dropped. */
+export interface DeadLettersRemoved {
+  messages: number;
+}
+
+export interface DecisionResult {
+  /** The status of the transaction after the decision. */
+  status: string | null;
+}
+
+/** The state of a message in one consumer group. */
+export interface Delivery {
+  group: string;
+  /** `waiting`, `given`, `again`, `consumed` or `dead`. */
+  state: string;
+  attempts: number | null;
+  reconsumed: number | null;
+}
+
+export interface Difference {
+  service: string;
+  regist_id: string;
+  /** `differs` or `only at NODE`. */
+  difference: string;
+}
+
+export interface DifferenceList {
+  differences: Difference[];
+  more: boolean;
+  total: number | null;
+  /** The slots whose checksums differ, regardless of the filter. */
+  slots: number[];
+}
+
+export interface DrawnState {
+  name: string;
+  kind: string;
+  note: string;
+  /** The state that compensates this one. */
+  undo: string | null;
+  /** Whether execution continues with the next state in the list. */
+  goes_on: boolean;
+  /** The other transitions. */
+  ways: DrawnTransition[];
+}
+
+export interface DrawnTransition {
+  when: string;
+  to: string | null;
+}
+
+/** The response to a change that has no result. */
+export type Empty = Record<string, unknown>;
+
+/** The stable, machine-readable reason of an error. Later releases may add codes. */
+export type ErrorCode = "not_found" | "internal" | "disk_full" | "invalid_request" | "unauthenticated" | "forbidden" | "conflict" | "ambiguous_name" | "not_upgraded" | "too_large" | "too_many_requests" | "upstream_failed" | "unavailable" | "unknown";
+
+export interface Executor {
+  app: string;
+  address: string;
+}
+
+export interface ExecutorList {
+  executors: Executor[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ExecutorReply {
+  /** Absent if the executor did not respond. */
+  code?: number | null;
+  message: string;
+}
+
+/** The reason why a job ran at a time, or did not. */
+export interface Explanation {
+  job: string;
+  time: number;
+  /** A stable keyword, such as `RAN`, `MISSED` or `NOT_DUE`. */
+  verdict: string;
+  text: string;
+  /** The time since which the job has had its schedule. */
+  since: number;
+  runs: Run[];
+}
+
+/** Sentinel's `ServerFlowConfig`. */
+export interface FlowSettings {
+  exceedCount: number;
+  maxOccupyRatio: number;
+  intervalMs: number;
+  sampleCount: number;
+  maxAllowedQps: number;
+}
+
+/** Access to a namespace and a group. `*` matches all of them. */
+export interface Grant {
+  /** Empty for `public`. */
+  namespace: string;
+  group: string;
+  writes: boolean;
+}
+
+/** A release that only some clients receive. */
+export interface GrayRelease {
+  audience: Audience;
+  release: Release;
+}
+
+/** Whether each node had retained instances of a service. */
+export interface GuardRelease {
+  service: string;
+  released: Record<string, { error: string } | boolean>;
+}
+
+/** The last second of a resource in one process. */
+export interface GuardedResource {
+  app: string;
+  /** The process's address and ID or port. */
+  program: string;
+  resource: string;
+  pass: number;
+  refused: number;
+  errors: number;
+  waiting: number;
+  /** Calls in progress. */
+  threads: number;
+  /** Calls that shadow rules would have rejected. */
+  shadowed?: number | null;
+  p99_us?: number | null;
+  average_us?: number | null;
+  /** The state of each circuit breaker. Null if it is unknown. */
+  breakers: (string | null)[];
+  /** The rule that would reject a call now. */
+  why?: string | null;
+}
+
+/** A message whose transaction is undecided. */
+export interface HalfMessage {
+  id: string;
+  topic: string;
+  since_ms: number;
+  /** The number of status checks sent to the producer. */
+  asked: number;
+}
+
+export interface HalfMessageList {
+  transactions: HalfMessage[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface InstanceList {
+  instances: InstanceView[];
+  more: boolean;
+  total: number | null;
+  service: string;
+}
+
+export interface InstanceView {
+  regist_id: string;
+  /** The node to which the publisher is connected. */
+  node: string;
+  /** The publisher's address, if it is connected to this node. */
+  address: string | null;
+  cell: string;
+  /** The published data. */
+  data: (string | null)[];
+  /** The publisher's count of changes. */
+  version: number;
+  /** The time of the last change, by the publisher's clock. */
+  timestamp: number;
+  /** `connected`; `grace` or `held` after a disconnect; `elsewhere` at another node. */
+  state: string;
+  /** The instance was restored at the node's start, and its publisher has not reconnected. */
+  provisional: boolean;
+}
+
+/** A job with its status. `PUT` accepts it too: it applies `paused` and ignores the other status. */
+export interface Job {
+  /** The application whose executors run the job. */
+  app: string;
+  handler: string;
+  params: string;
+  schedule: JobSchedule;
+  misfire: Misfire;
+  route: Route;
+  block: Block;
+  /** The executor stops a run after this time. 0 means no limit. */
+  timeout_ms: number;
+  retries: number;
+  /** The delay before a retry. */
+  retry_ms: number;
+  on_unknown: OnUnknown;
+  /** The jobs that run after this one has succeeded. */
+  children: string[];
+  /** The URL that is notified of failed, lost and late runs. */
+  alarm?: string | null;
+  script?: JobScript | null;
+  name: string;
+  id: number;
+  version: number;
+  paused: boolean;
+  /** The next due times. */
+  next: number[];
+  /** The number of runs without a result. */
+  open: number;
+  runs: number;
+  missed: number;
+  /** The versions of the script without their source, the newest first. */
+  scripts?: ScriptVersion[];
+}
+
+/** The result of `pause` and `resume`. */
+export interface JobChanged {
+  done: number;
+}
+
+/** A page of jobs. */
+export interface JobList {
+  jobs: Job[];
+  more: boolean;
+  total: number | null;
+}
+
+/** At most one kind of schedule is set. Without any, the job runs only when it is triggered. */
+export interface JobSchedule {
+  cron?: string | null;
+  /** The time zone of `cron`. The default is UTC. */
+  zone?: string | null;
+  /** The period between due times. */
+  every_ms?: number | null;
+  /** The delay between the end of a run and the next run. */
+  delay_ms?: number | null;
+  /** The time of a single run. */
+  at?: JobTime | null;
+}
+
+/** A program that replaces a handler. */
+export interface JobScript {
+  /** XXL-JOB's name of the language, such as `GLUE_SHELL`. */
+  type: string;
+  source: string;
+}
+
+/** Milliseconds since 1970. Requests may also use RFC 3339. */
+export type JobTime = number | string;
+
+export interface KeyAdded {
+  added: string;
+}
+
+export interface KeyRemoved {
+  removed: string;
+}
+
+/** The result of `kill`. */
+export interface Killed {
+  /** The number of runs that were killed. */
+  killed: number;
+  executors: KilledAt[];
+}
+
+export interface KilledAt {
+  address: string;
+  answer: ExecutorReply;
+}
+
+/** Tokens that a node may grant without asking the leader. */
+export interface Lease {
+  flowId: number;
+  tokens: number;
+}
+
+export interface LockList {
+  locks: RowLock[];
+  more: boolean;
+  total: number | null;
+  /** The number of locked rows, regardless of the filter. */
+  locked: number;
+}
+
+export interface MachineList {
+  machines: SagaMachine[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface Message {
+  /** RocketMQ's offset ID. */
+  id: string;
+  topic: string;
+  queue: number;
+  /** Null while the message is not in its queue yet. */
+  offset: number | null;
+  stored_ms: number;
+  born_host: string;
+  reconsumed: number;
+  properties: Record<string, string>;
+  bytes: number;
+  /** The body, with invalid UTF-8 replaced. */
+  body: string;
+  /** The state in each consumer group. Present only in a lookup by ID. */
+  groups?: Delivery[] | null;
+  /** The reason why the message is not in its queue yet. Present only in a lookup by ID. */
+  waits_for?: string | null;
+}
+
+/** An access key of the message queue. */
+export interface MessageKey {
+  name: string;
+  /** The rights, separated by spaces. */
+  may: string | null;
+}
+
+/** The handling of due times that were missed. */
+export type Misfire = "DO_NOTHING" | "FIRE_ONCE_NOW" | "FIRE_ALL";
+
+export interface NamespaceLimits {
+  clients: number;
+  /** The metrics of each rule, by resource. */
+  resources: Record<string, RuleMetrics[]>;
+}
+
+/** The current and earlier rules of a namespace. */
+export interface NamespaceRules {
+  rules: Record<string, unknown[]>;
+  config: FlowSettings;
+  revision: number;
+  changed_ms: number;
+  /** Earlier revisions with their rules, the newest first. */
+  earlier: [number, Record<string, unknown[]>][];
+}
+
+export interface NewOffsets {
+  offsets: QueueOffset[];
+}
+
+/** A new key. Its secret cannot be read again. */
+export interface NewSecret {
+  revision: number;
+  secret: string;
+}
+
+export interface NodeLeases {
+  node: string;
+  leases: Lease[];
+}
+
+/** The sizes and counters of the trace stores, summed over the reachable nodes. */
+export interface ObserveStatus {
+  kept: StoreSize;
+  /** Requests by protocol. */
+  received: Record<string, ReceivedRequests>;
+  /** Spans stored since the start. */
+  stored: number;
+  /** Dropped spans by reason: `invalid`, `busy` and `disk`. */
+  dropped: Record<string, number>;
+  /** Strings that were truncated. */
+  shortened: number;
+  expired_segments: number;
+  /** Corrupt blocks. */
+  damaged: number;
+  services: Record<string, ServiceSize>;
+  /** The counters that each application reports. */
+  programs: Record<string, SpanCounts>;
+  /** Nodes with applications that buffer spans until a trace is requested. */
+  nodes_whose_programs_hold: number;
+  /** The number of nodes that responded. */
+  nodes: number;
+}
+
+/** The addresses of the clients whose instances are hidden. */
+export interface OfflineList {
+  offline: string[];
+  more: boolean;
+  total: number | null;
+}
+
+/** The handling of a run whose result is lost. */
+export type OnUnknown = "DO_NOTHING" | "RETRY";
+
+export interface PushSwitch {
+  /** `open` or `closed`. */
+  push: string;
+  /** The clients that receive pushes although the switch is closed. Absent after a change. */
+  open_to?: string[] | null;
+}
+
+/** The push of one version of a list. */
+export interface PushView {
+  version: number | string;
+  unix_ms: number;
+  receivers: number;
+  acknowledged: number;
+  /** The time until the last acknowledgement, once all have arrived. */
+  acknowledged_ms: number | null;
+}
+
+export interface QueueOffset {
+  broker: string;
+  queue: number;
+  offset: number;
+}
+
+/** The progress of a consumer group in one queue. */
+export interface QueueProgress {
+  topic: string;
+  broker: string;
+  queue: number;
+  offset: number;
+  next: number;
+  lag: number;
+  unacknowledged: number;
+  /** The client that holds the queue's lock. */
+  owner: string | null;
+}
+
+export interface QuotaPeer {
+  node: string;
+  /** The address of the peer's token server. */
+  tokens: string;
+  lives: boolean;
+  /** The number of clients by namespace. */
+  clients: Record<string, number>;
+}
+
+export interface QuotaStatus {
+  node: string;
+  leader: string | null;
+  /** Whether this node is the leader and can grant tokens. */
+  grants: boolean;
+  /** The address of this node's token server. */
+  tokens: string;
+  /** The limits by namespace. */
+  limits: Record<string, NamespaceLimits>;
+  nodes: QuotaPeer[];
+  leases: NodeLeases[];
+  granted: number;
+  blocked: number;
+  /** Token requests that could not be decided. */
+  undecided: number;
+  /** Clients that were moved away from a failed token server. */
+  moved: number;
+}
+
+export interface ReceivedRequests {
+  requests: number;
+  malformed: number;
+}
+
+/** The calls that one process has recorded since the previous request. */
+export interface RecordedCalls {
+  app: string;
+  program: string;
+  /** The steps of a timeline. */
+  calls: unknown[];
+  /** Calls that were dropped because the buffer was full. */
+  missed: number;
+}
+
+export interface RecordedResource {
+  resource: string;
+}
+
+/** The names of the access keys. */
+export interface RegistryKeyList {
+  keys: string[];
+  more: boolean;
+  total: number | null;
+}
+
+/** The current sizes of a node's registry, and its counters since the start. */
+export interface RegistryNode {
+  /** Clients that have registered something. */
+  connections: number;
+  /** Instances published by this node's clients. */
+  publishers: number;
+  subscribers: number;
+  /** This node's clients that watch a setting. */
+  watchers: number;
+  /** Services with instances or subscribers. */
+  services: number;
+  /** Instances published by the clients of all nodes. */
+  instances: number;
+  /** Copies of instances: one for each node that reports an instance. */
+  copies: number;
+  /** Tombstones of withdrawn instances. */
+  withdrawn: number;
+  pushes: number;
+  /** Pushes that were repeated because they were not acknowledged in time. */
+  retries: number;
+  /** Clients that have not acknowledged a push for more than 5 s. */
+  slow_clients: number;
+  /** Instances that the shrink guard retains. */
+  held: number;
+  /** Invalid settings and messages of other nodes. */
+  malformed: number;
+  pushes_stopped: boolean;
+  /** Whether the node has started to push lists. */
+  serving: boolean;
+  /** Rejected registrations. */
+  refused: number;
+  malformed_requests: number;
+  nodes: RegistryPeer[];
+}
+
+export interface RegistryNodes {
+  /** The node that responds. */
+  node: string;
+  nodes: Record<string, { error: string } | RegistryNode>;
+}
+
+/** The state of replication with another node. */
+export interface RegistryPeer {
+  node: string;
+  serving: boolean;
+  synced: boolean;
+  behind: number;
+  /** How far the peer's clock is ahead. */
+  ahead_ms: number;
+}
+
+export interface Release {
+  /** The releases of an item are numbered from 1. */
+  number: number;
+  revision: number;
+  /** The time of publication, in milliseconds since 1970. */
+  at_ms: number;
+  md5: string;
+  about: ReleaseMetadata;
+  bytes: number;
+  /** Absent in lists. */
+  content?: string | null;
+}
+
+/** The metadata of a release. */
+export interface ReleaseMetadata {
+  /** The format of the content, such as `yaml`. */
+  type: string;
+  /** Comma-separated tags. */
+  tags: string;
+  description: string;
+  application: string;
+  /** The key with which a Nacos client has encrypted the content. */
+  encrypted_data_key: string;
+  author: string;
+}
+
+/** The response to a change that is numbered. */
+export interface Revision {
+  revision: number;
+}
+
+/** XXL-JOB's strategies for selecting an executor. */
+export type Route = "FIRST" | "LAST" | "ROUND" | "RANDOM" | "CONSISTENT_HASH" | "LEAST_FREQUENTLY_USED" | "LEAST_RECENTLY_USED" | "FAILOVER" | "BUSYOVER" | "SHARDING_BROADCAST";
+
+export interface RowLock {
+  resource: string;
+  row: string;
+  xid: string | null;
+  branch: number | string;
+  branch_text: string;
+}
+
+/** Sentinel's cluster metrics of one rule, with the rule's limit. */
+export interface RuleMetrics {
+  flowId: number;
+  resourceName: string;
+  passQps: number;
+  blockQps: number;
+  rt: number;
+  timestamp: number;
+  topParams: Record<string, unknown>;
+  /** Absent if this node does not have the rule. */
+  limit?: number | null;
+  /** Whether the limit applies to each client instead of their sum. */
+  perClient?: boolean | null;
+}
+
+/** One attempt to run a job for a due time. */
+export interface Run {
+  id: number;
+  job: string;
+  due: number;
+  shard: number;
+  shards: number;
+  attempt: number;
+  executor: string | null;
+  state: RunState;
+  /** XXL-JOB's result: 200 succeeded, 500 failed, 502 timed out. */
+  code: number | null;
+  message: string | null;
+  ended: number | null;
+}
+
+export interface RunList {
+  runs: Run[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface RunLog {
+  from: number;
+  /** The last line in `text`. The next page starts after it. */
+  to: number | null;
+  text: string;
+  state: RunState;
+}
+
+export type RunState = "SUCCEEDED" | "DECIDED" | "RUNNING" | "FAILED" | "KILLED" | "SKIPPED" | "UNKNOWN";
+
+/** A saga without its history. */
+export interface Saga {
+  id: string;
+  machine: string;
+  tenant: string;
+  business_key: string | null;
+  /** `RU`, `SU`, `FA`, `UN` or `SK`: running, succeeded, failed, unknown or skipped. */
+  status: string;
+  compensation_status: string | null;
+  is_running: boolean;
+  started_ms: number;
+  ended_ms: number | null;
+  /** The number of executed states. */
+  states: number;
+  /** The time of the next recovery attempt. */
+  recovers_ms: number | null;
+  /** The number of recovery attempts. */
+  tries: number;
+  /** The saga waits for recovery or for a decision. */
+  stuck: boolean;
+  /** The message of the last failure. */
+  trouble: string | null;
+  retry: SagaRetry | null;
+  /** An archived saga must be reloaded before any other operation. */
+  is_archived: boolean;
+}
+
+/** A saga without its history. */
+export interface SagaDetails {
+  id: string;
+  machine: string;
+  tenant: string;
+  business_key: string | null;
+  /** `RU`, `SU`, `FA`, `UN` or `SK`: running, succeeded, failed, unknown or skipped. */
+  status: string;
+  compensation_status: string | null;
+  is_running: boolean;
+  started_ms: number;
+  ended_ms: number | null;
+  /** The number of executed states. */
+  states: number;
+  /** The time of the next recovery attempt. */
+  recovers_ms: number | null;
+  /** The number of recovery attempts. */
+  tries: number;
+  /** The saga waits for recovery or for a decision. */
+  stuck: boolean;
+  /** The message of the last failure. */
+  trouble: string | null;
+  retry: SagaRetry | null;
+  /** An archived saga must be reloaded before any other operation. */
+  is_archived: boolean;
+  variables: Record<string, unknown>;
+  history: SagaStep[];
+}
+
+/** The layout of a saga definition. */
+export interface SagaDrawing {
+  title: string;
+  states: DrawnState[];
+}
+
+export interface SagaException {
+  /** The Java class. */
+  class: string;
+  /** The superclasses, if they are known. */
+  ancestors?: string[];
+  message: string;
+  /** `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`. */
+  kind: string;
+  /** Present if the engine raised the exception, such as `Timeout`. */
+  code?: string | null;
+}
+
+/** The saga to which an operation was applied. */
+export interface SagaId {
+  id: string;
+}
+
+export interface SagaList {
+  sagas: Saga[];
+  more: boolean;
+  total: number | null;
+  /** The number of sagas that are not archived, regardless of the filter. */
+  living: number;
+}
+
+/** The newest version of a saga definition. */
+export interface SagaMachine {
+  name: string;
+  tenant: string;
+  version: string;
+  /** The number of states. */
+  states: number;
+}
+
+/** A failed call that the state's `Retry` repeats. */
+export interface SagaRetry {
+  failures: number;
+  /** The time of the next attempt. Null while an attempt is in progress. */
+  due_ms: number | null;
+}
+
+/** The execution of one state. */
+export interface SagaStep {
+  /** The step's number. `1.2` repeats step 1, and `1-2` compensates it. */
+  id: string;
+  state: string;
+  status: string;
+  compensation_status: string | null;
+  started_ms: number;
+  ended_ms: number | null;
+  input: unknown[];
+  output: unknown;
+  exception: SagaException | null;
+}
+
+export interface ScriptList {
+  scripts: ScriptVersion[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ScriptVersion {
+  changed: number;
+  type: string;
+  source?: string | null;
+}
+
+export interface SentMessage {
+  id: string | null;
+  queue: number;
+  /** -1 for a delayed message. */
+  offset: number;
+}
+
+/** An application that has registered with Sentinel's heartbeat. */
+export interface SentinelApplication {
+  app: string;
+  ip: string;
+  port: number;
+  version: string;
+  /** The time since the last heartbeat. */
+  silent_ms: number;
+}
+
+/** The calls of a service in the last minute. */
+export interface ServiceCalls {
+  service: string;
+  calls: number;
+  per_second: number;
+  errors: number;
+  /** The share of failed calls, from 0 to 1. */
+  error_share: number;
+  p50_us: number | null;
+  p99_us: number | null;
+}
+
+export interface ServiceList {
+  services: ServiceView[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ServiceSize {
+  spans: number;
+  bytes: number;
+}
+
+export interface ServiceView {
+  /** `dataId#@#instanceId#@#group`. */
+  service: string;
+  /** Services are distributed over 256 slots. */
+  slot: number;
+  /** The version of the newest list. */
+  version: number | string;
+  /** Instances published by the clients of all nodes. */
+  instances: number;
+  /** Instances published by this node's clients. */
+  publishers: number;
+  /** This node's subscribers. */
+  subscribers: number;
+  /** This node's clients that watch the setting of this name. */
+  watchers: number;
+  /** Instances that the shrink guard retains. */
+  held: number;
+  /** The time until the guard releases them. */
+  guard_ms: number | null;
+}
+
+export interface Span {
+  span: string;
+  depth: number;
+  /** The span's parent is missing. */
+  orphan: boolean;
+  service: string;
+  name: string;
+  kind: string;
+  start_ns: number | string;
+  duration_ns: number;
+  error: boolean;
+  message: string | null;
+  attributes: Record<string, unknown>;
+  events: SpanEvent[];
+}
+
+export interface SpanCounts {
+  sent: number;
+  /** Spans that the application did not send, by reason. */
+  dropped: Record<string, number>;
+}
+
+export interface SpanEvent {
+  time_ns: number | string;
+  name: string;
+}
+
+export interface StoreSize {
+  spans: number;
+  bytes: number;
+  segments: number;
+}
+
+export interface SubscriberView {
+  regist_id: string;
+  address: string | null;
+  /** The scope of the subscription, or `config` for the watcher of a setting. */
+  scope: string;
+  cell: string;
+  /** The state of the newest list: `waiting`, `sent` or `acknowledged`. */
+  state: string;
+}
+
+export interface Tail {
+  messages: Message[];
+  /** The cursor for the next request. */
+  after: string;
+}
+
+export interface Topic {
+  name: string;
+  /** The number of writable queues. */
+  queues: number;
+  /** The accepted message type. Empty if the topic accepts all types. */
+  type: string;
+  /** 6: read and write; 4: read; 2: write. */
+  perm: number;
+  /** The number of stored messages. */
+  messages: number;
+}
+
+export interface TopicDetails {
+  name: string;
+  config: TopicSettings;
+  queues: TopicQueue[];
+}
+
+export interface TopicList {
+  topics: Topic[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface TopicQueue {
+  broker: string;
+  queue: number;
+  /** The offset of the oldest stored message. */
+  first: number;
+  /** The offset that the next message gets. */
+  next: number;
+}
+
+export interface TopicSettings {
+  name: string;
+  read_queues: number;
+  write_queues: number;
+  perm: number;
+  is_ordered: boolean;
+  attributes: Record<string, string>;
+}
+
+export interface Trace {
+  trace: string;
+  /** The service of the root span. */
+  service: string;
+  operation: string;
+  start_ns: number | string;
+  duration_ns: number;
+  /** The spans in depth-first order. */
+  spans: Span[];
+  errors: number;
+  services: string[];
+}
+
+/** A trace in a list. */
+export interface TraceSummary {
+  trace: string;
+  /** The service of the root span. */
+  service: string;
+  operation: string;
+  start_ns: number | string;
+  duration_ns: number;
+  spans: number;
+  errors: number;
+  services: string[];
+}
+
+export interface Transaction {
+  xid: string;
+  id: number | string;
+  /** The ID as a string, because JavaScript and jq round numbers above 2^53. */
+  id_text: string;
+  name: string;
+  application: string;
+  group: string;
+  /** Seata's name of the status. */
+  status: string;
+  begun_ms: number;
+  /** The age of an open transaction, or the duration of a finished one. */
+  age_ms: number;
+  timeout_ms: number;
+  branches: Branches;
+  /** The number of attempts to finish the branches. */
+  tries: number;
+  next_try_ms: number | null;
+  stuck: boolean;
+  /** The reason why the last attempt failed. */
+  trouble: string;
+  /** Present if the transaction has finished. */
+  ended_ms?: number | null;
+}
+
+export interface TransactionList {
+  transactions: Transaction[];
+  more: boolean;
+  total: number | null;
+  /** The number of open transactions, regardless of the filter. */
+  open: number;
+}
+
+/** The result of `trigger`: the run if the caller waited for it, otherwise its ID. */
+export type Triggered = Run | { id: number };
+
+export interface UnreachableNode {
+  node: string;
+  error: string;
+}
+
+export interface User {
+  name: string;
+  admin: boolean;
+  /** Null if the user has only grants. */
+  role: UserRole | null;
+  grants: Grant[];
+  /** The namespaces to which a viewer is limited. Empty if there is no limit. */
+  namespaces: string[];
+}
+
+/** Users and keys. The filter applies to all three lists; paging applies to the users. */
+export interface UserList {
+  users: User[];
+  more: boolean;
+  total: number | null;
+  /** The Apollo applications that must sign their requests. */
+  access_keys: string[];
+  message_keys: MessageKey[];
+}
+
+export type UserRole = "viewer" | "operator" | "admin";
+
+/** A client that watches an item. */
+export interface Watcher {
+  node: string;
+  ip: string;
+  application: string;
+  labels: Record<string, string>;
+  /** The MD5 of the client's content. */
+  md5: string;
+  /** The number of the release with that MD5. */
+  release: number | null;
+  /** Whether the client has the content that is meant for it. */
+  is_current: boolean;
+  /** Whether the client belongs to the audience of the query. */
+  gets_it: boolean | null;
+}
+
+export interface WatcherList {
+  watchers: Watcher[];
+  more: boolean;
+  total: number | null;
+  /** The nodes whose clients are missing from the list. */
+  silent: UnreachableNode[];
+}

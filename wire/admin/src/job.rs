@@ -1,0 +1,366 @@
+//! Scheduled jobs, below `/job/v1`. Times are in milliseconds since 1970.
+//!
+//! The scheduler also stores the enums of this module in its log, so their names cannot change.
+
+use serde::{Deserialize, Serialize};
+
+/// The handling of due times that were missed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Misfire {
+    /// They are only counted.
+    #[default]
+    DoNothing,
+    /// One run replaces all of them.
+    FireOnceNow,
+    /// Each of them gets a run.
+    FireAll,
+}
+
+/// XXL-JOB's strategies for selecting an executor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Route {
+    #[default]
+    First,
+    Last,
+    Round,
+    Random,
+    ConsistentHash,
+    LeastFrequentlyUsed,
+    LeastRecentlyUsed,
+    /// The first executor that responds.
+    Failover,
+    /// The first executor that is not running the job.
+    Busyover,
+    /// Every executor runs one shard.
+    ShardingBroadcast,
+}
+
+/// The behaviour of an executor that is already running the job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Block {
+    /// It queues the new run.
+    #[default]
+    SerialExecution,
+    /// It rejects the new run.
+    DiscardLater,
+    /// It kills the old run.
+    CoverEarly,
+}
+
+/// The handling of a run whose result is lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum OnUnknown {
+    #[default]
+    DoNothing,
+    Retry,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum RunState {
+    /// The run waits to be sent to an executor.
+    Decided,
+    /// An executor has, or may have, received the run.
+    Running,
+    Succeeded,
+    /// The executor reported a failure, or no executor accepted the run.
+    Failed,
+    /// An operator killed the run.
+    Killed,
+    /// The executor was busy with another run of a job that discards later runs.
+    Skipped,
+    /// The executor is gone. A late result is still accepted.
+    Unknown,
+}
+
+impl RunState {
+    /// Returns whether a result is still expected.
+    pub fn is_open(self) -> bool {
+        matches!(self, Self::Decided | Self::Running)
+    }
+}
+
+/// Milliseconds since 1970. Requests may also use RFC 3339.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum JobTime {
+    Millis(u64),
+    Text(String),
+}
+
+/// At most one kind of schedule is set. Without any, the job runs only when it is triggered.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobSchedule {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// The time zone of `cron`. The default is UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The period between due times.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    /// The delay between the end of a run and the next run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay_ms: Option<u64>,
+    /// The time of a single run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<JobTime>,
+}
+
+/// A program that replaces a handler.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobScript {
+    /// XXL-JOB's name of the language, such as `GLUE_SHELL`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub source: String,
+}
+
+/// The definition of a job.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobSpec {
+    /// The application whose executors run the job.
+    pub app: String,
+    pub handler: String,
+    pub params: String,
+    pub schedule: JobSchedule,
+    pub misfire: Misfire,
+    pub route: Route,
+    pub block: Block,
+    /// The executor stops a run after this time. 0 means no limit.
+    pub timeout_ms: u64,
+    pub retries: u32,
+    /// The delay before a retry.
+    pub retry_ms: u64,
+    pub on_unknown: OnUnknown,
+    /// The jobs that run after this one has succeeded.
+    pub children: Vec<String>,
+    /// The URL that is notified of failed, lost and late runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alarm: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub script: Option<JobScript>,
+}
+
+/// A job with its status. `PUT` accepts it too: it applies `paused` and ignores the other status.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Job {
+    #[serde(flatten)]
+    pub spec: JobSpec,
+    pub name: String,
+    pub id: i32,
+    pub version: u32,
+    pub paused: bool,
+    /// The next due times.
+    pub next: Vec<u64>,
+    /// The number of runs without a result.
+    pub open: u32,
+    pub runs: u64,
+    pub missed: u64,
+    /// The versions of the script without their source, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub scripts: Vec<ScriptVersion>,
+}
+
+/// A page of jobs.
+// The server substitutes a lazy sequence, because a million `Job` values take gigabytes.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobList<Jobs = Vec<Job>> {
+    pub jobs: Jobs,
+    #[serde(default)]
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ScriptVersion {
+    pub changed: u64,
+    #[serde(rename = "type")]
+    pub kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ScriptList {
+    pub scripts: Vec<ScriptVersion>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+/// The parameters of `trigger`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct Trigger {
+    /// Replaces the job's parameters for this run.
+    pub params: Option<String>,
+    /// Idempotency key: repeating the request does not start a second run.
+    pub request_id: Option<String>,
+    /// Waits up to this long for the result.
+    pub wait_ms: u64,
+}
+
+/// The result of `trigger`: the run if the caller waited for it, otherwise its ID.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum Triggered {
+    Run(Run),
+    Id { id: u64 },
+}
+
+/// The result of `pause` and `resume`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobChanged {
+    pub done: u64,
+}
+
+/// The result of `kill`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Killed {
+    /// The number of runs that were killed.
+    pub killed: u64,
+    pub executors: Vec<KilledAt>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct KilledAt {
+    pub address: String,
+    pub answer: ExecutorReply,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExecutorReply {
+    /// Absent if the executor did not respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<i64>,
+    pub message: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RunQuery {
+    /// Selects the runs of this job.
+    pub job: Option<String>,
+    pub state: Option<RunState>,
+    /// Selects runs with a greater ID.
+    pub after: u64,
+    /// Lists the newest runs first instead of the oldest.
+    pub newest: bool,
+}
+
+/// One attempt to run a job for a due time.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Run {
+    pub id: u64,
+    pub job: String,
+    pub due: u64,
+    pub shard: u32,
+    pub shards: u32,
+    pub attempt: u32,
+    pub executor: Option<String>,
+    pub state: RunState,
+    /// XXL-JOB's result: 200 succeeded, 500 failed, 502 timed out.
+    pub code: Option<i32>,
+    pub message: Option<String>,
+    pub ended: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RunList {
+    pub runs: Vec<Run>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RunLogQuery {
+    /// The first line. The default is 1.
+    pub from: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RunLog {
+    pub from: u64,
+    /// The last line in `text`. The next page starts after it.
+    pub to: Option<i64>,
+    pub text: String,
+    pub state: RunState,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WhyQuery {
+    /// The due time to explain.
+    pub time: u64,
+}
+
+/// The reason why a job ran at a time, or did not.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Explanation {
+    pub job: String,
+    pub time: u64,
+    /// A stable keyword, such as `RAN`, `MISSED` or `NOT_DUE`.
+    pub verdict: String,
+    pub text: String,
+    /// The time since which the job has had its schedule.
+    pub since: u64,
+    pub runs: Vec<Run>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Executor {
+    pub app: String,
+    pub address: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExecutorList {
+    pub executors: Vec<Executor>,
+    pub more: bool,
+    pub total: Option<usize>,
+}

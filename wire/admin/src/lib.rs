@@ -1,0 +1,43 @@
+//! Requests, responses and errors of the admin API, shared by the servers and the command line.
+//!
+//! There is one module per area of the API. Responses deserialise with defaults, so a client can
+//! read the responses of older servers. [`ApiError`] is the error of every route, and
+//! [`ListQuery`] filters and pages every list.
+//!
+//! The tests in `openapi` generate `docs/openapi.json` and `console/src/lib/api.ts` from these
+//! types. After a change, run `UPDATE=1 cargo test -p diwan-admin --features schema`.
+
+pub mod config;
+mod error;
+pub mod job;
+pub mod mq;
+pub mod observe;
+#[cfg(all(test, feature = "schema"))]
+mod openapi;
+mod paging;
+pub mod quota;
+pub mod registry;
+pub mod saga;
+#[cfg(feature = "server")]
+pub mod server;
+pub mod tx;
+pub mod users;
+
+use serde::{Deserialize, Serialize};
+
+pub use error::{ApiError, ErrorCode};
+pub use paging::{ListQuery, Page, TOTAL_HEADER};
+
+/// The response to a change that has no result.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Empty {}
+
+/// The response to a change that is numbered.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Revision {
+    pub revision: u64,
+}

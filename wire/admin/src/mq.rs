@@ -1,0 +1,291 @@
+//! The message queue, below `/mq/v1`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Topic {
+    pub name: String,
+    /// The number of writable queues.
+    pub queues: u32,
+    /// The accepted message type. Empty if the topic accepts all types.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// 6: read and write; 4: read; 2: write.
+    pub perm: u32,
+    /// The number of stored messages.
+    pub messages: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TopicList {
+    pub topics: Vec<Topic>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TopicSettings {
+    pub name: String,
+    pub read_queues: u32,
+    pub write_queues: u32,
+    pub perm: u32,
+    pub is_ordered: bool,
+    pub attributes: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TopicQueue {
+    pub broker: String,
+    pub queue: u32,
+    /// The offset of the oldest stored message.
+    pub first: u64,
+    /// The offset that the next message gets.
+    pub next: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TopicDetails {
+    pub name: String,
+    pub config: TopicSettings,
+    pub queues: Vec<TopicQueue>,
+}
+
+/// The settings to change. An existing topic keeps those that are absent.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PutTopic {
+    pub queues: Option<u32>,
+    pub perm: Option<u32>,
+    /// `NORMAL`, `FIFO`, `DELAY`, `TRANSACTION` or `MIXED`.
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+    /// `quorum` or `async`.
+    pub durability: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ConsumerGroup {
+    pub name: String,
+    pub members: usize,
+    pub lag: u64,
+    pub unacknowledged: usize,
+    pub ordered: bool,
+    /// The number of dead letters.
+    pub dead: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ConsumerGroupList {
+    pub groups: Vec<ConsumerGroup>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ConsumerGroupSettings {
+    pub name: String,
+    pub is_enabled: bool,
+    pub is_ordered: bool,
+    pub retries_max: u32,
+    /// The delay before each retry.
+    pub retry_ms: Vec<u64>,
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// The progress of a consumer group in one queue.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QueueProgress {
+    pub topic: String,
+    pub broker: String,
+    pub queue: u32,
+    pub offset: u64,
+    pub next: u64,
+    pub lag: u64,
+    pub unacknowledged: usize,
+    /// The client that holds the queue's lock.
+    pub owner: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ConsumerGroupDetails {
+    pub name: String,
+    pub config: ConsumerGroupSettings,
+    pub members: Vec<String>,
+    pub queues: Vec<QueueProgress>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ResetOffsets {
+    pub topic: String,
+    /// The time at which the group continues. Without it, the group skips to the end.
+    pub from_ms: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QueueOffset {
+    pub broker: String,
+    pub queue: u32,
+    pub offset: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NewOffsets {
+    pub offsets: Vec<QueueOffset>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SendMessage {
+    pub body: String,
+    pub tag: Option<String>,
+    pub key: Option<String>,
+    pub delay_ms: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SentMessage {
+    pub id: Option<String>,
+    pub queue: u32,
+    /// -1 for a delayed message.
+    pub offset: i64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Message {
+    /// RocketMQ's offset ID.
+    pub id: String,
+    pub topic: String,
+    pub queue: u32,
+    /// Null while the message is not in its queue yet.
+    pub offset: Option<u64>,
+    pub stored_ms: u64,
+    pub born_host: String,
+    pub reconsumed: u32,
+    pub properties: BTreeMap<String, String>,
+    pub bytes: usize,
+    /// The body, with invalid UTF-8 replaced.
+    pub body: String,
+    /// The state in each consumer group. Present only in a lookup by ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<Delivery>>,
+    /// The reason why the message is not in its queue yet. Present only in a lookup by ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+}
+
+/// The state of a message in one consumer group.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Delivery {
+    pub group: String,
+    /// `waiting`, `given`, `again`, `consumed` or `dead`.
+    pub state: String,
+    pub attempts: Option<u32>,
+    pub reconsumed: Option<u32>,
+}
+
+/// Without `from_ms` and `after`, reading starts at the end of the topic.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TailQuery {
+    pub tag: Option<String>,
+    pub key: Option<String>,
+    /// Starts at this time.
+    pub from_ms: Option<u64>,
+    /// Continues at the cursor of the previous response.
+    pub after: Option<String>,
+    /// The maximum number of messages per broker. The default is 100, and the maximum 1,000.
+    pub limit: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Tail {
+    pub messages: Vec<Message>,
+    /// The cursor for the next request.
+    pub after: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DeadLetterList {
+    pub messages: Vec<Message>,
+    pub more: bool,
+    pub total: Option<usize>,
+    /// The number of dead letters, regardless of the filter.
+    pub count: usize,
+}
+
+/// The number of dead letters that were resent or dropped.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DeadLettersRemoved {
+    pub messages: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct HalfMessageQuery {
+    /// Selects messages whose producer was asked more than once without a result.
+    pub stuck: bool,
+}
+
+/// A message whose transaction is undecided.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct HalfMessage {
+    pub id: String,
+    pub topic: String,
+    pub since_ms: u64,
+    /// The number of status checks sent to the producer.
+    pub asked: u32,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct HalfMessageList {
+    pub transactions: Vec<HalfMessage>,
+    pub more: bool,
+    pub total: Option<usize>,
+}

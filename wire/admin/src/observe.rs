@@ -1,0 +1,211 @@
+//! Traces, below `/observe/v1`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The sizes and counters of the trace stores, summed over the reachable nodes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ObserveStatus {
+    pub kept: StoreSize,
+    /// Requests by protocol.
+    pub received: BTreeMap<String, ReceivedRequests>,
+    /// Spans stored since the start.
+    pub stored: u64,
+    /// Dropped spans by reason: `invalid`, `busy` and `disk`.
+    pub dropped: BTreeMap<String, u64>,
+    /// Strings that were truncated.
+    pub shortened: u64,
+    pub expired_segments: u64,
+    /// Corrupt blocks.
+    pub damaged: u64,
+    pub services: BTreeMap<String, ServiceSize>,
+    /// The counters that each application reports.
+    pub programs: BTreeMap<String, SpanCounts>,
+    /// Nodes with applications that buffer spans until a trace is requested.
+    pub nodes_whose_programs_hold: u64,
+    /// The number of nodes that responded.
+    pub nodes: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StoreSize {
+    pub spans: u64,
+    pub bytes: u64,
+    pub segments: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ReceivedRequests {
+    pub requests: u64,
+    pub malformed: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ServiceSize {
+    pub spans: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SpanCounts {
+    pub sent: u64,
+    /// Spans that the application did not send, by reason.
+    pub dropped: BTreeMap<String, u64>,
+}
+
+impl ObserveStatus {
+    /// Adds the status of one more node.
+    pub fn add_node(&mut self, other: Self) {
+        fn add(sum: &mut u64, more: u64) {
+            *sum = sum.saturating_add(more);
+        }
+        fn add_all(sums: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
+            for (key, count) in more {
+                add(sums.entry(key).or_default(), count);
+            }
+        }
+        add(&mut self.kept.spans, other.kept.spans);
+        add(&mut self.kept.bytes, other.kept.bytes);
+        add(&mut self.kept.segments, other.kept.segments);
+        add(&mut self.stored, other.stored);
+        add_all(&mut self.dropped, other.dropped);
+        add(&mut self.shortened, other.shortened);
+        add(&mut self.expired_segments, other.expired_segments);
+        add(&mut self.damaged, other.damaged);
+        add(
+            &mut self.nodes_whose_programs_hold,
+            other.nodes_whose_programs_hold,
+        );
+        for (protocol, more) in other.received {
+            let sum = self.received.entry(protocol).or_default();
+            add(&mut sum.requests, more.requests);
+            add(&mut sum.malformed, more.malformed);
+        }
+        for (service, more) in other.services {
+            let sum = self.services.entry(service).or_default();
+            add(&mut sum.spans, more.spans);
+            add(&mut sum.bytes, more.bytes);
+        }
+        for (application, more) in other.programs {
+            let sum = self.programs.entry(application).or_default();
+            add(&mut sum.sent, more.sent);
+            add_all(&mut sum.dropped, more.dropped);
+        }
+        self.nodes += 1;
+    }
+}
+
+/// The calls of a service in the last minute.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ServiceCalls {
+    pub service: String,
+    pub calls: u64,
+    pub per_second: f64,
+    pub errors: u64,
+    /// The share of failed calls, from 0 to 1.
+    pub error_share: f64,
+    pub p50_us: Option<u64>,
+    pub p99_us: Option<u64>,
+}
+
+/// Selects the traces with a span that meets all conditions. Durations have a unit: `200ms`, `1h`.
+// The server parses the pairs itself, because `where` repeats and `error` needs no value.
+#[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TraceQuery {
+    pub service: Option<String>,
+    pub operation: Option<String>,
+    /// Whether the span failed.
+    pub error: Option<bool>,
+    /// The minimum duration. An empty value means 1 s.
+    pub slow: Option<String>,
+    /// The maximum time since the span started.
+    pub since: Option<String>,
+    /// The minimum time since the span started.
+    pub until: Option<String>,
+    /// The maximum time since the span was received.
+    pub came: Option<String>,
+    /// The earliest start, in nanoseconds since 1970.
+    pub after: Option<u64>,
+    /// Conditions on attributes, such as `amount > 1000`.
+    #[serde(rename = "where")]
+    pub conditions: Vec<String>,
+}
+
+/// A trace in a list.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TraceSummary {
+    pub trace: String,
+    /// The service of the root span.
+    pub service: String,
+    pub operation: String,
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub start_ns: u64,
+    pub duration_ns: u64,
+    pub spans: u32,
+    pub errors: u32,
+    pub services: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Trace {
+    pub trace: String,
+    /// The service of the root span.
+    pub service: String,
+    pub operation: String,
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub start_ns: u64,
+    pub duration_ns: u64,
+    /// The spans in depth-first order.
+    pub spans: Vec<Span>,
+    pub errors: u32,
+    pub services: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Span {
+    pub span: String,
+    pub depth: u32,
+    /// The span's parent is missing.
+    pub orphan: bool,
+    pub service: String,
+    pub name: String,
+    pub kind: String,
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub start_ns: u64,
+    pub duration_ns: u64,
+    pub error: bool,
+    pub message: Option<String>,
+    pub attributes: Map<String, Value>,
+    pub events: Vec<SpanEvent>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SpanEvent {
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub time_ns: u64,
+    pub name: String,
+}

@@ -1,0 +1,222 @@
+//! Rate limits and circuit breakers, below `/quota/v1`. Rules are in Sentinel's JSON format.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QuotaStatus {
+    pub node: String,
+    pub leader: Option<String>,
+    /// Whether this node is the leader and can grant tokens.
+    pub grants: bool,
+    /// The address of this node's token server.
+    pub tokens: String,
+    /// The limits by namespace.
+    pub limits: BTreeMap<String, NamespaceLimits>,
+    pub nodes: Vec<QuotaPeer>,
+    pub leases: Vec<NodeLeases>,
+    pub granted: u64,
+    pub blocked: u64,
+    /// Token requests that could not be decided.
+    pub undecided: u64,
+    /// Clients that were moved away from a failed token server.
+    pub moved: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NamespaceLimits {
+    pub clients: u32,
+    /// The metrics of each rule, by resource.
+    pub resources: BTreeMap<String, Vec<RuleMetrics>>,
+}
+
+/// Sentinel's cluster metrics of one rule, with the rule's limit.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleMetrics {
+    pub flow_id: i64,
+    pub resource_name: String,
+    pub pass_qps: f64,
+    pub block_qps: f64,
+    pub rt: u64,
+    pub timestamp: u64,
+    pub top_params: Map<String, Value>,
+    /// Absent if this node does not have the rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<f64>,
+    /// Whether the limit applies to each client instead of their sum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub per_client: Option<bool>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QuotaPeer {
+    pub node: String,
+    /// The address of the peer's token server.
+    pub tokens: String,
+    pub lives: bool,
+    /// The number of clients by namespace.
+    pub clients: BTreeMap<String, u32>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NodeLeases {
+    pub node: String,
+    pub leases: Vec<Lease>,
+}
+
+/// Tokens that a node may grant without asking the leader.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[serde(rename_all = "camelCase")]
+pub struct Lease {
+    pub flow_id: i64,
+    pub tokens: u32,
+}
+
+/// The rules of a namespace by kind: `flow`, `param` and `local`.
+pub type RuleSet<Rule = Value> = BTreeMap<String, Vec<Rule>>;
+
+/// The current and earlier rules of a namespace.
+// The server substitutes unparsed text for `Rule`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NamespaceRules<Rule = Value> {
+    pub rules: RuleSet<Rule>,
+    pub config: FlowSettings,
+    pub revision: u64,
+    pub changed_ms: u64,
+    /// Earlier revisions with their rules, the newest first.
+    pub earlier: Vec<(u64, RuleSet<Rule>)>,
+}
+
+/// Returns the rules that applications enforce themselves, or null.
+pub fn local_rules(rules: &RuleSet) -> &Value {
+    let local = rules.get("local").and_then(|local| local.first());
+    local.unwrap_or(&Value::Null)
+}
+
+/// Sentinel's `ServerFlowConfig`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[serde(rename_all = "camelCase")]
+pub struct FlowSettings {
+    pub exceed_count: f64,
+    pub max_occupy_ratio: f64,
+    pub interval_ms: u64,
+    pub sample_count: u64,
+    pub max_allowed_qps: f64,
+}
+
+/// Replaces the kinds of rules that are present.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PutRules {
+    /// An array of cluster flow rules. Other values are ignored.
+    pub flow: Value,
+    /// An array of cluster parameter rules. Other values are ignored.
+    pub param: Value,
+    /// The rules that applications enforce themselves: `{"flow": [..], "degrade": [..], ..}`.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub local: Option<Value>,
+}
+
+/// Keeps an explicit null distinct from an absent key.
+fn present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Value>, D::Error> {
+    Value::deserialize(input).map(Some)
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RollbackRules {
+    /// The revision to restore. The default is the previous one.
+    pub revision: Option<u64>,
+}
+
+/// The last second of a resource in one process.
+///
+/// The node forwards what the process reports. Java processes do not report all fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GuardedResource {
+    pub app: String,
+    /// The process's address and ID or port.
+    pub program: String,
+    pub resource: String,
+    pub pass: u64,
+    pub refused: u64,
+    pub errors: u64,
+    pub waiting: u64,
+    /// Calls in progress.
+    pub threads: u64,
+    /// Calls that shadow rules would have rejected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shadowed: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p99_us: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub average_us: Option<u64>,
+    /// The state of each circuit breaker. Null if it is unknown.
+    pub breakers: Vec<Option<String>>,
+    /// The rule that would reject a call now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+}
+
+/// An application that has registered with Sentinel's heartbeat.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SentinelApplication {
+    pub app: String,
+    pub ip: IpAddr,
+    pub port: u16,
+    pub version: String,
+    /// The time since the last heartbeat.
+    pub silent_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StartRecording {
+    pub resource: String,
+    /// The duration of the recording. The maximum is 3,600.
+    #[serde(default)]
+    pub seconds: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RecordedResource {
+    pub resource: String,
+}
+
+/// The calls that one process has recorded since the previous request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecordedCalls {
+    pub app: String,
+    pub program: String,
+    /// The steps of a timeline.
+    pub calls: Vec<Value>,
+    /// Calls that were dropped because the buffer was full.
+    pub missed: u64,
+}

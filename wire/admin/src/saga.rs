@@ -1,0 +1,198 @@
+//! Sagas and their state machines, below `/saga/v1`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TenantQuery {
+    pub tenant: String,
+}
+
+/// The newest version of a saga definition.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaMachine {
+    pub name: String,
+    pub tenant: String,
+    pub version: String,
+    /// The number of states.
+    pub states: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MachineList {
+    pub machines: Vec<SagaMachine>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct StartSaga {
+    /// Idempotency key: repeating the request does not start a second saga.
+    pub id: String,
+    pub machine: String,
+    #[serde(default)]
+    pub tenant: String,
+    pub business_key: Option<String>,
+    /// The initial variables.
+    #[serde(default)]
+    pub params: Map<String, Value>,
+    /// Waits up to this long for the saga to stop, and at most 60 s.
+    #[serde(default)]
+    pub wait_ms: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaQuery {
+    /// Selects sagas that wait for recovery or for a decision.
+    pub stuck: bool,
+    pub running: bool,
+    /// Selects sagas with a failed call that the state's `Retry` repeats.
+    pub retrying: bool,
+    /// Lists sagas from this node's archive, the newest first.
+    pub ended: bool,
+}
+
+/// A saga without its history.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Saga {
+    pub id: String,
+    pub machine: String,
+    pub tenant: String,
+    pub business_key: Option<String>,
+    /// `RU`, `SU`, `FA`, `UN` or `SK`: running, succeeded, failed, unknown or skipped.
+    pub status: String,
+    pub compensation_status: Option<String>,
+    pub is_running: bool,
+    pub started_ms: u64,
+    pub ended_ms: Option<u64>,
+    /// The number of executed states.
+    pub states: usize,
+    /// The time of the next recovery attempt.
+    pub recovers_ms: Option<u64>,
+    /// The number of recovery attempts.
+    pub tries: u32,
+    /// The saga waits for recovery or for a decision.
+    pub stuck: bool,
+    /// The message of the last failure.
+    pub trouble: Option<String>,
+    pub retry: Option<SagaRetry>,
+    /// An archived saga must be reloaded before any other operation.
+    pub is_archived: bool,
+}
+
+/// A failed call that the state's `Retry` repeats.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaRetry {
+    pub failures: u32,
+    /// The time of the next attempt. Null while an attempt is in progress.
+    pub due_ms: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaList {
+    pub sagas: Vec<Saga>,
+    pub more: bool,
+    pub total: Option<usize>,
+    /// The number of sagas that are not archived, regardless of the filter.
+    pub living: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaDetails {
+    #[serde(flatten)]
+    pub summary: Saga,
+    pub variables: Map<String, Value>,
+    pub history: Vec<SagaStep>,
+}
+
+/// The execution of one state.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaStep {
+    /// The step's number. `1.2` repeats step 1, and `1-2` compensates it.
+    pub id: String,
+    pub state: String,
+    pub status: String,
+    pub compensation_status: Option<String>,
+    pub started_ms: u64,
+    pub ended_ms: Option<u64>,
+    pub input: Vec<Value>,
+    pub output: Option<Value>,
+    pub exception: Option<SagaException>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaException {
+    /// The Java class.
+    pub class: String,
+    /// The superclasses, if they are known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
+    pub message: String,
+    /// `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`.
+    pub kind: String,
+    /// Present if the engine raised the exception, such as `Timeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+}
+
+/// The saga to which an operation was applied.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaId {
+    pub id: String,
+}
+
+/// The layout of a saga definition.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaDrawing {
+    pub title: String,
+    pub states: Vec<DrawnState>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DrawnState {
+    pub name: String,
+    pub kind: String,
+    pub note: String,
+    /// The state that compensates this one.
+    pub undo: Option<String>,
+    /// Whether execution continues with the next state in the list.
+    pub goes_on: bool,
+    /// The other transitions.
+    pub ways: Vec<DrawnTransition>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DrawnTransition {
+    pub when: String,
+    pub to: Option<String>,
+}

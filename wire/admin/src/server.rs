@@ -1,0 +1,137 @@
+//! Adapts the admin API to axum.
+//!
+//! Every handler has the form `async fn(State, Call) -> Result<impl IntoResponse, ApiError>`.
+//! [`Handlers`] boxes it, so axum's generic routing code is compiled once for all routes, and an
+//! invalid parameter is reported as an [`ApiError`] like every other failure.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{FromRequest as _, FromRequestParts as _, Query, RawPathParams, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, MethodRouter, on};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{ApiError, ListQuery, TOTAL_HEADER};
+
+/// The result of a handler that returns JSON.
+pub type Reply<T> = Result<Json<T>, ApiError>;
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status);
+        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        (status, Json(self)).into_response()
+    }
+}
+
+/// Returns a bare array or map, with the number of matches in a header.
+pub fn with_total(body: impl Serialize, total: Option<usize>) -> Response {
+    let mut response = Json(body).into_response();
+    if let Some(total) = total {
+        response.headers_mut().insert(TOTAL_HEADER, total.into());
+    }
+    response
+}
+
+/// A request whose body has been read.
+pub struct Call {
+    head: Parts,
+    path: RawPathParams,
+    pub body: Bytes,
+}
+
+impl Call {
+    async fn read(request: Request) -> Result<Self, ApiError> {
+        let (mut head, body) = request.into_parts();
+        let path = RawPathParams::from_request_parts(&mut head, &()).await;
+        let path = path.map_err(|error| ApiError::with_status(error.status(), error))?;
+        // The limit of the body is an extension.
+        let mut request = Request::new(body);
+        request.extensions_mut().clone_from(&head.extensions);
+        let body = Bytes::from_request(request, &()).await;
+        let body = body.map_err(|error| ApiError::with_status(error.status(), error))?;
+        Ok(Self { head, path, body })
+    }
+
+    /// Returns a decoded path parameter. It is empty if the route has none of that name.
+    pub fn path(&self, name: &str) -> &str {
+        let found = self.path.iter().find(|(key, _)| *key == name);
+        found.map_or("", |(_, value)| value)
+    }
+
+    pub fn headers(&self) -> &HeaderMap {
+        &self.head.headers
+    }
+
+    /// Returns a value that a middleware has attached, such as the authenticated caller.
+    pub fn extension<T: Send + Sync + 'static>(&self) -> Result<&T, ApiError> {
+        let missing = || ApiError::internal("the request lacks a required extension");
+        self.head.extensions.get().ok_or_else(missing)
+    }
+
+    pub fn query<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        let Query(query) = Query::try_from_uri(&self.head.uri).map_err(ApiError::invalid)?;
+        Ok(query)
+    }
+
+    /// Returns the parameters that filter and page a list.
+    pub fn list(&self) -> Result<ListQuery, ApiError> {
+        self.query()
+    }
+
+    /// Parses the body as JSON, whatever its content type.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        serde_json::from_slice(&self.body).map_err(ApiError::invalid)
+    }
+
+    /// Parses the body as JSON. An empty body is the default value.
+    pub fn json_or_default<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
+        if self.body.is_empty() {
+            Ok(T::default())
+        } else {
+            self.json()
+        }
+    }
+}
+
+type BoxFuture = Pin<Box<dyn Future<Output = Result<Response, ApiError>> + Send>>;
+
+/// Binds handlers to the state of a service.
+pub struct Handlers<S>(pub S);
+
+macro_rules! methods {
+    ($($name:ident $method:ident),*) => {$(
+        #[doc = concat!("Routes `", stringify!($method), "` requests to `handler`.")]
+        pub fn $name<F, R>(&self, handler: fn(S, Call) -> F) -> MethodRouter
+        where
+            F: Future<Output = Result<R, ApiError>> + Send + 'static,
+            R: IntoResponse,
+        {
+            let state = self.0.clone();
+            let boxed = move |call| -> BoxFuture {
+                let state = state.clone();
+                Box::pin(async move { Ok(handler(state, call).await?.into_response()) })
+            };
+            route(MethodFilter::$method, Arc::new(boxed))
+        }
+    )*};
+}
+
+impl<S: Clone + Send + Sync + 'static> Handlers<S> {
+    methods!(get GET, put PUT, post POST, delete DELETE);
+}
+
+fn route(
+    method: MethodFilter,
+    handler: Arc<dyn Fn(Call) -> BoxFuture + Send + Sync>,
+) -> MethodRouter {
+    on(method, move |request: Request| async move {
+        handler(Call::read(request).await?).await
+    })
+}

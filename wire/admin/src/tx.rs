@@ -1,0 +1,143 @@
+//! Distributed transactions, below `/tx/v1`.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TransactionQuery {
+    /// Lists finished transactions from this node's archive, the newest first.
+    pub ended: bool,
+    /// Selects transactions that wait for a decision or a resource manager.
+    pub stuck: bool,
+    /// Selects a Seata status, such as `Begin`.
+    pub status: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Transaction {
+    pub xid: String,
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub id: i64,
+    /// The ID as a string, because JavaScript and jq round numbers above 2^53.
+    pub id_text: String,
+    pub name: String,
+    pub application: String,
+    pub group: String,
+    /// Seata's name of the status.
+    pub status: String,
+    pub begun_ms: u64,
+    /// The age of an open transaction, or the duration of a finished one.
+    pub age_ms: u64,
+    pub timeout_ms: u32,
+    pub branches: Branches,
+    /// The number of attempts to finish the branches.
+    pub tries: u32,
+    pub next_try_ms: Option<u64>,
+    pub stuck: bool,
+    /// The reason why the last attempt failed.
+    pub trouble: String,
+    /// Present if the transaction has finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+}
+
+/// The number of branches in a list of transactions, and the branches of a single transaction.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum Branches {
+    Count(usize),
+    List(Vec<Branch>),
+}
+
+impl Default for Branches {
+    fn default() -> Self {
+        Self::Count(0)
+    }
+}
+
+impl Branches {
+    pub fn count(&self) -> usize {
+        match self {
+            Self::Count(count) => *count,
+            Self::List(branches) => branches.len(),
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Branch {
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub id: i64,
+    pub id_text: String,
+    /// `AT`, `TCC`, `SAGA` or `XA`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
+    pub resource: String,
+    pub client: String,
+    /// The locked rows.
+    pub lock_key: String,
+    /// The application's data.
+    pub data: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TransactionList {
+    pub transactions: Vec<Transaction>,
+    pub more: bool,
+    pub total: Option<usize>,
+    /// The number of open transactions, regardless of the filter.
+    pub open: usize,
+}
+
+/// The part of a transaction to which a decision applies.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DecisionQuery {
+    /// Limits `retry`, `stop` or `forget` to one branch.
+    pub branch: Option<i64>,
+    /// The database of the row that `unlock` releases.
+    pub resource: String,
+    /// The row that `unlock` releases, as `table:key`.
+    pub row: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DecisionResult {
+    /// The status of the transaction after the decision.
+    pub status: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RowLock {
+    pub resource: String,
+    pub row: String,
+    pub xid: Option<String>,
+    #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
+    pub branch: i64,
+    pub branch_text: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct LockList {
+    pub locks: Vec<RowLock>,
+    pub more: bool,
+    pub total: Option<usize>,
+    /// The number of locked rows, regardless of the filter.
+    pub locked: usize,
+}

@@ -1,0 +1,106 @@
+//! Users, grants and access keys, below `/config/v1`.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum UserRole {
+    Viewer,
+    Operator,
+    Admin,
+}
+
+impl UserRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+/// Access to a namespace and a group. `*` matches all of them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Grant {
+    /// Empty for `public`.
+    pub namespace: String,
+    pub group: String,
+    pub writes: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct User {
+    pub name: String,
+    pub admin: bool,
+    /// Null if the user has only grants.
+    pub role: Option<UserRole>,
+    pub grants: Vec<Grant>,
+    /// The namespaces to which a viewer is limited. Empty if there is no limit.
+    pub namespaces: Vec<String>,
+}
+
+/// An access key of the message queue.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MessageKey {
+    pub name: String,
+    /// The rights, separated by spaces.
+    pub may: Option<String>,
+}
+
+/// Users and keys. The filter applies to all three lists; paging applies to the users.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct UserList {
+    pub users: Vec<User>,
+    pub more: bool,
+    pub total: Option<usize>,
+    /// The Apollo applications that must sign their requests.
+    pub access_keys: Vec<String>,
+    pub message_keys: Vec<MessageKey>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct PutUser {
+    /// Without it, an existing user keeps the password.
+    pub password: Option<String>,
+    pub admin: bool,
+    pub role: Option<UserRole>,
+    /// Limits a viewer to these namespaces. An empty list removes the limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct PutGrant {
+    pub write: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PutMessageKey {
+    /// `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`.
+    pub may: Vec<String>,
+}
+
+/// A new key. Its secret cannot be read again.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NewSecret {
+    pub revision: u64,
+    pub secret: String,
+}
