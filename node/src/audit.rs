@@ -14,11 +14,12 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{Extensions, HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use diwan_admin::ListQuery;
+use diwan_admin::node::{AuditEntry, AuditLog};
 use diwan_auth::Principal;
 use diwan_nacos::Parameters;
 use diwan_runtime::NodeClock;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::local_user::user_at;
 
@@ -95,8 +96,8 @@ impl Audit {
     }
 
     /// It is on the disk when this returns if it `syncs`; otherwise it outlives the process, and is there when the system writes it.
-    fn write(&self, entry: &Value, syncs: bool) -> io::Result<()> {
-        let line = self.append(&format!("{entry}\n"))?;
+    fn write(&self, entry: &AuditEntry, syncs: bool) -> io::Result<()> {
+        let line = self.append(&(serde_json::to_string(entry)? + "\n"))?;
         if !syncs {
             return Ok(());
         }
@@ -138,23 +139,30 @@ impl Audit {
         Ok(written.lines)
     }
 
-    /// The last changes whose line contains a text, the newest at last.
-    pub(crate) fn last(&self, limit: usize, contains: &str) -> Vec<Value> {
-        let mut found = std::collections::VecDeque::new();
+    /// Returns a page of the matching changes. The offset counts from the newest change.
+    pub(crate) fn page(&self, query: &ListQuery) -> AuditLog {
+        let (mut found, mut total) = (std::collections::VecDeque::new(), 0);
         for name in ["changes.old.jsonl", "changes.jsonl"] {
             let Ok(file) = File::open(self.directory.join(name)) else {
                 continue;
             };
             let lines = BufReader::new(file).lines().map_while(Result::ok);
-            for line in lines.filter(|line| line.contains(contains)) {
-                // The last line may be cut.
-                found.extend(serde_json::from_str::<Value>(&line));
-                if found.len() > limit {
+            // The last line may be incomplete.
+            let lines = lines.filter(|line| query.matches(line));
+            for entry in lines.filter_map(|line| serde_json::from_str(&line).ok()) {
+                total += 1;
+                found.push_back(entry);
+                if found.len() > query.end() {
                     found.pop_front();
                 }
             }
         }
-        found.into()
+        found.truncate(found.len().saturating_sub(query.offset));
+        AuditLog {
+            changes: found.into(),
+            more: total > query.end(),
+            total: Some(total),
+        }
     }
 }
 
@@ -163,12 +171,12 @@ impl Audit {
 pub(crate) struct NotDone;
 
 /// A change that is under way. If its client leaves it is dropped, and may be carried out all the same.
-struct Unanswered(Option<(Audit, Value)>);
+struct Unanswered(Option<(Audit, AuditEntry)>);
 
 impl Drop for Unanswered {
     fn drop(&mut self) {
         if let Some((audit, mut entry)) = self.0.take() {
-            entry["outcome"] = CLIENT_LEFT.into();
+            entry.outcome = CLIENT_LEFT;
             audit.note(&entry, false);
         }
     }
@@ -250,9 +258,9 @@ impl Audit {
     }
 
     /// Writes a change down; that it cannot be is no reason to refuse it.
-    fn note(&self, entry: &Value, syncs: bool) {
+    fn note(&self, entry: &AuditEntry, syncs: bool) {
         if let Err(error) = self.write(entry, syncs) {
-            let what = &entry["what"];
+            let what = &entry.what;
             tracing::error!(%error, %what, "a change is not in the audit log");
         }
     }
@@ -314,16 +322,16 @@ impl Audit {
         method: &str,
         what: &str,
         outcome: StatusCode,
-    ) -> Value {
+    ) -> AuditEntry {
         let now = Timestamp::from_microsecond(self.clock.read().wall_us.cast_signed());
-        json!({
-            "time": now.unwrap_or_default().to_string(),
-            "who": who,
-            "from": from.to_string(),
-            "method": method,
-            "what": what,
-            "outcome": outcome.as_u16(),
-        })
+        AuditEntry {
+            time: now.unwrap_or_default().to_string(),
+            who,
+            from: from.to_string(),
+            method: method.to_owned(),
+            what: what.to_owned(),
+            outcome: outcome.as_u16(),
+        }
     }
 }
 
@@ -388,6 +396,19 @@ fn is_change(method: &Method, path: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn change(what: impl Into<String>) -> AuditEntry {
+        AuditEntry {
+            what: what.into(),
+            ..AuditEntry::default()
+        }
+    }
+
+    impl Audit {
+        fn last(&self, limit: usize, contains: &str) -> Vec<AuditEntry> {
+            self.page(&ListQuery::new(contains, Some(limit))).changes
+        }
+    }
+
     #[tokio::test]
     async fn a_change_whose_client_leaves_is_written_down() {
         let (root, at) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
@@ -400,7 +421,7 @@ mod tests {
                 .await
                 .is_err()
         );
-        assert_eq!(audit.last(1, "ann")[0]["outcome"], CLIENT_LEFT);
+        assert_eq!(audit.last(1, "ann")[0].outcome, CLIENT_LEFT);
     }
 
     #[test]
@@ -414,7 +435,7 @@ mod tests {
         assert!(audit.last(5, "").is_empty());
         for number in 0..7 {
             audit
-                .write(&json!({ "what": format!("/x/{number}\n") }), true)
+                .write(&change(format!("/x/{number}\n")), true)
                 .unwrap();
         }
         let again = Audit::new(
@@ -422,14 +443,20 @@ mod tests {
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
-        again.write(&json!({ "what": "last" }), false).unwrap();
+        again.write(&change("last"), false).unwrap();
         let last = again.last(3, "");
         assert_eq!(last.len(), 3);
-        assert_eq!(
-            (&last[0]["what"], &last[2]["what"]),
-            (&json!("/x/5\n"), &json!("last"))
-        );
+        assert_eq!((&*last[0].what, &*last[2].what), ("/x/5\n", "last"));
         assert_eq!(again.last(9, "/x/").len(), 7);
+        let page = again.page(&ListQuery {
+            offset: 1,
+            ..ListQuery::new("/x/", Some(2))
+        });
+        let names: Vec<&str> = page.changes.iter().map(|it| it.what.trim()).collect();
+        assert_eq!(
+            (names, page.more, page.total),
+            (vec!["/x/4", "/x/5"], true, Some(7))
+        );
     }
 
     #[test]
@@ -445,7 +472,7 @@ mod tests {
                 let audit = &audit;
                 scope.spawn(move || {
                     for what in 0..20 {
-                        let entry = json!({ "who": who, "what": what });
+                        let entry = change(format!("{who}/{what}"));
                         audit.write(&entry, true).unwrap();
                         assert!(*lock(&audit.synced) > what);
                     }
@@ -511,8 +538,8 @@ mod tests {
         let last = audit.last(5, "").remove(0);
         let wanted = "/nacos/v1/cs/configs?tenant=x&group=a b&dataId=shop.yaml";
         assert_eq!(
-            (&last["what"], &last["who"], &last["outcome"]),
-            (&json!(wanted), &json!("ann"), &json!(202))
+            (&*last.what, last.who.as_deref(), last.outcome),
+            (wanted, Some("ann"), 202)
         );
     }
 }

@@ -15,10 +15,10 @@ use diwan_archive::Archive;
 use diwan_backup::{Head, Source};
 use diwan_runtime::NodeHandle;
 use hyper::body::{Bytes, Frame};
-use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::admin::{error, gone};
+use super::admin::stopped;
+use diwan_admin::ApiError;
 
 /// Pieces that wait for a slow reader, of a megabyte each.
 const WAITING_MAX: usize = 4;
@@ -50,15 +50,15 @@ impl Backups {
             let why = format!(
                 "the logs are in {engine}: back that up, as of one moment (docs/log.md names the commands)"
             );
-            return error(StatusCode::CONFLICT, why, json!({}));
+            return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
         let groups = self.node.ask(|node| node.groups()).await;
         let Some(groups) = groups else {
-            return gone();
+            return stopped().into_response();
         };
         if self.is_running.swap(true, Relaxed) {
             let why = "another backup of this node is under way";
-            return error(StatusCode::CONFLICT, why, json!({}));
+            return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
         let is_running = Running(self.is_running.clone());
         let files = match with_traces {
@@ -101,7 +101,7 @@ impl Backups {
             }
         });
         if let Err(why) = started {
-            return error(StatusCode::SERVICE_UNAVAILABLE, why, json!({}));
+            return ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response();
         }
         match pieces.recv().await {
             Some(Ok(first)) => Body::new(Stream {
@@ -109,12 +109,11 @@ impl Backups {
                 pieces,
             })
             .into_response(),
-            Some(Err(why)) => error(StatusCode::SERVICE_UNAVAILABLE, why, json!({})),
-            None => error(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the backup ended",
-                json!({}),
-            ),
+            Some(Err(why)) => {
+                ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+            }
+            None => ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, "the backup ended")
+                .into_response(),
         }
     }
 }

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
+use diwan_admin::ApiError;
+use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus, PeerClock, RepairedLog};
+use diwan_admin::server::{Call, Reply};
 use diwan_log::provider::{ClockLimits, ClockState};
 use diwan_metrics::Readings;
 use diwan_raft::PeerId;
 use diwan_runtime::{Node, NodeClock, NodeHandle, ServiceReply};
-use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::admin::{Admin, gone};
+use super::admin::{Admin, stopped};
 use super::audit::NotDone;
 use super::settings::Clock;
 
@@ -22,48 +23,6 @@ use super::settings::Clock;
 /// `Result<(), String>`.
 const REPAIR_CLASS: &str = "diwan.RepairClock";
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The response to `GET /clock`.
-#[derive(Serialize, Deserialize)]
-pub struct Status {
-    /// `trusted`, `outvoted`, `held` or `unchecked`.
-    pub state: String,
-    /// The time that the node uses, in milliseconds since 1970.
-    pub now_ms: u64,
-    /// How far the node's own clock is ahead of `now_ms`.
-    pub ahead_ms: i64,
-    pub peers: Vec<PeerClock>,
-    /// The logs that need `diwan clock repair`.
-    pub future_logs: Vec<String>,
-    /// Descriptions of the problems and their remedies, in complete sentences.
-    pub problems: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct PeerClock {
-    pub node: String,
-    pub ahead_ms: Option<i64>,
-}
-
-/// The response to `POST /clock/confirm`.
-#[derive(Serialize, Deserialize)]
-pub struct Confirmed {
-    /// Whether a jump was being held back.
-    pub was_held: bool,
-}
-
-/// The response to `POST /clock/repair`.
-#[derive(Serialize, Deserialize)]
-pub struct Repaired {
-    pub done: bool,
-    pub logs: Vec<RepairedLog>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct RepairedLog {
-    pub log: String,
-    pub error: Option<String>,
-}
 
 pub(crate) fn new(settings: &Clock) -> NodeClock {
     NodeClock::guarded(ClockLimits {
@@ -73,85 +32,83 @@ pub(crate) fn new(settings: &Clock) -> NodeClock {
     })
 }
 
-impl Status {
-    pub fn of(node: &Node) -> Self {
-        let (name, reading) = (node.id(), node.clock().read());
-        let seconds = reading.error_us.unsigned_abs() / 1_000_000;
-        let direction = if reading.error_us > 0 {
-            "ahead"
-        } else {
-            "behind"
-        };
-        let (state, problem) = match reading.state {
-            ClockState::Unchecked => ("unchecked", None),
-            ClockState::Trusted => ("trusted", None),
-            ClockState::Outvoted => (
-                "outvoted",
-                Some(format!(
-                    "The clock of {name} is {seconds} s {direction}. The node uses the majority's \
+pub(crate) fn status(node: &Node) -> ClockStatus {
+    let (name, reading) = (node.id(), node.clock().read());
+    let seconds = reading.error_us.unsigned_abs() / 1_000_000;
+    let direction = if reading.error_us > 0 {
+        "ahead"
+    } else {
+        "behind"
+    };
+    let (state, problem) = match reading.state {
+        ClockState::Unchecked => ("unchecked", None),
+        ClockState::Trusted => ("trusted", None),
+        ClockState::Outvoted => (
+            "outvoted",
+            Some(format!(
+                "The clock of {name} is {seconds} s {direction}. The node uses the majority's \
                      time and hands over leadership. Correct its clock."
-                )),
-            ),
-            ClockState::Held { remaining } => (
-                "held",
-                Some(format!(
-                    "The clock of {name} has jumped and is {seconds} s {direction}. The node \
+            )),
+        ),
+        ClockState::Held { remaining } => (
+            "held",
+            Some(format!(
+                "The clock of {name} has jumped and is {seconds} s {direction}. The node \
                      ignores the jump for another {} min. Correct its clock, or run `diwan clock \
                      confirm` on that node if the new time is right.",
-                    remaining.as_secs().div_ceil(60)
-                )),
-            ),
-        };
-        let logs = node.log_clocks().into_iter();
-        let logs = logs.filter(|log| log.future_ms.is_some());
-        let future_logs: Vec<String> = logs.map(|log| log.log).collect();
-        let future_problem = (!future_logs.is_empty()).then(|| {
-            format!(
-                "These logs hold a future time and ignore the clock: {}. If the clock is right, \
+                remaining.as_secs().div_ceil(60)
+            )),
+        ),
+    };
+    let logs = node.log_clocks().into_iter();
+    let logs = logs.filter(|log| log.future_ms.is_some());
+    let future_logs: Vec<String> = logs.map(|log| log.log).collect();
+    let future_problem = (!future_logs.is_empty()).then(|| {
+        format!(
+            "These logs hold a future time and ignore the clock: {}. If the clock is right, \
                  run `diwan clock repair`.",
-                future_logs.join(", ")
-            )
-        });
-        let peers = node.clock().peer_errors_us().into_iter();
-        let peers = peers.map(|(node, error_us)| PeerClock {
-            node,
-            ahead_ms: error_us.map(|error_us| error_us / 1_000),
-        });
-        Self {
-            state: state.to_owned(),
-            now_ms: reading.wall_us / 1_000,
-            ahead_ms: reading.error_us / 1_000,
-            peers: peers.collect(),
-            future_logs,
-            problems: problem.into_iter().chain(future_problem).collect(),
-        }
+            future_logs.join(", ")
+        )
+    });
+    let peers = node.clock().peer_errors_us().into_iter();
+    let peers = peers.map(|(node, error_us)| PeerClock {
+        node,
+        ahead_ms: error_us.map(|error_us| error_us / 1_000),
+    });
+    ClockStatus {
+        state: state.to_owned(),
+        now_ms: reading.wall_us / 1_000,
+        ahead_ms: reading.error_us / 1_000,
+        peers: peers.collect(),
+        future_logs,
+        problems: problem.into_iter().chain(future_problem).collect(),
     }
+}
 
-    pub fn read_metrics(&self, readings: &Readings) {
-        for (name, help, value) in [
-            (
-                "diwan_clock_outvoted",
-                "1 while this node's clock disagrees with the majority",
-                f64::from(self.state == "outvoted"),
-            ),
-            (
-                "diwan_clock_held",
-                "1 while a jump of this node's clock is being ignored",
-                f64::from(self.state == "held"),
-            ),
-            (
-                "diwan_clock_error_seconds",
-                "How far this node's clock is ahead of the time that the node uses",
-                self.ahead_ms as f64 / 1e3,
-            ),
-            (
-                "diwan_clock_future_logs",
-                "Logs that hold a future time and need a repair",
-                self.future_logs.len() as f64,
-            ),
-        ] {
-            readings.add(name, help, &[], value);
-        }
+pub(crate) fn read_metrics(status: &ClockStatus, readings: &Readings) {
+    for (name, help, value) in [
+        (
+            "diwan_clock_outvoted",
+            "1 while this node's clock disagrees with the majority",
+            f64::from(status.state == "outvoted"),
+        ),
+        (
+            "diwan_clock_held",
+            "1 while a jump of this node's clock is being ignored",
+            f64::from(status.state == "held"),
+        ),
+        (
+            "diwan_clock_error_seconds",
+            "How far this node's clock is ahead of the time that the node uses",
+            status.ahead_ms as f64 / 1e3,
+        ),
+        (
+            "diwan_clock_future_logs",
+            "Logs that hold a future time and need a repair",
+            status.future_logs.len() as f64,
+        ),
+    ] {
+        readings.add(name, help, &[], value);
     }
 }
 
@@ -195,25 +152,29 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
     result
 }
 
-pub(crate) async fn status(State(admin): State<Admin>) -> Response {
-    let status = admin.node.ask(|node| Status::of(node)).await;
-    status.map_or_else(gone, |status| Json(status).into_response())
+pub(crate) async fn show(admin: Admin, _: Call) -> Reply<ClockStatus> {
+    admin
+        .node
+        .ask(|node| status(node))
+        .await
+        .map(Json)
+        .ok_or_else(stopped)
 }
 
-pub(crate) async fn confirm(State(admin): State<Admin>) -> Response {
-    let was_held = admin.node.ask(|node| node.clock().confirm()).await;
-    was_held.map_or_else(gone, |was_held| {
-        Json(Confirmed { was_held }).into_response()
-    })
+pub(crate) async fn confirm(admin: Admin, _: Call) -> Reply<ClockConfirmation> {
+    let was_held = admin
+        .node
+        .ask(|node| node.clock().confirm())
+        .await
+        .ok_or_else(stopped)?;
+    Ok(Json(ClockConfirmation { was_held }))
 }
 
-pub(crate) async fn repair(State(admin): State<Admin>) -> Response {
+pub(crate) async fn repair(admin: Admin, _: Call) -> Result<Response, ApiError> {
     let known = admin
         .node
         .ask(|node| (node.log_clocks(), node.clock().peer_errors_us()));
-    let Some((clocks, peers)) = known.await else {
-        return gone();
-    };
+    let (clocks, peers) = known.await.ok_or_else(stopped)?;
     let peers = peers.iter().filter_map(|(name, _)| name.parse().ok());
     let peers: Vec<PeerId> = peers.collect();
     let mut logs = Vec::new();
@@ -226,5 +187,5 @@ pub(crate) async fn repair(State(admin): State<Admin>) -> Response {
     }
     let done = !logs.is_empty() && logs.iter().all(|log| log.error.is_none());
     let audit_outcome = (!done).then_some(Extension(NotDone));
-    (audit_outcome, Json(Repaired { done, logs })).into_response()
+    Ok((audit_outcome, Json(ClockRepair { done, logs })).into_response())
 }

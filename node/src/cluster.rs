@@ -6,6 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use diwan_admin::cluster::{
+    ClusterGroup, ClusterNode, ClusterStatus, GroupChange, MembershipQuery, MembershipResult,
+};
+use diwan_admin::logs::{RaftGroup, RaftResult};
 use diwan_external::LogStatus;
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
@@ -16,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::admin::describe;
+use super::admin::raft::describe;
 use super::settings::Settings;
 use super::{clock, conflict};
 use crate::raft_operation::{MemberResponse, Operation};
@@ -44,9 +48,14 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(crate) fn parse(name: &str, query: &MembershipQuery) -> Result<Self, String> {
         let peer = |key: &str| {
-            let text = parameters.get(key);
+            let text = if key == "with" {
+                &query.with
+            } else {
+                &query.peer
+            };
+            let text = text.as_ref();
             let text = text.ok_or_else(|| format!("{name} needs ?{key}=IP:PORT"))?;
             let peer: Result<PeerId, _> = text.parse();
             peer.map_err(|error| error.to_string())
@@ -122,6 +131,27 @@ struct LeaderResponse {
     answer: Value,
 }
 
+/// The content of a response about a group.
+#[derive(Serialize, Deserialize)]
+struct GroupReport {
+    answer: Option<RaftResult>,
+    status: Option<RaftGroup>,
+}
+
+/// The content of a response about the node itself. Earlier releases omit some fields.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    name: String,
+    disk_full: bool,
+    clock_problems: Vec<String>,
+    pub(crate) histories: BTreeMap<String, conflict::History>,
+}
+
+fn parse<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, String> {
+    serde_json::from_value(content).map_err(|error| format!("invalid response: {error}"))
+}
+
 impl LeaderResponse {
     fn refused(code: ErrorCode, why: impl ToString) -> Self {
         let (code, answer) = (code.number(), why.to_string().into());
@@ -168,7 +198,11 @@ pub(crate) async fn has_twin(settings: &Settings) -> bool {
             return std::str::from_utf8(&name).ok()?.parse().ok();
         };
         let said: LeaderResponse = serde_json::from_slice(&said).ok()?;
-        said.answer["name"].as_str()?.parse::<PeerId>().ok()
+        NodeReport::deserialize(said.answer)
+            .ok()?
+            .name
+            .parse::<PeerId>()
+            .ok()
     };
     matches!(tokio::time::timeout(ASK_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
 }
@@ -185,11 +219,11 @@ fn answer(
             let metrics = node.metrics();
             let mut disks = std::iter::once(metrics.disk).chain(metrics.entries_disk);
             let disk_full = disks.any(|disk| disk.wal.full);
-            let answer = json!({
-                "name": node.id().to_string(),
-                "disk_full": disk_full,
-                "clock_problems": clock::Status::of(node).problems,
-                "histories": conflict::History::of_groups(&metrics.groups),
+            let answer = json!(NodeReport {
+                name: node.id().to_string(),
+                disk_full,
+                clock_problems: clock::status(node).problems,
+                histories: conflict::History::of_groups(&metrics.groups)
             });
             say(LeaderResponse { code: 0, answer });
         });
@@ -213,8 +247,8 @@ fn answer(
                     answer: refused.error_message.unwrap_or_default().into(),
                 },
                 other => {
-                    let answer = MemberResponse::of(other).map(|answer| answer.json());
-                    let answer = json!({ "answer": answer, "status": status });
+                    let answer = MemberResponse::of(other).map(MemberResponse::into_result);
+                    let answer = json!(GroupReport { answer, status });
                     LeaderResponse { code: 0, answer }
                 }
             });
@@ -227,7 +261,7 @@ async fn at_leader(
     node: &NodeHandle,
     question: &LeaderRequest,
     wait_max: Duration,
-) -> Result<Value, String> {
+) -> Result<GroupReport, String> {
     let timeout = match question.operation {
         Some(_) => CHANGE_TIMEOUT,
         None => ASK_TIMEOUT,
@@ -236,7 +270,7 @@ async fn at_leader(
     loop {
         let said = once(node, question, timeout).await;
         let why = match said {
-            Ok(LeaderResponse { code: 0, answer }) => return Ok(answer),
+            Ok(LeaderResponse { code: 0, answer }) => return parse(answer),
             Ok(LeaderResponse { code, answer }) => {
                 let why = answer.as_str().unwrap_or("refused").to_owned();
                 let may_pass = [ErrorCode::NotPermitted, ErrorCode::Busy, ErrorCode::Again];
@@ -271,7 +305,7 @@ pub(crate) async fn probe<'n>(
     node: &NodeHandle,
     names: impl IntoIterator<Item = &'n String>,
     timeout: Duration,
-) -> BTreeMap<String, Result<Value, String>> {
+) -> BTreeMap<String, Result<NodeReport, String>> {
     let mut asked = JoinSet::new();
     for peer in names
         .into_iter()
@@ -280,7 +314,7 @@ pub(crate) async fn probe<'n>(
         let node = node.clone();
         asked.spawn(async move {
             let said = at(&node, &peer, &LeaderRequest::default(), timeout).await;
-            (peer.to_string(), said.map(|said| said.answer))
+            (peer.to_string(), said.and_then(|said| parse(said.answer)))
         });
     }
     asked.join_all().await.into_iter().collect()
@@ -312,12 +346,13 @@ pub(crate) async fn forward(
     member: &PeerId,
     group: &str,
     operation: &Operation,
-) -> Result<Value, (ErrorCode, String)> {
+) -> Result<Option<RaftResult>, (ErrorCode, String)> {
     let request = LeaderRequest::of(group, operation);
     let response = at(node, member, &request, CHANGE_TIMEOUT).await;
-    let LeaderResponse { code, mut answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
+    let LeaderResponse { code, answer } = response.map_err(|why| (ErrorCode::TimedOut, why))?;
     if code == 0 {
-        return Ok(answer["answer"].take());
+        let report = parse::<GroupReport>(answer).map_err(|why| (ErrorCode::Invalid, why))?;
+        return Ok(report.answer);
     }
     let why = answer.as_str().unwrap_or("rejected");
     Err((ErrorCode::of(code), why.to_owned()))
@@ -357,13 +392,6 @@ async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) 
     (known, unknown)
 }
 
-fn strings(value: &Value) -> Vec<String> {
-    let values = value.as_array().into_iter().flatten();
-    values
-        .filter_map(|one| Some(one.as_str()?.to_owned()))
-        .collect()
-}
-
 /// How many of these voters may still fail; None if they are no majority any more.
 fn may_fail(voters: usize, alive: usize) -> Option<usize> {
     alive.checked_sub(voters / 2 + 1)
@@ -382,7 +410,7 @@ struct Member {
 }
 
 /// What each group's leader says of it, all asked at once.
-async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<Value, String>)> {
+async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
     let mut asked = JoinSet::new();
     for (group, known) in groups(node).await.0 {
         let node = node.clone();
@@ -407,14 +435,14 @@ async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Membe
     for (name, member) in members {
         let said = said.get(name).and_then(|said| said.as_ref().ok());
         // All nodes report a log that holds a future time.
-        for problem in said.map_or(Vec::new(), |said| strings(&said["clock_problems"])) {
+        for problem in said.map_or(Vec::new(), |said| said.clock_problems.clone()) {
             if !troubles.contains(&problem) {
                 troubles.push(problem);
             }
         }
         if !*member.is_alive.get_or_insert(said.is_some()) {
             troubles.push(format!("{name} does not answer"));
-        } else if said.is_some_and(|said| said["disk_full"] == true) {
+        } else if said.is_some_and(|said| said.disk_full) {
             member.acknowledges_nothing = true;
             troubles.push(format!(
                 "{name} has a full disk: make room, and it goes on by itself"
@@ -427,7 +455,7 @@ async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Membe
 }
 
 /// `least`: how many members may fail in the group that bears the fewest.
-fn verdict(least: Option<u64>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
+fn verdict(least: Option<usize>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
     let all_answer = members.values().all(|it| it.is_alive == Some(true));
     match least {
         None => NO_MEMBER,
@@ -444,44 +472,48 @@ fn verdict(least: Option<u64>, all_work: bool, members: &BTreeMap<String, Member
 }
 
 /// All groups at once, and how many nodes may fail.
-pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> Value {
+pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStatus {
     let (mut rows, mut troubles) = (Vec::new(), Vec::new());
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
     for (group, known, said) in of_leaders(node).await {
         match said {
             Ok(said) => {
-                let status = &said["status"];
-                let (voters, alive) =
-                    (strings(&status["peers"]), strings(&said["answer"]["peers"]));
-                let followers = || status["followers"].as_array().into_iter().flatten();
-                let leader = status["leader"].as_str().unwrap_or_default();
-                let figure = |voter: &str, name: &str| {
-                    let its = followers().filter(|one| one["peer"] == voter);
-                    its.filter_map(|one| one[name].as_u64()).max().unwrap_or(0)
-                };
-                for voter in &voters {
+                let status = said.status.unwrap_or_default();
+                let alive = said.answer.and_then(|it| it.peers).unwrap_or_default();
+                for voter in &status.peers {
                     let member = members.entry(voter.clone()).or_default();
                     *member.is_alive.get_or_insert(true) &= alive.contains(voter);
-                    member.behind += figure(voter, "lag");
-                    member.silent_ms = member.silent_ms.max(figure(voter, "silent_ms"));
-                    member.acknowledges_nothing |=
-                        followers().any(|one| one["peer"] == **voter && one["state"] == "snapshot");
-                    if voter == leader {
+                    if let Some(follower) = status.followers.iter().find(|it| it.peer == *voter) {
+                        member.behind += follower.lag;
+                        member.silent_ms = member.silent_ms.max(follower.silent_ms);
+                        member.acknowledges_nothing |= follower.state == "snapshot";
+                    }
+                    if status.leader.as_ref() == Some(voter) {
                         member.leads.push(group.clone());
                     }
                 }
-                memberships.insert(voters.iter().cloned().collect::<BTreeSet<String>>());
-                rows.push(json!({
-                    "group": group, "leader": leader, "voters": voters, "alive": alive,
-                    "learners": status["learners"], "clock_ahead_s": status["clock_ahead_s"],
-                }));
+                memberships.insert(status.peers.iter().cloned().collect::<BTreeSet<String>>());
+                rows.push(ClusterGroup {
+                    group,
+                    leader: status.leader,
+                    voters: status.peers,
+                    alive: Some(alive),
+                    learners: Some(status.learners),
+                    clock_ahead_s: Some(status.clock_ahead_s),
+                    ..ClusterGroup::default()
+                });
             }
             Err(why) => {
                 for voter in &known {
                     members.entry(voter.clone()).or_default();
                 }
                 troubles.push(format!("{group}: {why}"));
-                rows.push(json!({ "group": group, "leader": null, "voters": known, "error": why }));
+                rows.push(ClusterGroup {
+                    group,
+                    voters: known,
+                    error: Some(why),
+                    ..ClusterGroup::default()
+                });
             }
         }
     }
@@ -498,12 +530,16 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> Value {
         );
     }
     troubles.extend(member_troubles(node, &mut members).await);
-    for row in rows.iter_mut().filter(|row| row["error"].is_null()) {
-        let counts = |name: &String| members.get(name).is_some_and(|it| !it.acknowledges_nothing);
-        let counting = strings(&row["alive"]).into_iter().filter(counts).count();
-        row["may_fail"] = may_fail(strings(&row["voters"]).len(), counting).into();
+    for row in rows.iter_mut().filter(|row| row.error.is_none()) {
+        let counts = |name: &&String| {
+            members
+                .get(*name)
+                .is_some_and(|it| !it.acknowledges_nothing)
+        };
+        let counting = row.alive.iter().flatten().filter(counts).count();
+        row.may_fail = may_fail(row.voters.len(), counting);
     }
-    let least = rows.iter().map(|row| row["may_fail"].as_u64().unwrap_or(0));
+    let least = rows.iter().map(|row| row.may_fail.unwrap_or(0));
     let least = least.min();
     let mut verdict = verdict(least, all_work, &members);
     let mut cluster_id = None;
@@ -517,46 +553,60 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> Value {
         }
         troubles.splice(..0, conflict::explain(&own.id, &own.groups, system_group));
     }
-    let nodes = members.into_iter().map(|(node, member)| {
-        let Member { is_alive, leads, behind, silent_ms, .. } = member;
-        let silent_ms = (is_alive == Some(false) && silent_ms > 0).then_some(silent_ms);
-        json!({ "node": node, "alive": is_alive, "leads": leads, "behind": behind, "silent_ms": silent_ms })
+    let nodes = members.into_iter().map(|(node, member)| ClusterNode {
+        node,
+        alive: member.is_alive,
+        leads: member.leads,
+        behind: member.behind,
+        silent_ms: Some(member.silent_ms).filter(|ms| member.is_alive == Some(false) && *ms > 0),
     });
-    json!({
-        "verdict": verdict,
-        "cluster_id": cluster_id.map(|id| id.to_string()),
-        "may_fail": least.unwrap_or(0),
-        "troubles": troubles,
-        "nodes": nodes.collect::<Vec<Value>>(),
-        "groups": rows,
-    })
+    ClusterStatus {
+        verdict,
+        cluster_id: cluster_id.map(|id| id.to_string()),
+        may_fail: least.unwrap_or(0),
+        troubles,
+        nodes: nodes.collect(),
+        groups: rows,
+    }
 }
 
 /// The same where an engine has the logs: nobody votes, and nodes are known by what they own.
-pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> Value {
-    let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<&str>>::new(), Vec::new());
+pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatus {
+    let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
     for log in logs {
         match &log.status.owner {
-            Some(owner) => owners.entry(owner).or_default().push(&log.name),
+            Some(owner) => owners.entry(owner).or_default().push(log.name.clone()),
             None => troubles.push(format!("{}: no node owns it", log.name)),
         }
     }
     let may_fail = owners.len().saturating_sub(1);
-    let nodes = owners
-        .iter()
-        .map(|(node, leads)| json!({ "node": node, "alive": true, "leads": leads, "behind": 0 }));
-    let groups = logs.iter().map(|log| json!({ "group": log.name, "leader": log.status.owner, "voters": [], "may_fail": may_fail }));
-    json!({
-        "verdict": format!("all nodes but one may fail: the logs are in {engine}"),
-        "may_fail": may_fail,
-        "troubles": troubles,
-        "nodes": nodes.collect::<Vec<Value>>(),
-        "groups": groups.collect::<Vec<Value>>(),
-    })
+    let nodes = owners.into_iter().map(|(node, leads)| ClusterNode {
+        node: node.to_owned(),
+        alive: Some(true),
+        leads,
+        ..ClusterNode::default()
+    });
+    let groups = logs.iter().map(|log| ClusterGroup {
+        group: log.name.clone(),
+        leader: log.status.owner.clone(),
+        may_fail: Some(may_fail),
+        ..ClusterGroup::default()
+    });
+    ClusterStatus {
+        verdict: format!("all nodes but one may fail: the logs are in {engine}"),
+        cluster_id: None,
+        may_fail,
+        troubles,
+        nodes: nodes.collect(),
+        groups: groups.collect(),
+    }
 }
 
 /// Changes the members of all groups, one after the other. What failed can be repeated: what is done is not done again.
-pub(crate) async fn carry_out(node: &NodeHandle, change: &Change) -> Result<Value, &'static str> {
+pub(crate) async fn apply(
+    node: &NodeHandle,
+    change: &Change,
+) -> Result<MembershipResult, &'static str> {
     let (mut rows, mut done) = (Vec::new(), true);
     let (groups, unknown) = groups(node).await;
     if groups.is_empty() {
@@ -583,11 +633,12 @@ pub(crate) async fn carry_out(node: &NodeHandle, change: &Change) -> Result<Valu
             _ => change_group(node, group, change, &gone).await,
         };
         done &= result.is_ok();
-        rows.push(match result {
-            Ok((changed, voters)) => {
-                json!({ "group": group, "changed": changed, "voters": voters })
-            }
-            Err(why) => json!({ "group": group, "changed": false, "voters": known, "error": why }),
+        let (changed, voters) = result.clone().unwrap_or_else(|_| (false, known.clone()));
+        rows.push(GroupChange {
+            group: group.clone(),
+            changed,
+            voters,
+            error: result.err(),
         });
     }
     let note = match change {
@@ -598,7 +649,11 @@ pub(crate) async fn carry_out(node: &NodeHandle, change: &Change) -> Result<Valu
         )),
         _ => None,
     };
-    Ok(json!({ "done": done, "groups": rows, "note": note }))
+    Ok(MembershipResult {
+        done,
+        groups: rows,
+        note,
+    })
 }
 
 async fn change_group(
@@ -608,7 +663,7 @@ async fn change_group(
     gone: &[String],
 ) -> Result<(bool, Vec<String>), String> {
     let said = at_leader(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
-    let voters = strings(&said["status"]["peers"]);
+    let voters = said.status.unwrap_or_default().peers;
     let Some(operation) = change.operation(&voters) else {
         return Ok((false, voters));
     };
@@ -633,7 +688,10 @@ async fn change_group(
         at_leader(node, &LeaderRequest::of(group, &operation), BUSY_TIMEOUT).await,
         comes,
     ) {
-        (Ok(said), _) => Ok((true, strings(&said["answer"]["peers"]))),
+        (Ok(said), _) => Ok((
+            true,
+            said.answer.and_then(|it| it.peers).unwrap_or_default(),
+        )),
         (Err(why), Some(new)) => {
             let said = probe(node, [&new.to_string()], PROBE_TIMEOUT).await;
             let reason = said.into_values().find_map(Result::err);

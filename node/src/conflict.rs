@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use diwan_admin::cluster::{GroupChange, MembershipResult};
 use diwan_raft::{ClusterId, PeerId, Status};
 use diwan_runtime::{GroupMetrics, NodeHandle};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{self, ASK_TIMEOUT};
+use super::cluster::{self, ASK_TIMEOUT, NodeReport};
 use crate::raft_operation::Operation;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> V
 async fn probe_all(
     node: &NodeHandle,
     voters: &BTreeSet<String>,
-) -> BTreeMap<String, Result<Value, String>> {
+) -> BTreeMap<String, Result<NodeReport, String>> {
     let deadline = Instant::now() + PROBE_TIMEOUT;
     loop {
         let responses = cluster::probe(node, voters, ASK_TIMEOUT).await;
@@ -120,7 +120,7 @@ async fn probe_all(
 }
 
 /// Restarts each group that cannot work, with the voters that respond and share this node's history.
-pub(crate) async fn recover(node: &NodeHandle) -> Option<Value> {
+pub(crate) async fn recover(node: &NodeHandle) -> Option<MembershipResult> {
     let groups = node.ask(|node| node.metrics()).await?.groups;
     let voters = groups.iter().flat_map(|it| &it.status.configuration.peers);
     let voters: BTreeSet<String> = voters.map(PeerId::to_string).collect();
@@ -128,7 +128,7 @@ pub(crate) async fn recover(node: &NodeHandle) -> Option<Value> {
     let history_at = |voter: &PeerId, group: &str| {
         let response = responses.get(&voter.to_string())?.as_ref().ok()?;
         // An earlier release reports no histories.
-        Some(History::deserialize(&response["histories"][group]).ok())
+        Some(response.histories.get(group).cloned())
     };
     let (mut rows, mut left_out) = (Vec::new(), BTreeSet::new());
     for GroupMetrics { name, status, .. } in &groups {
@@ -153,12 +153,12 @@ pub(crate) async fn recover(node: &NodeHandle) -> Option<Value> {
         } else {
             voters
         };
-        rows.push(json!({
-            "group": name,
-            "changed": result == Ok(true),
-            "voters": voters.iter().map(PeerId::to_string).collect::<Vec<_>>(),
-            "error": result.err(),
-        }));
+        rows.push(GroupChange {
+            group: name.clone(),
+            changed: result == Ok(true),
+            voters: voters.iter().map(PeerId::to_string).collect(),
+            error: result.err(),
+        });
     }
     let note = (!left_out.is_empty()).then(|| {
         format!(
@@ -167,8 +167,12 @@ pub(crate) async fn recover(node: &NodeHandle) -> Option<Value> {
             Vec::from_iter(left_out).join(", ")
         )
     });
-    let done = rows.iter().all(|row| row["error"].is_null());
-    Some(json!({ "done": done, "groups": rows, "note": note }))
+    let done = rows.iter().all(|row| row.error.is_none());
+    Some(MembershipResult {
+        done,
+        groups: rows,
+        note,
+    })
 }
 
 async fn reset(node: &NodeHandle, group: &str, survivors: &[PeerId]) -> Result<(), String> {

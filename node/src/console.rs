@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
-use super::admin::error;
+use diwan_admin::ApiError;
 
 /// How often what somebody looks at is asked for.
 const LOOK: Duration = Duration::from_millis(500);
@@ -141,7 +141,7 @@ impl Console {
                 }
                 Err(never) => match never {},
             },
-            Err(error) => (400, json!({ "error": error.to_string() })),
+            Err(error) => (400, json!(ApiError::invalid(error))),
         };
         let gaps = gaps.as_ref().and_then(|gaps| gaps.to_str().ok());
         let event = json!({ "path": path, "status": status, "body": body, "gaps": gaps });
@@ -187,7 +187,11 @@ impl Console {
     fn refuse(&self, code: StatusCode, why: &str) -> Response {
         self.0.pages.refused.fetch_add(1, Relaxed);
         // Thousands who are refused must not keep their connections.
-        ([(header::CONNECTION, "close")], error(code, why, json!({}))).into_response()
+        (
+            [(header::CONNECTION, "close")],
+            ApiError::with_status(code, why).into_response(),
+        )
+            .into_response()
     }
 }
 
@@ -195,7 +199,7 @@ async fn read(response: Response) -> (u16, Value) {
     let status = response.status().as_u16();
     let body = match to_bytes(response.into_body(), ANSWER_BYTES_MAX).await {
         Ok(body) => body,
-        Err(error) => return (500, json!({ "error": error.to_string() })),
+        Err(error) => return (500, json!(ApiError::internal(error))),
     };
     let plain = || String::from_utf8_lossy(&body).into_owned().into();
     (

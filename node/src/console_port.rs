@@ -15,18 +15,19 @@ use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_
 use diwan_metrics::{Counter, Gauge, Named};
 use diwan_net::admission::AdmittedStream;
 use diwan_net::{ServerTls, TlsStream};
-use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::admin::{self, Admin, error};
+use super::admin::{self, Admin};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
 use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::settings::{Console, Tls};
 use super::{ServeError, certificate, console, io as failed};
 use crate::ConfigError;
+use diwan_admin::ApiError;
+use diwan_admin::node::Identity;
 use diwan_auth::reject_foreign_pages;
 use diwan_http::server::{serve_connection, with_body_rules};
 
@@ -236,25 +237,27 @@ async fn logged_in(
                 return Redirect::to("/login").into_response();
             }
             let why = format!("{reason}; log in first: POST /login with name and password");
-            return error(StatusCode::UNAUTHORIZED, why, json!({}));
+            return ApiError::with_status(StatusCode::UNAUTHORIZED, why).into_response();
         }
     };
     if request.uri().path() == "/whoami" {
-        let mut identity = json!({ "name": caller.name(), "role": caller.role() });
-        if caller.namespaces().next().is_some() {
-            let namespaces = caller.namespaces();
-            identity["namespaces"] = namespaces
-                .map(|it| if it.is_empty() { "public" } else { it })
-                .collect();
-        }
+        let namespaces = caller
+            .namespaces()
+            .map(|it| if it.is_empty() { "public" } else { it });
+        let namespaces: Vec<String> = namespaces.map(str::to_owned).collect();
+        let identity = Identity {
+            name: caller.name().map(str::to_owned),
+            role: caller.role().map(|role| role.name().to_owned()),
+            namespaces: (!namespaces.is_empty()).then_some(namespaces),
+        };
         return axum::Json(identity).into_response();
     }
     request.extensions_mut().insert(caller);
     next.run(request).await
 }
 
-fn unavailable(why: impl ToString) -> Response {
-    error(StatusCode::SERVICE_UNAVAILABLE, why, json!({}))
+fn unavailable(why: impl std::fmt::Display) -> Response {
+    ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
 }
 
 /// Revokes the token on all nodes. The browser drops its cookie even if that fails.
@@ -299,7 +302,7 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
 }
 
 fn oidc_is_off() -> Response {
-    error(StatusCode::NOT_FOUND, "console.oidc is not set", json!({}))
+    ApiError::with_status(StatusCode::NOT_FOUND, "console.oidc is not set").into_response()
 }
 
 fn oidc_failed(oidc: &Oidc, error: &LoginError, remote: SocketAddr) -> Response {

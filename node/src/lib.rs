@@ -1,11 +1,10 @@
 //! Assembles and runs a Diwan node.
 
-mod access;
 mod admin;
 mod audit;
 mod backup;
 mod certificate;
-pub mod clock;
+mod clock;
 mod cluster;
 mod conflict;
 mod console;
@@ -22,8 +21,9 @@ mod meta;
 mod metrics;
 mod oidc;
 mod own_traces;
-pub mod ports;
+mod ports;
 mod probe;
+pub mod proxies;
 pub mod raft_operation;
 mod role_cluster;
 mod roles;
@@ -32,7 +32,7 @@ mod service_manager;
 mod settings;
 pub mod settings_help;
 mod summary;
-pub mod transport;
+mod transport;
 
 use std::io::{IsTerminal as _, Read as _};
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Default ports that another program has, most often the original that a role stands in for.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use toml::Value;
@@ -11,11 +11,6 @@ use super::settings_help::meaning;
 
 /// Where to look for a free port behind the administration's default one.
 const NEXT_PORTS: u16 = 20;
-
-/// Listens for clients, of whom thousands may come back at once.
-pub fn listen(addr: SocketAddr) -> io::Result<tokio::net::TcpListener> {
-    tokio::net::TcpListener::from_std(diwan_net::listen(addr, false)?)
-}
 
 /// Where the roles that are on want to listen: each port with its key, and who connects there.
 pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {

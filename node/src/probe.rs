@@ -13,7 +13,7 @@ use axum::{Router, body::Body};
 use diwan_auth::{AllowList, constant_time_eq};
 use diwan_net::Listener;
 
-use super::admin::{self, Admin};
+use super::admin::{Admin, health};
 use super::settings::Probe;
 use crate::ConfigError;
 use diwan_role::secrets::secret;
@@ -71,15 +71,15 @@ fn token(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
 pub(crate) async fn serve(listener: Listener, admin: Admin, access: Access) {
     let guarded = access.clone();
     let router = Router::new()
-        .route("/livez", get(admin::live))
-        .route("/readyz", get(admin::ready))
+        .route("/livez", get(health::live))
+        .route("/readyz", get(health::ready))
         // Whoever is answered has its data: before, nobody takes connections here.
         .route("/startupz", get(async || "started\n"))
         .route(
             "/metrics",
             get(async move |state: State<Admin>, headers: HeaderMap| {
                 match guarded.may_see_metrics(&headers) {
-                    true => admin::prometheus(state, headers).await,
+                    true => health::prometheus(state, headers).await.into_response(),
                     false => {
                         let wanted = [(header::WWW_AUTHENTICATE, "Bearer")];
                         (StatusCode::UNAUTHORIZED, wanted, Body::empty()).into_response()

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use diwan_admin::logs::RaftResult;
 use diwan_jraft as jraft;
 use diwan_jraft::Message;
 use diwan_raft::PeerId;
-use serde_json::json;
 
 /// What an operator asks of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,31 +238,42 @@ impl MemberResponse {
         })
     }
 
-    /// Reads what [`MemberResponse::json`] wrote for an operation that changes something.
-    pub fn of_change(json: &serde_json::Value) -> Self {
-        let list = |key: &str| serde_json::from_value(json[key].clone()).ok();
-        let changed = ["peers", "learners"].into_iter().find_map(|what| {
-            Some(Self::Changed {
-                what,
-                before: list("before")?,
-                after: list(what)?,
-            })
-        });
-        changed.unwrap_or(Self::Done)
-    }
-
-    pub fn json(&self) -> serde_json::Value {
-        match self {
-            Self::Done => json!({ "done": true }),
-            Self::Members { peers, learners } => json!({ "peers": peers, "learners": learners }),
-            Self::Changed {
+    /// Converts the result of an operation that changes something.
+    pub fn of_change(result: RaftResult) -> Self {
+        let (what, after) = match result.peers {
+            Some(peers) => ("peers", Some(peers)),
+            None => ("learners", result.learners),
+        };
+        match (result.before, after) {
+            (Some(before), Some(after)) => Self::Changed {
                 what,
                 before,
                 after,
-            } => {
-                json!({ "done": true, *what: after, "before": before })
+            },
+            _ => Self::Done,
+        }
+    }
+
+    pub(crate) fn into_result(self) -> RaftResult {
+        let mut result = RaftResult {
+            done: Some(true),
+            ..RaftResult::default()
+        };
+        match self {
+            Self::Done => {}
+            Self::Members { peers, learners } => {
+                (result.done, result.peers, result.learners) = (None, Some(peers), Some(learners))
+            }
+            Self::Changed {
+                what: "peers",
+                before,
+                after,
+            } => (result.before, result.peers) = (Some(before), Some(after)),
+            Self::Changed { before, after, .. } => {
+                (result.before, result.learners) = (Some(before), Some(after))
             }
         }
+        result
     }
 }
 

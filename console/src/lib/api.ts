@@ -10,6 +10,25 @@ export interface ApiError {
 /** The clients that receive a gray release. */
 export type Audience = { percent: number } | { ips: string[] } | { label: { name: string; value: string } };
 
+export interface AuditEntry {
+  /** An RFC 3339 timestamp. */
+  time: string;
+  who: string | null;
+  from: string;
+  /** The HTTP method, or the name of another protocol. */
+  method: string;
+  what: string;
+  /** The HTTP status of the response. */
+  outcome: number;
+}
+
+/** The newest matching changes, the oldest first. `offset` counts from the newest. */
+export interface AuditLog {
+  changes: AuditEntry[];
+  more: boolean;
+  total: number | null;
+}
+
 /** The behaviour of an executor that is already running the job. */
 export type Block = "SERIAL_EXECUTION" | "DISCARD_LATER" | "COVER_EARLY";
 
@@ -29,6 +48,67 @@ export interface Branch {
 
 /** The number of branches in a list of transactions, and the branches of a single transaction. */
 export type Branches = number | Branch[];
+
+export interface ClockConfirmation {
+  /** Whether a jump was being held back. */
+  was_held: boolean;
+}
+
+export interface ClockRepair {
+  done: boolean;
+  logs: RepairedLog[];
+}
+
+export interface ClockStatus {
+  /** `trusted`, `outvoted`, `held` or `unchecked`. */
+  state: string;
+  /** The time that the node uses, in milliseconds since 1970. */
+  now_ms: number;
+  /** How far the node's own clock is ahead of `now_ms`. */
+  ahead_ms: number;
+  peers: PeerClock[];
+  /** The logs that need `diwan clock repair`. */
+  future_logs: string[];
+  /** Descriptions of the problems and their remedies. */
+  problems: string[];
+}
+
+export interface ClusterGroup {
+  group: string;
+  leader: string | null;
+  voters: string[];
+  /** The voters that respond to the leader. */
+  alive?: string[] | null;
+  learners?: string[] | null;
+  /** How far the log's wall time is ahead of the leader's clock. */
+  clock_ahead_s?: number | null;
+  may_fail: number | null;
+  /** The reason why the leader has not reported. */
+  error?: string | null;
+}
+
+export interface ClusterNode {
+  node: string;
+  alive: boolean | null;
+  /** The groups of which the node is the leader. */
+  leads: string[];
+  /** The node's lag in entries, summed over all groups. */
+  behind: number;
+  /** The time since an unresponsive node last responded. */
+  silent_ms: number | null;
+}
+
+export interface ClusterStatus {
+  /** A one-line summary. */
+  verdict: string;
+  cluster_id: string | null;
+  /** The number of nodes that can fail without stopping a group. */
+  may_fail: number;
+  /** Descriptions of the current problems. */
+  troubles: string[];
+  nodes: ClusterNode[];
+  groups: ClusterGroup[];
+}
 
 export interface ConfigItem {
   /** `NAMESPACE/GROUP/DATA-ID`. */
@@ -177,6 +257,48 @@ export interface Explanation {
   runs: Run[];
 }
 
+export interface ExternalLog {
+  log: string;
+  owner: string | null;
+  term: number;
+  leading: boolean;
+  /** The number of the next block. */
+  next: number;
+  applied: number;
+  lag: number;
+  /** The index of the last applied command. */
+  index: number;
+  blocks: number;
+  commands_per_block: number | null;
+  bytes_per_block: number | null;
+  largest_block: number;
+  snapshot: ExternalSnapshot | null;
+  since_snapshot_bytes: number;
+  /** The number of commands that have not been appended yet. */
+  waiting: number;
+  no_space: boolean;
+  /** The last error of the store. */
+  trouble: string | null;
+  version: number;
+  program_version: number;
+  time_ms: number;
+}
+
+export interface ExternalLogList {
+  /** The URL of etcd or PostgreSQL. */
+  engine: string;
+  logs: ExternalLog[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ExternalSnapshot {
+  next: number;
+  index: number;
+  bytes: number;
+  pieces: number;
+}
+
 /** Sentinel's `ServerFlowConfig`. */
 export interface FlowSettings {
   exceedCount: number;
@@ -198,6 +320,13 @@ export interface Grant {
 export interface GrayRelease {
   audience: Audience;
   release: Release;
+}
+
+export interface GroupChange {
+  group: string;
+  changed: boolean;
+  voters: string[];
+  error: string | null;
 }
 
 /** Whether each node had retained instances of a service. */
@@ -241,6 +370,14 @@ export interface HalfMessageList {
   transactions: HalfMessage[];
   more: boolean;
   total: number | null;
+}
+
+/** The user who is logged in. */
+export interface Identity {
+  name: string | null;
+  role: string | null;
+  /** The namespaces to which a viewer is limited. */
+  namespaces?: string[] | null;
 }
 
 export interface InstanceList {
@@ -379,6 +516,13 @@ export interface MachineList {
   total: number | null;
 }
 
+export interface MembershipResult {
+  /** Whether the change has succeeded in all groups. It is safe to repeat the request. */
+  done: boolean;
+  groups: GroupChange[];
+  note: string | null;
+}
+
 export interface Message {
   /** RocketMQ's offset ID. */
   id: string;
@@ -473,6 +617,43 @@ export interface OfflineList {
 /** The handling of a run whose result is lost. */
 export type OnUnknown = "DO_NOTHING" | "RETRY";
 
+export interface PeerClock {
+  node: string;
+  ahead_ms: number | null;
+}
+
+/** The protection of one listening socket. */
+export interface PortReport {
+  /** The setting that contains the address. */
+  key: string;
+  address: string;
+  /** The settings that make clients authenticate. It is empty if some requests need no credential. */
+  authentication: string[];
+  tls: Tls;
+  allow: string[];
+  status: PortStatus;
+  /** The change that protects an exposed port. */
+  fix: string | null;
+}
+
+/** The verdict on a port. */
+export type PortStatus = "loopback" | "protected" | "restricted" | "unencrypted" | "open";
+
+export interface ProxyList {
+  proxies: ProxyLog[];
+  more: boolean;
+  total: number | null;
+}
+
+/** The log in which one proxy stores its commit decisions. */
+export interface ProxyLog {
+  log: string;
+  owner: string | null;
+  term: number;
+  blocks: number;
+  bytes: number;
+}
+
 export interface PushSwitch {
   /** `open` or `closed`. */
   push: string;
@@ -535,6 +716,75 @@ export interface QuotaStatus {
   undecided: number;
   /** Clients that were moved away from a failed token server. */
   moved: number;
+}
+
+export interface RaftFollower {
+  peer: string;
+  state: string;
+  matched: number;
+  lag: number;
+  inflight: number;
+  /** The time since the follower's last response. */
+  silent_ms: number;
+}
+
+/** One member's view of a group. */
+export interface RaftGroup {
+  node: string;
+  group: string;
+  cluster_id: string | null;
+  role: string;
+  /** Whether this member is the leader and has applied the entries of earlier terms. */
+  leading: boolean;
+  term: number;
+  leader: string | null;
+  committed: number;
+  applied: number;
+  last: number;
+  durable: number;
+  compacted: number;
+  peers: string[];
+  learners: string[];
+  /** The previous voters, during a membership change. */
+  old_peers: string[];
+  /** Only the leader lists followers. */
+  followers: RaftFollower[];
+  snapshot: RaftSnapshot;
+  proposals_open: number;
+  /** Whether the group is quiescent and sends no heartbeats. */
+  silent: boolean;
+  /** The version of the log's commands. */
+  version: number;
+  /** The newest version that this binary supports. */
+  program_version: number;
+  time_ms: number;
+  clock_ahead_s: number;
+  sessions: number;
+}
+
+export interface RaftGroupList {
+  node: string;
+  groups: string[];
+  more: boolean;
+  total: number | null;
+}
+
+/** A list of members, or the result of an operation. */
+export interface RaftResult {
+  done?: boolean | null;
+  peers?: string[] | null;
+  learners?: string[] | null;
+  /** The value of `peers` or `learners` before the change. */
+  before?: string[] | null;
+}
+
+export interface RaftSnapshot {
+  index: number;
+  taken: number;
+  installed: number;
+  writing: boolean;
+  loading: boolean;
+  fetched_bytes: number;
 }
 
 export interface ReceivedRequests {
@@ -638,6 +888,11 @@ export interface ReleaseMetadata {
   /** The key with which a Nacos client has encrypted the content. */
   encrypted_data_key: string;
   author: string;
+}
+
+export interface RepairedLog {
+  log: string;
+  error: string | null;
 }
 
 /** The response to a change that is numbered. */
@@ -832,6 +1087,14 @@ export interface ScriptVersion {
   source?: string | null;
 }
 
+/** The response of `GET /security/v1/ports`. */
+export interface SecurityReport {
+  strict: boolean;
+  ports: PortReport[];
+  more: boolean;
+  total: number | null;
+}
+
 export interface SentMessage {
   id: string | null;
   queue: number;
@@ -893,6 +1156,10 @@ export interface ServiceView {
   guard_ms: number | null;
 }
 
+export interface SnapshotRequested {
+  asked: boolean;
+}
+
 export interface Span {
   span: string;
   depth: number;
@@ -920,6 +1187,12 @@ export interface SpanEvent {
   name: string;
 }
 
+export interface StoreResult {
+  done: boolean;
+  /** The index of the log entry. */
+  index: number;
+}
+
 export interface StoreSize {
   spans: number;
   bytes: number;
@@ -941,6 +1214,9 @@ export interface Tail {
   /** The cursor for the next request. */
   after: string;
 }
+
+/** The use of TLS on a port. */
+export type Tls = "off" | "optional" | "required";
 
 export interface Topic {
   name: string;

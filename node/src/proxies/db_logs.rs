@@ -13,14 +13,23 @@ use diwan_runtime::{CliClient, ServiceError};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::Error;
+/// A proxy cannot use the store of its decisions.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("{0}: {1}")]
+    Store(String, Failure),
+    #[error(transparent)]
+    Config(#[from] crate::ConfigError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
 
 /// Whoever does not answer within this is asked again.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// etcd or PostgreSQL. Waits until it answers.
-pub(super) async fn engine(address: &Address) -> Result<SharedLogs, Error> {
+pub async fn engine(address: &Address) -> Result<SharedLogs, ConnectError> {
     loop {
         match Client::connect(address, TIMEOUT).await {
             Ok(client) => return Ok(SharedLogs::new(Engine(client))),
@@ -28,7 +37,7 @@ pub(super) async fn engine(address: &Address) -> Result<SharedLogs, Error> {
                 tracing::warn!(engine = %address, why, "does not answer");
                 sleep(PAUSE).await;
             }
-            Err(failure) => return Err(format!("{address}: {failure}").into()),
+            Err(failure) => return Err(ConnectError::Store(address.to_string(), failure)),
         }
     }
 }
@@ -50,11 +59,9 @@ impl LogStore for Engine {
 }
 
 /// Nodes with the role `db`; `configuration` is a node's own file, which names the cluster's token and TLS.
-pub(super) fn nodes(nodes: &[PeerId], configuration: Option<&Path>) -> Result<SharedLogs, Error> {
-    let security = configuration.map(diwan_node::security).transpose();
-    let security = security
-        .map_err(|error| error.to_string())?
-        .unwrap_or_default();
+pub fn nodes(nodes: &[PeerId], configuration: Option<&Path>) -> Result<SharedLogs, ConnectError> {
+    let security = configuration.map(crate::security).transpose();
+    let security = security?.unwrap_or_default();
     let client = CliClient::new(TIMEOUT, security.token, security.tls.as_ref())?;
     Ok(SharedLogs::new(Nodes {
         nodes: nodes.to_vec(),

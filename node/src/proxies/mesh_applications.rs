@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan::rpc::client::Discovery as _;
-use diwan::rpc::registry::{Announcement, Publication, RegistryClient};
 use diwan_mesh::Applications;
 use diwan_registry::api::{Answered, LocalProvider, LocalServices, local_api};
+use diwan_rpc::client::Discovery as _;
+use diwan_rpc::registry::{Announcement, Publication, RegistryClient};
 use tokio::time::timeout;
 
 /// How long an application waits for the first list of a service.
@@ -134,7 +134,7 @@ impl LocalServices for Services {
 }
 
 /// Serves the API until this process ends.
-pub(super) async fn serve(applications: Applications) {
+pub async fn serve(applications: Applications) {
     let Applications {
         address,
         registry,

@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use axum::Json;
-use axum::extract::State;
+use diwan_admin::security::{PortReport, PortStatus, SecurityReport, Tls};
+use diwan_admin::server::{Call, Reply};
 use diwan_metrics::Readings;
 use diwan_net::{Listener, PortPolicy};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
 pub(crate) use defaults::add_defaults;
-pub use exposure::{PortReport, Report, Tls};
 
 use super::admin::Admin;
 use super::settings::{ClientSecurity, tables};
@@ -30,7 +30,7 @@ use crate::ConfigError;
 pub(crate) use catalog::all_ports;
 use certificate::Certificate;
 use diwan_role::TlsSupport;
-use exposure::{Status, assess};
+use exposure::assess;
 pub(crate) use port::is_set;
 use port::{Port, setting};
 
@@ -159,16 +159,20 @@ impl Transport {
 }
 
 /// Handles `GET /security/v1/ports`.
-pub(crate) async fn ports(State(admin): State<Admin>) -> Json<Report> {
+pub(crate) async fn ports(admin: Admin, call: Call) -> Reply<SecurityReport> {
+    let query = call.list()?;
     let bound = admin.transport.ports.iter().flat_map(|port| {
         let mut addresses = port.policy.addresses();
         addresses.sort();
         addresses.into_iter().map(|address| assess(port, address))
     });
-    Json(Report {
+    let page = query.page(bound.filter(|port| query.matches(&port.key)).collect());
+    Ok(Json(SecurityReport {
         strict: admin.transport.is_strict,
-        ports: bound.collect(),
-    })
+        ports: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }
 
 /// Returns the address that the node will bind for `port`, or `None` if the port is off.
@@ -236,7 +240,7 @@ fn check_strict(planned: &[(&Port, SocketAddr)]) -> Result<Vec<PortReport>, Conf
     let reports = planned.iter().map(|(port, address)| assess(port, *address));
     let exposed = reports.filter(|report| report.status.is_exposed());
     let (open, unencrypted): (Vec<_>, _) =
-        exposed.partition(|report| report.status == Status::Open);
+        exposed.partition(|report| report.status == PortStatus::Open);
     if open.is_empty() {
         return Ok(unencrypted);
     }

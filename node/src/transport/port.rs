@@ -8,9 +8,9 @@ use toml::{Table, Value};
 
 use super::catalog::own_allow_key;
 use super::certificate::Certificate;
-use super::exposure::Tls;
 use crate::ConfigError;
 use crate::settings::ClientSecurity;
+use diwan_admin::security::Tls;
 use diwan_role::{PortKind, TlsSupport};
 
 /// A port with its configured protection.

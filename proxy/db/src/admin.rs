@@ -1,69 +1,97 @@
-//! The proxy's administration over HTTP: health, metrics, transactions.
+//! The proxy's admin port: health, metrics and open transactions.
 
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
 use axum::{Json, Router};
-use diwan_db::{Proxy, ResolveError};
+use diwan_admin::db::{
+    ClientCounts, Database, OpenTransaction, ProxyStatus, Resolved, TransactionCounts,
+};
+use diwan_admin::server::{Call, Handlers, Reply, with_total};
+use diwan_admin::{ApiError, ErrorCode};
 use diwan_metrics::{Format, Meter, Readings};
-use serde_json::json;
 
-pub(super) fn router(proxy: Proxy) -> Router {
+use crate::{Proxy, ResolveError};
+
+/// Returns the routes of the admin port.
+pub fn router(proxy: Proxy) -> Router {
+    let on = Handlers(proxy.clone());
     Router::new()
         .route("/readyz", get(async || "ready\n"))
         .route("/metrics", get(metrics))
-        .route("/status", get(status))
-        .route("/tx", get(list))
-        .route("/tx/{id}/{verb}", post(resolve))
         .with_state(proxy)
+        .route("/status", on.get(status))
+        .route("/tx", on.get(list))
+        .route("/tx/{id}/{verb}", on.post(resolve))
 }
 
-/// What a page for people shows.
-async fn status(State(proxy): State<Proxy>) -> Response {
-    let databases = proxy.databases().into_iter().map(|database| {
-        json!({
-            "name": database.name,
-            "up": database.is_up,
-            "lag_seconds": database.lag_seconds,
-            "connections_used": database.connections.in_use,
-            "connections_idle": database.connections.idle,
-        })
+async fn status(proxy: Proxy, _: Call) -> Reply<ProxyStatus> {
+    let databases = proxy.databases().into_iter().map(|database| Database {
+        name: database.name,
+        up: database.is_up,
+        lag_seconds: database.lag_seconds,
+        connections_used: database.connections.in_use,
+        connections_idle: database.connections.idle,
     });
-    let databases: serde_json::Value = databases.collect();
     let (clients, transactions) = (proxy.totals(), proxy.transaction_totals());
-    Json(json!({
-        "clients": { "open": clients.open, "logins": clients.logins, "refused": clients.refused, "commands": clients.commands,
-            "errors": clients.errors },
-        "databases": databases,
-        "transactions": { "one_phase": transactions.one_phase, "two_phase": transactions.two_phase,
-            "rolled_back": transactions.rolled_back, "unknown": transactions.unknown, "lost": transactions.lost,
-            "unconfirmed": transactions.unconfirmed },
+    Ok(Json(ProxyStatus {
+        clients: ClientCounts {
+            open: clients.open,
+            logins: clients.logins,
+            refused: clients.refused,
+            commands: clients.commands,
+            errors: clients.errors,
+        },
+        databases: databases.collect(),
+        transactions: TransactionCounts {
+            one_phase: transactions.one_phase,
+            two_phase: transactions.two_phase,
+            rolled_back: transactions.rolled_back,
+            unknown: transactions.unknown,
+            lost: transactions.lost,
+            unconfirmed: transactions.unconfirmed,
+        },
     }))
-    .into_response()
 }
 
-async fn list(State(proxy): State<Proxy>) -> Response {
-    let open = proxy.open_transactions().await;
-    let open = open
+async fn list(proxy: Proxy, call: Call) -> Result<Response, ApiError> {
+    let query = call.list()?;
+    let open = proxy
+        .open_transactions()
+        .await
         .into_iter()
-        .map(|open| json!({ "id": open.id, "state": open.state, "databases": open.databases }));
-    Json(open.collect::<serde_json::Value>()).into_response()
+        .filter(|open| query.matches(&open.id));
+    let open = open.map(|open| OpenTransaction {
+        id: open.id,
+        state: open.state.to_owned(),
+        databases: open.databases,
+    });
+    let page = query.page(open.collect());
+    Ok(with_total(page.items, page.total))
 }
 
-async fn resolve(State(proxy): State<Proxy>, Path((id, verb)): Path<(String, String)>) -> Response {
-    let commits = match &*verb {
+async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
+    let commits = match call.path("verb") {
         "commit" => true,
         "rollback" => false,
-        _ => return StatusCode::NOT_FOUND.into_response(),
+        _ => {
+            return Err(ApiError::not_found(
+                "the operations are commit and rollback",
+            ));
+        }
     };
-    let code = match proxy.resolve(&id, commits).await {
-        Ok(branches) => return Json(json!({ "branches": branches })).into_response(),
-        Err(error @ ResolveError::Unknown(_)) => (StatusCode::NOT_FOUND, error),
-        Err(error @ ResolveError::Own(..)) => (StatusCode::CONFLICT, error),
-        Err(error @ ResolveError::Database(_)) => (StatusCode::BAD_GATEWAY, error),
-    };
-    (code.0, Json(json!({ "error": code.1.to_string() }))).into_response()
+    let branches = proxy
+        .resolve(call.path("id"), commits)
+        .await
+        .map_err(|error| {
+            let code = match error {
+                ResolveError::Unknown(_) => ErrorCode::NotFound,
+                ResolveError::Own(..) => ErrorCode::Conflict,
+                ResolveError::Database(_) => ErrorCode::UpstreamFailed,
+            };
+            ApiError::new(code, error)
+        })?;
+    Ok(Json(Resolved { branches }))
 }
 
 /// Metrics as Prometheus' text.

@@ -7,6 +7,7 @@
 //! - Behind several databases the session is the proxy's (`session/`), and so is the end of a transaction (`xa/`). Where a statement goes is
 //!   decided by `diwan-sharding`.
 
+pub mod admin;
 mod backend;
 mod cluster;
 mod config;

@@ -1,14 +1,14 @@
 //! The role that keeps the decisions of database proxies (`diwan db --cluster`): the group whose log holds theirs.
 
-use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
+use diwan_admin::db::{ProxyList, ProxyLog};
+use diwan_admin::server::{Call, Handlers, Reply};
 use diwan_metrics::Readings;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
     LogSpec, Node, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, role_section,
 };
-use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use crate::{NODE_CLASS, NodeLogs};
@@ -77,14 +77,7 @@ fn serve(node: &Node, logs: &NodeLogs) {
 
 impl Running for NodeLogs {
     fn routes(&self) -> Router {
-        let logs = self.clone();
-        let proxies = async move || {
-            let status = logs.status().into_iter().map(|log| {
-                json!({ "log": log.name, "owner": log.owner, "term": log.term, "blocks": log.blocks, "bytes": log.bytes })
-            });
-            Json(json!({ "proxies": status.collect::<Value>() }))
-        };
-        Router::new().route("/db/v1/proxies", get(proxies))
+        Router::new().route("/db/v1/proxies", Handlers(self.clone()).get(proxies))
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
@@ -92,4 +85,25 @@ impl Running for NodeLogs {
         let help = "Decisions of database proxies that this node keeps";
         Box::pin(async move { readings.add("diwan_db_kept_bytes", help, &[], bytes as f64) })
     }
+}
+
+async fn proxies(logs: NodeLogs, call: Call) -> Reply<ProxyList> {
+    let query = call.list()?;
+    let matches = logs
+        .status()
+        .into_iter()
+        .filter(|log| query.matches(&log.name));
+    let matches = matches.map(|log| ProxyLog {
+        log: log.name,
+        owner: log.owner,
+        term: log.term,
+        blocks: log.blocks,
+        bytes: log.bytes,
+    });
+    let page = query.page(matches.collect());
+    Ok(Json(ProxyList {
+        proxies: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }

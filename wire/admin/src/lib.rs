@@ -7,10 +7,14 @@
 //! The tests in `openapi` generate `docs/openapi.json` and `console/src/lib/api.ts` from these
 //! types. After a change, run `UPDATE=1 cargo test -p diwan-admin --features schema`.
 
+pub mod cluster;
 pub mod config;
+pub mod db;
 mod error;
 pub mod job;
+pub mod logs;
 pub mod mq;
+pub mod node;
 pub mod observe;
 #[cfg(all(test, feature = "schema"))]
 mod openapi;
@@ -18,6 +22,7 @@ mod paging;
 pub mod quota;
 pub mod registry;
 pub mod saga;
+pub mod security;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod tx;

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::operator::{self, Node};
 use crate::table::table;
-use diwan_node::clock::{Confirmed, Repaired, Status};
+use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -70,7 +70,7 @@ fn request<T: DeserializeOwned>(
     Ok(serde_json::from_value(response)?)
 }
 
-fn status(status: &Status) -> String {
+fn status(status: &ClockStatus) -> String {
     let now = Timestamp::from_millisecond(status.now_ms.cast_signed()).unwrap_or_default();
     let mut text = format!("{now:.0}, clock {}\n", status.state);
     for problem in &status.problems {
@@ -85,7 +85,7 @@ fn status(status: &Status) -> String {
     text + "\n" + &table(&["NODE", "CLOCK AHEAD"], &rows)
 }
 
-fn confirmed(confirmed: &Confirmed) -> String {
+fn confirmed(confirmed: &ClockConfirmation) -> String {
     if confirmed.was_held {
         "The node now uses the new time.\n".to_owned()
     } else {
@@ -93,7 +93,7 @@ fn confirmed(confirmed: &Confirmed) -> String {
     }
 }
 
-fn repaired(repaired: &Repaired) -> String {
+fn repaired(repaired: &ClockRepair) -> String {
     if repaired.logs.is_empty() {
         return "No log can be repaired yet. Upgrade and start all nodes first.\n".to_owned();
     }

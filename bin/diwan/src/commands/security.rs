@@ -10,7 +10,7 @@ use serde::Deserialize as _;
 
 use crate::operator::{self, Node};
 use crate::table::table;
-use diwan_node::transport::{PortReport, Report, Tls};
+use diwan_admin::security::{PortReport, SecurityReport, Tls};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -42,14 +42,14 @@ pub(crate) fn run(arguments: &SecurityArguments) -> Result<ExitCode, Box<dyn Err
     let SecurityCommand::Check = arguments.command;
     let (node, path) = (&arguments.node, "/security/v1/ports");
     let response = operator::ask(node, TIMEOUT, Method::GET, path, String::new(), |json| {
-        Report::deserialize(json).map_or_else(|_| String::new(), |report| text(&report))
+        SecurityReport::deserialize(json).map_or_else(|_| String::new(), |report| text(&report))
     })?;
-    let report = Report::deserialize(response)?;
+    let report = SecurityReport::deserialize(response)?;
     let is_exposed = report.ports.iter().any(|port| port.status.is_exposed());
     Ok(ExitCode::from(u8::from(is_exposed)))
 }
 
-fn text(report: &Report) -> String {
+fn text(report: &SecurityReport) -> String {
     let rows: Vec<_> = report.ports.iter().map(row).collect();
     let columns = [
         "PORT",

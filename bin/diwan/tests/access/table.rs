@@ -98,6 +98,8 @@ fn every_http_route_in_the_source_is_in_the_table() {
     for directory in ["service", "node/src", "proxy/db/src"] {
         sources(&repository().join(directory), &mut files);
     }
+    // The admin port of `diwan db` is not a port of a node.
+    files.retain(|(file, _)| !file.ends_with("proxy/db/src/admin.rs"));
     let mut count = 0;
     for (file, code) in files.iter().filter(|(_, code)| code.contains("Router")) {
         assert!(

@@ -21,6 +21,7 @@ pub(super) fn all(api: &mut Api) {
 }
 
 fn node(api: &mut Api) {
+    use crate::{cluster::*, db::*, logs::*, node::*, security::*};
     api.add("GET /", "Serve the console, or a list of routes as text")
         .returns_media("text/html")
         .returns_media("text/plain");
@@ -43,7 +44,7 @@ fn node(api: &mut Api) {
     );
     api.add("POST /logout", "End the session");
     api.add("GET /whoami", "Show the caller's name and role")
-        .returns::<Value>();
+        .returns::<Identity>();
     api.add(
         "GET /watch",
         "Stream the responses of other routes whenever they change",
@@ -56,42 +57,63 @@ fn node(api: &mut Api) {
     api.add("GET /metrics", "Return metrics in Prometheus' text format")
         .returns_media("text/plain");
     api.add("GET /audit", "List the changes made through this node")
-        .returns::<Value>();
+        .list()
+        .returns::<AuditLog>();
     api.add("GET /backup", "Stream a backup")
+        .query::<BackupQuery>()
         .returns_media("application/octet-stream");
     api.add("GET /cluster", "Show the status of all nodes and groups")
-        .returns::<Value>();
+        .returns::<ClusterStatus>();
     api.add("POST /cluster/{change}", "Change the members of all groups")
-        .returns::<Value>();
+        .choices(&["add", "remove", "replace", "recover"])
+        .query::<MembershipQuery>()
+        .returns::<MembershipResult>();
     api.add("GET /clock", "Show the clocks of all nodes")
-        .returns::<Value>();
+        .returns::<ClockStatus>();
     api.add("POST /clock/confirm", "Accept a jump of this node's clock")
-        .returns::<Value>();
+        .returns::<ClockConfirmation>();
     api.add("POST /clock/repair", "Discard future times in the logs")
-        .returns::<Value>();
+        .returns::<ClockRepair>();
     api.add("GET /raft", "List the Raft groups")
-        .returns::<Value>();
+        .list()
+        .returns::<RaftGroupList>();
     api.add("GET /raft/{group}", "Show a Raft group")
-        .returns::<Value>();
+        .returns::<RaftGroup>();
     api.add(
         "GET /raft/{group}/peers",
         "List the members of a Raft group",
     )
-    .returns::<Value>();
+    .query::<RaftPeersQuery>()
+    .returns::<RaftResult>();
     api.add("POST /raft/{group}/{operation}", "Change a Raft group")
-        .returns::<Value>();
+        .choices(&[
+            "add-peer",
+            "remove-peer",
+            "change-peers",
+            "reset-peers",
+            "transfer-leader",
+            "snapshot",
+            "add-learners",
+            "remove-learners",
+            "reset-learners",
+            "promote",
+        ])
+        .query::<RaftOperationQuery>()
+        .returns::<RaftResult>();
     api.add(
         "GET /security/v1/ports",
         "List the open ports with their protection",
     )
-    .returns::<Value>();
+    .list()
+    .returns::<SecurityReport>();
     api.add("GET /log", "List the logs in an external log store")
-        .returns::<Value>();
+        .list()
+        .returns::<ExternalLogList>();
     api.add(
         "POST /log/{name}/snapshot",
         "Take a snapshot of an external log",
     )
-    .returns::<Value>();
+    .returns::<SnapshotRequested>();
     api.add(
         "GET /meta/{key}",
         "Read a value of the cluster's key-value store",
@@ -101,9 +123,10 @@ fn node(api: &mut Api) {
         "PUT /meta/{key}",
         "Write a value of the cluster's key-value store",
     )
-    .returns::<Value>();
+    .returns::<StoreResult>();
     api.add("GET /db/v1/proxies", "List the database proxies")
-        .returns::<Value>();
+        .list()
+        .returns::<ProxyList>();
 }
 
 fn config(api: &mut Api) {

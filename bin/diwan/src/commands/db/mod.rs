@@ -1,7 +1,5 @@
 //! `diwan db`: the database proxy.
 
-mod admin;
-mod log;
 mod tx;
 
 use std::net::SocketAddr;
@@ -18,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::commands::Operate;
-use diwan_node::ports::listen;
+use diwan_node::proxies::db_logs;
 
 const HELP: &str = "\
 Puts one address in front of MySQL or MariaDB servers. Clients log in with users of the proxy's own.
@@ -148,7 +146,7 @@ async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) 
 
 async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error> {
     let named = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
-    let listener = listen(arguments.listen);
+    let listener = diwan_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
     let listener = listener.map_err(named(arguments.listen))?;
     let databases: Vec<String> = settings
         .sources
@@ -162,9 +160,9 @@ async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error>
     let mut terminate = signal(SignalKind::terminate())?;
     let logs = async {
         Ok::<_, Error>(match (&arguments.log, &arguments.cluster[..]) {
-            (Some(address), _) => Some(log::engine(address).await?),
+            (Some(address), _) => Some(db_logs::engine(address).await?),
             (None, []) => None,
-            (None, nodes) => Some(log::nodes(nodes, arguments.cluster_config.as_deref())?),
+            (None, nodes) => Some(db_logs::nodes(nodes, arguments.cluster_config.as_deref())?),
         })
     };
     let logs = tokio::select! {
@@ -185,7 +183,7 @@ async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error>
     };
     if let Some(admin) = arguments.admin {
         let listener = TcpListener::bind(admin).await.map_err(named(admin))?;
-        let router = admin::router(proxy.clone());
+        let router = diwan_db::admin::router(proxy.clone());
         tokio::spawn(diwan_http::server::serve(listener, router));
     }
     if let Some(config) = arguments.config.clone() {

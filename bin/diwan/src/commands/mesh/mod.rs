@@ -1,7 +1,5 @@
 //! `diwan mesh`: the network proxy.
 
-mod applications;
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -152,7 +150,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
     };
     warn(&problems);
     if let Some(applications) = mesh.applications() {
-        tokio::spawn(applications::serve(applications));
+        tokio::spawn(diwan_node::proxies::mesh_applications::serve(applications));
     }
     let mut level = mesh.log_level();
     tokio::spawn(async move {

@@ -369,7 +369,9 @@ impl Operator {
         }
         let (admin, timeout) = (target.admin[0], target.timeout());
         match http::try_send(Method::POST, admin, &path, String::new(), timeout).await {
-            Ok(Ok(result)) => Ok(MemberResponse::of_change(&result)),
+            Ok(Ok(result)) => Ok(MemberResponse::of_change(
+                serde_json::from_value(result).unwrap_or_default(),
+            )),
             Ok(Err(error)) => Err(CliError::Refused {
                 peer,
                 code: serde_json::from_value(error["code"].clone())

@@ -1,0 +1,74 @@
+//! Routes below `/log`, for a node whose logs are in etcd or PostgreSQL.
+
+use axum::Json;
+use diwan_admin::ApiError;
+use diwan_admin::logs::{ExternalLog, ExternalLogList, ExternalSnapshot, SnapshotRequested};
+use diwan_admin::server::{Call, Reply};
+use diwan_external::{LogStatus, Logs};
+
+use super::{Admin, no_group, stopped};
+
+fn logs(admin: &Admin) -> Result<&Logs, ApiError> {
+    let missing = || ApiError::not_found("this node keeps its logs itself: see /raft");
+    admin.logs.as_ref().ok_or_else(missing)
+}
+
+pub(super) async fn list(admin: Admin, call: Call) -> Reply<ExternalLogList> {
+    let (logs, query) = (logs(&admin)?, call.list()?);
+    let all = logs.status().await.ok_or_else(stopped)?;
+    let matches = all.into_iter().filter(|log| query.matches(&log.name));
+    let page = query.page(matches.map(describe).collect());
+    Ok(Json(ExternalLogList {
+        engine: logs.engine.clone(),
+        logs: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
+pub(super) async fn snapshot(admin: Admin, call: Call) -> Reply<SnapshotRequested> {
+    let name = call.path("name");
+    if !logs(&admin)?.snapshot(name.to_owned()).await {
+        return Err(no_group(name));
+    }
+    Ok(Json(SnapshotRequested { asked: true }))
+}
+
+fn describe(log: LogStatus) -> ExternalLog {
+    let LogStatus {
+        name,
+        status,
+        leading,
+        time,
+        versions,
+        counts,
+    } = log;
+    let (blocks, commands, bytes) = counts.applied;
+    ExternalLog {
+        log: name,
+        owner: status.owner,
+        term: status.term,
+        leading,
+        next: status.next,
+        applied: status.position.next,
+        lag: status.next.saturating_sub(status.position.next),
+        index: status.position.index,
+        blocks,
+        commands_per_block: commands.checked_div(blocks),
+        bytes_per_block: bytes.checked_div(blocks),
+        largest_block: counts.largest,
+        snapshot: status.snapshot.map(|snapshot| ExternalSnapshot {
+            next: snapshot.position.next,
+            index: snapshot.position.index,
+            bytes: snapshot.bytes,
+            pieces: snapshot.pieces.into(),
+        }),
+        since_snapshot_bytes: status.since_snapshot,
+        waiting: status.waiting.0,
+        no_space: status.no_space,
+        trouble: status.trouble,
+        version: versions.log.into(),
+        program_version: versions.program.into(),
+        time_ms: time.0 / 1000,
+    }
+}

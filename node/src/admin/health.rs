@@ -1,0 +1,157 @@
+//! Liveness, readiness and metrics. The probe port also serves them.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Response};
+use diwan_admin::ApiError;
+use diwan_metrics::{Format, Meter};
+use diwan_raft::PeerId;
+use diwan_runtime::GroupMetrics;
+
+use super::Admin;
+use crate::{clock, conflict, limits, metrics};
+
+pub(crate) async fn live(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
+    admin
+        .node
+        .failure()
+        .map_or(Ok("live\n"), |why| Err(ApiError::unavailable(why)))
+}
+
+pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
+    if admin.stopping.load(Relaxed) {
+        return Err(ApiError::unavailable("the node is stopping"));
+    }
+    if let Some(why) = admin.node.failure() {
+        return Err(ApiError::unavailable(why));
+    }
+    let metrics = admin.metrics().await?;
+    if metrics
+        .groups
+        .iter()
+        .any(|it| conflict::is_stopped(&it.status))
+    {
+        let why = "two clusters are in conflict: run `diwan cluster status`";
+        return Err(ApiError::unavailable(why));
+    }
+    let later = admin.roles.iter().filter(|role| role.role.came_later);
+    let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
+    // While a cluster is upgraded node by node, the others do not know such a log yet: nobody leads it.
+    let is_used = |group: &&GroupMetrics| {
+        let is_member = group.status.configuration.contains(&metrics.id);
+        let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
+        is_member && has_begun || !later.contains(&&*group.name)
+    };
+    let mut waiting: Vec<String> = metrics
+        .groups
+        .iter()
+        .filter(is_used)
+        .filter_map(|group| unready(&metrics.id, group).map(|why| format!("{}: {why}", group.name)))
+        .collect();
+    for role in admin
+        .roles
+        .iter()
+        .filter(|role| role.running.get().is_none())
+    {
+        let is_in_use = |log: &&str| {
+            metrics
+                .groups
+                .iter()
+                .filter(is_used)
+                .any(|group| group.name == *log)
+        };
+        if role
+            .reads
+            .as_ref()
+            .is_some_and(|logs| logs.iter().all(is_in_use))
+        {
+            waiting.push(format!("{}: not started yet", role.role.name));
+        }
+    }
+    let logs = admin.external_logs().await.unwrap_or_default();
+    let id = metrics.id.to_string();
+    for log in &logs {
+        match &log.status.owner {
+            None => waiting.push(format!("{}: nobody owns the log", log.name)),
+            Some(owner) if *owner == id && !log.leading => waiting.push(format!(
+                "{}: its new owner reads what was appended before",
+                log.name
+            )),
+            Some(_) => {}
+        }
+    }
+    if waiting.is_empty() {
+        Ok("ready\n")
+    } else {
+        Err(ApiError::unavailable(waiting.join("; ")))
+    }
+}
+
+/// Why a group cannot be worked with here, if it cannot.
+fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
+    let status = &group.status;
+    if !status.configuration.contains(node) {
+        return Some(
+            "not a member yet: add it with `diwan cluster add`, or to this group alone with `diwan raft add-peer` or `learners add`".to_owned(),
+        );
+    }
+    if let Some(index) = status.contradicted_at {
+        return Some(format!(
+            "entry {index}, which is committed here, is another one for the group's leader: this node has the log of another group; remove \
+             it with `diwan raft remove-peer`, and let it join with an empty data directory and --join"
+        ));
+    }
+    match &status.leader {
+        None => Some("no leader is known".to_owned()),
+        Some(leader) if leader == node && !group.leading => {
+            Some("the new leader applies what was proposed before".to_owned())
+        }
+        Some(_) if status.applied < status.committed => Some(format!(
+            "applied {} of {} committed entries",
+            status.applied, status.committed
+        )),
+        Some(_) => status
+            .catching_up_to
+            .map(|committed| format!("has {} of {committed} committed entries", status.last.index)),
+    }
+}
+
+pub(crate) async fn prometheus(
+    State(admin): State<Admin>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let metrics = admin.metrics().await?;
+    let connections = admin
+        .node
+        .connections()
+        .map(|(stats, open)| (open as u64, stats.snapshot()));
+    let readings = Meter::global().readings();
+    metrics::read(&metrics, connections, &readings);
+    limits::read_metrics(&readings);
+    crate::login::read_metrics(&readings);
+    admin.transport.read_metrics(&readings);
+    admin.pages.read(&readings);
+    if let Some(status) = admin.node.ask(|node| clock::status(node)).await {
+        clock::read_metrics(&status, &readings);
+    }
+    if let Some(logs) = admin.external_logs().await {
+        metrics::engine::read(&logs, &readings);
+    }
+    if let Some(left) = admin.certificate.days_left() {
+        let help = "Days until the node's certificate ends";
+        let days = (left * 100.0).round() / 100.0;
+        readings.add("diwan_certificate_days_left", help, &[], days);
+    }
+    for running in admin.roles.iter().filter_map(|role| role.running.get()) {
+        running.metrics(&readings).await;
+        metrics::archive::read(&running.archives(), &readings);
+    }
+    let accept = headers
+        .get(header::ACCEPT)
+        .and_then(|kinds| kinds.to_str().ok());
+    let format = Format::accepted(accept);
+    let kind = [(header::CONTENT_TYPE, format.content_type())];
+    Ok((kind, readings.text(format, &[])).into_response())
+}

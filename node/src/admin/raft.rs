@@ -1,0 +1,171 @@
+//! Routes below `/raft`: the status and members of single groups.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use diwan_admin::ApiError;
+use diwan_admin::logs::{
+    RaftError, RaftFollower, RaftGroup, RaftGroupList, RaftPeersQuery, RaftSnapshot,
+};
+use diwan_admin::server::{Call, Reply};
+use diwan_jraft::Message;
+use diwan_raft::{ErrorCode, PeerId};
+use diwan_runtime::GroupMetrics;
+use tokio::sync::oneshot;
+
+use super::{Admin, no_group, stopped};
+use crate::cluster;
+use crate::metrics::role_name;
+use crate::raft_operation::{MemberResponse, Operation};
+
+pub(super) async fn groups(admin: Admin, call: Call) -> Reply<RaftGroupList> {
+    let (metrics, query) = (admin.metrics().await?, call.list()?);
+    let names = metrics.groups.into_iter().map(|group| group.name);
+    let page = query.page(names.filter(|name| query.matches(name)).collect());
+    Ok(Json(RaftGroupList {
+        node: metrics.id.to_string(),
+        groups: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
+pub(super) async fn group(admin: Admin, call: Call) -> Reply<RaftGroup> {
+    let (metrics, name) = (admin.metrics().await?, call.path("group"));
+    let group = metrics.groups.iter().find(|group| group.name == name);
+    Ok(Json(describe(
+        &metrics.id,
+        group.ok_or_else(|| no_group(name))?,
+    )))
+}
+
+pub(crate) fn describe(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
+    let status = &group.status;
+    let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect::<Vec<_>>();
+    let followers: Vec<RaftFollower> = status
+        .peers
+        .iter()
+        .map(|peer| RaftFollower {
+            peer: peer.peer.to_string(),
+            state: peer.state.to_owned(),
+            matched: peer.matched,
+            lag: status.last.index.saturating_sub(peer.matched),
+            inflight: peer.inflight,
+            silent_ms: u64::try_from(peer.silent.as_millis()).unwrap_or(u64::MAX),
+        })
+        .collect();
+    RaftGroup {
+        node: node.to_string(),
+        group: group.name.clone(),
+        cluster_id: status.cluster_id.map(|id| id.to_string()),
+        role: role_name(status.role).to_owned(),
+        leading: group.leading,
+        term: status.term,
+        leader: status.leader.as_ref().map(PeerId::to_string),
+        committed: status.committed,
+        applied: status.applied,
+        last: status.last.index,
+        durable: status.stable,
+        compacted: status.compacted.index,
+        peers: names(&status.configuration.peers),
+        learners: names(&status.configuration.learners),
+        old_peers: names(&status.configuration.old_peers),
+        followers,
+        snapshot: RaftSnapshot {
+            index: group.snapshot_index,
+            taken: group.snapshots_taken,
+            installed: status.counters.snapshots_installed,
+            writing: group.snapshot_busy,
+            loading: group.snapshot_loading,
+            fetched_bytes: group.snapshot_fetched_bytes,
+        },
+        proposals_open: group.proposals_open,
+        silent: status.quiesced,
+        version: group.versions.log.into(),
+        program_version: group.versions.program.into(),
+        time_ms: group.time.0 / 1000,
+        clock_ahead_s: group.clock_ahead_us / 1_000_000,
+        sessions: group.sessions,
+    }
+}
+
+pub(super) async fn peers(admin: Admin, call: Call) -> Result<Response, ApiError> {
+    let alive = call.query::<RaftPeersQuery>()?.alive == "true";
+    execute(&admin, call.path("group"), Operation::Peers { alive }).await
+}
+
+pub(super) async fn operate(admin: Admin, call: Call) -> Result<Response, ApiError> {
+    // A map, because an operation rejects the parameters that it does not know.
+    let mut parameters: BTreeMap<String, String> = call.query()?;
+    let (group, member) = (call.path("group"), parameters.remove("at"));
+    let operation =
+        Operation::parse(call.path("operation"), &parameters).map_err(ApiError::invalid)?;
+    tracing::info!(group, ?operation, "requested by an operator over HTTP");
+    let Some(member) = member else {
+        return execute(&admin, group, operation).await;
+    };
+    let member: PeerId = member.parse().map_err(ApiError::invalid)?;
+    let name = group.to_owned();
+    let status = admin.node.ask(move |node| node.status(&name)).await;
+    let status = status.flatten().ok_or_else(|| no_group(group))?;
+    if !status.configuration.contains(&member) {
+        return Err(ApiError::invalid(format!(
+            "{member} is not a member of {group}"
+        )));
+    }
+    Ok(
+        match cluster::forward(&admin.node, &member, group, &operation).await {
+            Ok(result) => Json(result).into_response(),
+            Err((code, why)) => rejection(code.number(), why, None),
+        },
+    )
+}
+
+fn rejection(code: i32, error: String, leader: Option<String>) -> Response {
+    let status = match ErrorCode::of(code) {
+        ErrorCode::NotPermitted => StatusCode::MISDIRECTED_REQUEST,
+        ErrorCode::Invalid => StatusCode::BAD_REQUEST,
+        ErrorCode::Busy => StatusCode::CONFLICT,
+        ErrorCode::Again | ErrorCode::TimedOut => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    (
+        status,
+        Json(RaftError {
+            error,
+            code,
+            leader,
+        }),
+    )
+        .into_response()
+}
+
+/// Executes an operation on this node.
+async fn execute(admin: &Admin, group: &str, operation: Operation) -> Result<Response, ApiError> {
+    let (sender, result) = oneshot::channel();
+    let name = group.to_owned();
+    admin.node.run(move |node| {
+        let message = operation.message(&name, node.id());
+        let leader = node
+            .status(&name)
+            .map(|status| status.leader.map(|leader| leader.to_string()));
+        node.operate(message, move |response| {
+            drop(sender.send((response, leader)))
+        });
+    });
+    let (response, leader) = result.await.map_err(|_| stopped())?;
+    let leader = leader.ok_or_else(|| no_group(group))?;
+    match response {
+        Message::ErrorResponse(error) if error.error_code != 0 => Ok(rejection(
+            error.error_code,
+            error.error_message.unwrap_or_default(),
+            leader,
+        )),
+        other => match MemberResponse::of(other) {
+            Some(response) => Ok(Json(response.into_result()).into_response()),
+            None => Err(ApiError::internal("the group sent an unexpected response")),
+        },
+    }
+}

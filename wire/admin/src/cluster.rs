@@ -1,0 +1,134 @@
+//! The cluster as a whole, below `/cluster` and `/clock`.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterStatus {
+    /// A one-line summary.
+    pub verdict: String,
+    pub cluster_id: Option<String>,
+    /// The number of nodes that can fail without stopping a group.
+    pub may_fail: usize,
+    /// Descriptions of the current problems.
+    pub troubles: Vec<String>,
+    pub nodes: Vec<ClusterNode>,
+    pub groups: Vec<ClusterGroup>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterNode {
+    pub node: String,
+    pub alive: Option<bool>,
+    /// The groups of which the node is the leader.
+    pub leads: Vec<String>,
+    /// The node's lag in entries, summed over all groups.
+    pub behind: u64,
+    /// The time since an unresponsive node last responded.
+    pub silent_ms: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterGroup {
+    pub group: String,
+    pub leader: Option<String>,
+    pub voters: Vec<String>,
+    /// The voters that respond to the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alive: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub learners: Option<Vec<String>>,
+    /// How far the log's wall time is ahead of the leader's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_ahead_s: Option<i64>,
+    pub may_fail: Option<usize>,
+    /// The reason why the leader has not reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MembershipQuery {
+    /// The node to add, remove or replace.
+    pub peer: Option<String>,
+    /// The node that replaces `peer`.
+    pub with: Option<String>,
+    /// `recover` requires the value `yes`.
+    pub accept_loss: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MembershipResult {
+    /// Whether the change has succeeded in all groups. It is safe to repeat the request.
+    pub done: bool,
+    pub groups: Vec<GroupChange>,
+    pub note: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GroupChange {
+    pub group: String,
+    pub changed: bool,
+    pub voters: Vec<String>,
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClockStatus {
+    /// `trusted`, `outvoted`, `held` or `unchecked`.
+    pub state: String,
+    /// The time that the node uses, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// How far the node's own clock is ahead of `now_ms`.
+    pub ahead_ms: i64,
+    pub peers: Vec<PeerClock>,
+    /// The logs that need `diwan clock repair`.
+    pub future_logs: Vec<String>,
+    /// Descriptions of the problems and their remedies.
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PeerClock {
+    pub node: String,
+    pub ahead_ms: Option<i64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClockConfirmation {
+    /// Whether a jump was being held back.
+    pub was_held: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClockRepair {
+    pub done: bool,
+    pub logs: Vec<RepairedLog>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RepairedLog {
+    pub log: String,
+    pub error: Option<String>,
+}

@@ -1,0 +1,86 @@
+//! Database proxies: `/db/v1` on a node, and the admin port of `diwan db`.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProxyList {
+    pub proxies: Vec<ProxyLog>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+/// The log in which one proxy stores its commit decisions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProxyLog {
+    pub log: String,
+    pub owner: Option<String>,
+    pub term: u64,
+    pub blocks: u64,
+    pub bytes: u64,
+}
+
+/// The response to `GET /status` at a proxy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProxyStatus {
+    pub clients: ClientCounts,
+    pub databases: Vec<Database>,
+    pub transactions: TransactionCounts,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClientCounts {
+    pub open: u64,
+    pub logins: u64,
+    pub refused: u64,
+    pub commands: u64,
+    pub errors: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Database {
+    pub name: String,
+    pub up: bool,
+    pub lag_seconds: Option<u64>,
+    pub connections_used: usize,
+    pub connections_idle: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TransactionCounts {
+    pub one_phase: u64,
+    pub two_phase: u64,
+    pub rolled_back: u64,
+    pub unknown: u64,
+    pub lost: u64,
+    pub unconfirmed: u64,
+}
+
+/// An element of the response to `GET /tx` at a proxy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct OpenTransaction {
+    pub id: String,
+    pub state: String,
+    pub databases: Vec<String>,
+}
+
+/// The response to `POST /tx/{id}/{commit|rollback}` at a proxy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Resolved {
+    pub branches: usize,
+}

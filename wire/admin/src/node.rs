@@ -1,0 +1,68 @@
+//! Routes of a single node: its audit log, backups, logins and key-value store.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ApiError;
+
+/// The newest matching changes, the oldest first. `offset` counts from the newest.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AuditLog {
+    pub changes: Vec<AuditEntry>,
+    pub more: bool,
+    pub total: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AuditEntry {
+    /// An RFC 3339 timestamp.
+    pub time: String,
+    pub who: Option<String>,
+    pub from: String,
+    /// The HTTP method, or the name of another protocol.
+    pub method: String,
+    pub what: String,
+    /// The HTTP status of the response.
+    pub outcome: u16,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct BackupQuery {
+    /// With the value `true`, includes the node's traces.
+    pub traces: String,
+}
+
+/// The user who is logged in.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Identity {
+    pub name: Option<String>,
+    pub role: Option<String>,
+    /// The namespaces to which a viewer is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StoreResult {
+    pub done: bool,
+    /// The index of the log entry.
+    pub index: u64,
+}
+
+/// A write to the key-value store has failed.
+#[derive(Debug, Serialize)]
+pub struct StoreError {
+    #[serde(flatten)]
+    pub error: ApiError,
+    /// `refused`, `not committed` or `unknown`.
+    pub outcome: &'static str,
+}
