@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
 
 /// Puts another filter in the place of the first one.
 static REPLACE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
@@ -22,10 +23,10 @@ pub enum Format {
 /// Starts logging. `DIWAN_LOG` in the environment counts more than `level`.
 /// # Errors
 /// `level` is not a filter.
-pub fn init(level: &str, format: Format) -> Result<(), String> {
+pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
     let filter = match EnvFilter::try_from_env("DIWAN_LOG") {
         Ok(filter) => filter,
-        Err(_) => EnvFilter::try_new(level).map_err(|error| error.to_string())?,
+        Err(_) => EnvFilter::try_new(level)?,
     };
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)

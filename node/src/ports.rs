@@ -7,7 +7,7 @@ use toml::Value;
 
 use super::ServeError;
 use super::settings::Settings;
-use super::settings_help::meaning;
+use crate::settings::help::meaning;
 
 /// Where to look for a free port behind the administration's default one.
 const NEXT_PORTS: u16 = 20;

@@ -38,7 +38,7 @@ pub const NAMES: [&str; 10] = [
 
 impl Operation {
     /// The operation with this name and these parameters.
-    pub fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
         let allowed: &[&str] = match name {
             "add-peer" | "remove-peer" | "transfer-leader" | "promote" => &["peer"],
             "reset-peers" => &["peers", "accept_loss"],
@@ -184,7 +184,7 @@ pub const RESET_WARNING: &str = "Resetting peers is for a group whose majority i
 members held is lost, and if they come back the group may split.";
 
 /// Names separated by commas.
-pub fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
+pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
     text.split(',')
         .filter(|peer| !peer.is_empty())
         .map(|peer| {

@@ -1,38 +1,4 @@
-//! Assembles and runs a Diwan node.
-
-mod admin;
-mod audit;
-mod backup;
-mod certificate;
-mod clock;
-mod cluster;
-mod conflict;
-mod console;
-mod console_port;
-mod engine;
-mod environment;
-mod host;
-mod http;
-mod limits;
-mod local_user;
-pub mod logging;
-mod login;
-mod meta;
-mod metrics;
-mod oidc;
-mod own_traces;
-mod ports;
-mod probe;
-pub mod proxies;
-pub mod raft_operation;
-mod role_cluster;
-mod roles;
-mod security;
-mod service_manager;
-mod settings;
-pub mod settings_help;
-mod summary;
-mod transport;
+//! Starts a node, and stops it on a signal or a failure.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::net::SocketAddr;
@@ -49,11 +15,14 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-pub use diwan_role::settings::ConfigError;
-use meta::{Meta, Registers};
-pub use roles::{ROLES, after_restore, all_logs, external_logs, roles_without};
-use settings::Settings;
-pub use settings::{Overrides, security};
+use crate::meta::{Meta, Registers};
+use crate::role_ports::RolePorts;
+use crate::settings::Settings;
+use crate::{
+    ConfigError, Overrides, admin, after_restore, all_logs, audit, backup, certificate, clock,
+    cluster, console_port, engine, limits, login, own_traces, ports, probe, role_cluster, security,
+    service_manager, summary,
+};
 
 /// A node whose roles wait for longer is said to run, and to wait.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -139,7 +108,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     runtime.block_on(serve(settings, arguments.lifeline, version, summary))
 }
 
-fn io(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
+pub(crate) fn io(what: impl ToString) -> impl FnOnce(std::io::Error) -> ServeError {
     let what = what.to_string();
     move |error| ServeError::Io(what, error)
 }
@@ -211,7 +180,7 @@ async fn serve(
         archives: Arc::default(),
         registry: Arc::default(),
     };
-    let ports = Arc::new(http::RolePorts::new(&settings, audit.clone()));
+    let ports = Arc::new(RolePorts::new(&settings, audit.clone()));
     let (segment_bytes, has_login) = (settings.wal.segment_bytes, login::is_configured(&settings));
     let needs_users = login::needs_users(&settings);
     let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());

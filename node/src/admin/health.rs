@@ -11,7 +11,8 @@ use diwan_raft::PeerId;
 use diwan_runtime::GroupMetrics;
 
 use super::Admin;
-use crate::{clock, conflict, limits, metrics};
+use crate::cluster::conflict;
+use crate::{clock, limits, metrics};
 
 pub(crate) async fn live(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
     admin

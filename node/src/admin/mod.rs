@@ -29,10 +29,11 @@ use tower::ServiceExt as _;
 
 use crate::audit::{Audit, NotDone, audited};
 use crate::backup::Backups;
+use crate::cluster::conflict;
 use crate::console::{self, Console, PageCounts};
 use crate::meta::{self, Registers};
 use crate::transport::{self, Transport};
-use crate::{certificate, clock, cluster, conflict, limits};
+use crate::{certificate, clock, cluster, limits};
 use access::authorize;
 
 /// What the handlers work with.

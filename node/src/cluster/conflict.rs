@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{self, ASK_TIMEOUT, NodeReport};
+use crate::cluster::{self, ASK_TIMEOUT, NodeReport};
 use crate::raft_operation::Operation;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

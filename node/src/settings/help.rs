@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 
 use toml::{Table, Value};
 
-use super::ROLES;
-use super::environment::variable_of;
-use super::settings::{Overrides, Settings, full_name, tables};
 use crate::ConfigError;
+use crate::ROLES;
+use crate::environment::variable_of;
+use crate::settings::{Overrides, Settings, full_name, tables};
 
 /// Returns the help text of a key. For a port, it names the clients.
 pub(crate) fn meaning(table: &str, key: &str) -> &'static str {

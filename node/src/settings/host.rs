@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use diwan_raft::PeerId;
 use toml::{Table, Value};
 
-use super::settings::tables;
-use super::transport::all_ports;
+use crate::settings::tables;
+use crate::transport::all_ports;
 
 /// The port of a node that is not told another one.
 pub(crate) const NODE_PORT: u16 = 8701;

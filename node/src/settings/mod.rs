@@ -1,5 +1,8 @@
 //! What a node is told: the command line, and one TOML file for the rest.
 
+pub mod help;
+mod host;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +14,11 @@ use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::JraftAddress;
 use toml::Table;
 
-use super::host;
-use super::probe::Access;
-use super::security::Security;
-use super::transport::{self, NodePorts, Transport};
-use super::{ROLES, console_port, environment};
 use crate::logging::Format;
+use crate::probe::Access;
+use crate::security::Security;
+use crate::transport::{self, NodePorts, Transport};
+use crate::{ROLES, console_port, environment};
 use diwan_role::settings::{ConfigError, Keys, malformed, within};
 use diwan_role::{Role, RoleDescriptor, section};
 

@@ -7,9 +7,9 @@
 //! - What is acknowledged can be read: the node that answers waits until its own copy of the log has the change. No clock is compared.
 
 pub mod api;
-mod form;
+mod format;
 pub mod fuzz;
 pub mod role;
 pub mod state;
 
-pub use form::{FormError, check};
+pub use format::{FormError, check};

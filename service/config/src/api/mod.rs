@@ -43,7 +43,7 @@ pub use reads::Unconfirmed;
 pub use rejections::Rejections;
 pub use watch::{ClientValue, Watcher, Watchers, Watching};
 
-use crate::form::FormError;
+use crate::format::FormError;
 use crate::state::{Configs, Rejection};
 
 /// As long as the original's limit allows, less what fits into a command of the log.
@@ -86,7 +86,7 @@ pub struct Configuration {
     store: Store,
     watchers: Watchers,
     visitors: Arc<PollingClients>,
-    checks_forms: bool,
+    validates_format: bool,
     /// Authenticates clients. `None` if they do not have to log in.
     login: Option<Authenticator>,
     nodes: Option<Nodes>,
@@ -99,11 +99,11 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Starts the service on this thread's runtime. With `checks_forms`, a value must be valid in
+    /// Starts the service on this thread's runtime. With `validates_format`, a value must be valid in
     /// its declared format. With `login`, clients must authenticate.
     pub fn start(
         options: Options<Configs>,
-        checks_forms: bool,
+        validates_format: bool,
         login: Option<Authenticator>,
     ) -> Self {
         let watchers = Watchers::default();
@@ -113,7 +113,7 @@ impl Configuration {
             store: Store::new(host),
             watchers,
             visitors: Arc::default(),
-            checks_forms,
+            validates_format,
             login,
             nodes: None,
             encoded: Arc::default(),

@@ -13,7 +13,7 @@ use diwan_service_host::Host;
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
-use crate::form::check;
+use crate::format::check;
 use crate::state::{Client, Command, Configs, Item, Key, Release};
 
 /// A change waits this long for a leader, and then for this node to apply it.
@@ -102,7 +102,7 @@ impl Configuration {
                 return Err(ChangeError::TooLarge);
             }
             // The format of an encrypted value cannot be checked.
-            if self.checks_forms && publish.about.encrypted_data_key.is_empty() {
+            if self.validates_format && publish.about.encrypted_data_key.is_empty() {
                 check(&publish.about.kind, &publish.content)?;
             }
         }

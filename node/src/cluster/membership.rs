@@ -1,0 +1,195 @@
+//! Adds, removes and replaces a node in all groups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use diwan_admin::cluster::{GroupChange, MembershipQuery, MembershipResult};
+use diwan_raft::PeerId;
+use diwan_runtime::NodeHandle;
+
+use super::{
+    ASK_TIMEOUT, LeaderRequest, NO_MEMBER, PROBE_TIMEOUT, at_leader, groups, may_fail, probe,
+};
+use crate::raft_operation::Operation;
+
+/// Maximum wait for a group that has no leader or is busy with another change.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What an operator changes in all groups.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Add(PeerId),
+    Remove(PeerId),
+    Replace(PeerId, PeerId),
+}
+
+impl Change {
+    pub(crate) fn parse(name: &str, query: &MembershipQuery) -> Result<Self, String> {
+        let peer = |key: &str| {
+            let text = if key == "with" {
+                &query.with
+            } else {
+                &query.peer
+            };
+            let text = text.as_ref();
+            let text = text.ok_or_else(|| format!("{name} needs ?{key}=IP:PORT"))?;
+            let peer: Result<PeerId, _> = text.parse();
+            peer.map_err(|error| error.to_string())
+        };
+        match name {
+            "add" => Ok(Self::Add(peer("peer")?)),
+            "remove" => Ok(Self::Remove(peer("peer")?)),
+            "replace" if peer("peer")? == peer("with")? => Err(
+                "a node does not replace itself: remove it, start it with an empty directory and --join, and add it".to_owned(),
+            ),
+            "replace" => Ok(Self::Replace(peer("peer")?, peer("with")?)),
+            other => Err(format!(
+                "there is no {other}; there are add, remove, replace and recover"
+            )),
+        }
+    }
+
+    /// Who leaves, and who comes.
+    fn peers(&self) -> (Option<&PeerId>, Option<&PeerId>) {
+        match self {
+            Self::Add(new) => (None, Some(new)),
+            Self::Remove(old) => (Some(old), None),
+            Self::Replace(old, new) => (Some(old), Some(new)),
+        }
+    }
+
+    /// What has to be done in a group with these voters; None if it is done.
+    fn operation(&self, voters: &[String]) -> Option<Operation> {
+        let votes = |peer: &PeerId| voters.contains(&peer.to_string());
+        match self {
+            Self::Add(peer) => (!votes(peer)).then(|| Operation::AddPeer(peer.clone())),
+            Self::Remove(peer) => votes(peer).then(|| Operation::RemovePeer(peer.clone())),
+            Self::Replace(old, new) => (votes(old) || !votes(new)).then(|| {
+                let others = voters.iter().filter_map(|voter| voter.parse().ok());
+                let others = others.filter(|voter| voter != old && voter != new);
+                Operation::ChangePeers(others.chain([new.clone()]).collect())
+            }),
+        }
+    }
+}
+
+/// Changes the members of all groups, one after the other. What failed can be repeated: what is done is not done again.
+pub(crate) async fn apply(
+    node: &NodeHandle,
+    change: &Change,
+) -> Result<MembershipResult, &'static str> {
+    let (mut rows, mut done) = (Vec::new(), true);
+    let (groups, unknown) = groups(node).await;
+    if groups.is_empty() {
+        return Err(NO_MEMBER);
+    }
+    let votes = |peer: &PeerId| {
+        groups
+            .iter()
+            .any(|(_, voters)| voters.contains(&peer.to_string()))
+    };
+    // Leaders take a moment to notice who has gone.
+    let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
+    let said = probe(node, members, ASK_TIMEOUT).await.into_iter();
+    let gone: Vec<String> = said
+        .filter(|(_, said)| said.is_err())
+        .map(|(name, _)| name)
+        .collect();
+    for (group, known) in &groups {
+        let result = match change {
+            // A slip of the pen would leave the lost node in, beside the new one.
+            Change::Replace(old, new) if !votes(old) && !votes(new) => {
+                Err(format!("{old} is no member"))
+            }
+            _ => change_group(node, group, change, &gone).await,
+        };
+        done &= result.is_ok();
+        let (changed, voters) = result.clone().unwrap_or_else(|_| (false, known.clone()));
+        rows.push(GroupChange {
+            group: group.clone(),
+            changed,
+            voters,
+            error: result.err(),
+        });
+    }
+    let note = match change {
+        Change::Remove(peer) if !votes(peer) => Some(format!("{peer} is no member")),
+        _ if !unknown.is_empty() => Some(format!(
+            "left out, for this node has no part in them: {}; repeat it at one that has",
+            unknown.join(", ")
+        )),
+        _ => None,
+    };
+    Ok(MembershipResult {
+        done,
+        groups: rows,
+        note,
+    })
+}
+
+async fn change_group(
+    node: &NodeHandle,
+    group: &str,
+    change: &Change,
+    gone: &[String],
+) -> Result<(bool, Vec<String>), String> {
+    let said = at_leader(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
+    let voters = said.status.unwrap_or_default().peers;
+    let Some(operation) = change.operation(&voters) else {
+        return Ok((false, voters));
+    };
+    let (leaves, comes) = change.peers();
+    let others = voters.iter().filter(|voter| {
+        ![leaves, comes]
+            .iter()
+            .flatten()
+            .any(|peer| peer.to_string() == **voter)
+    });
+    let mut staying: Vec<bool> = others.map(|voter| !gone.contains(voter)).collect();
+    // Who comes votes only once it has caught up.
+    staying.extend(comes.map(|_| true));
+    let answering = staying.iter().filter(|answers| **answers).count();
+    if !staying.is_empty() && may_fail(staying.len(), answering).is_none() {
+        return Err(
+            "those who answer would be no majority: first remove or replace who does not"
+                .to_owned(),
+        );
+    }
+    match (
+        at_leader(node, &LeaderRequest::of(group, &operation), BUSY_TIMEOUT).await,
+        comes,
+    ) {
+        (Ok(said), _) => Ok((
+            true,
+            said.answer.and_then(|it| it.peers).unwrap_or_default(),
+        )),
+        (Err(why), Some(new)) => {
+            let said = probe(node, [&new.to_string()], PROBE_TIMEOUT).await;
+            let reason = said.into_values().find_map(Result::err);
+            Err(reason.map_or_else(|| why.clone(), |reason| format!("{why} ({reason})")))
+        }
+        (Err(why), None) => Err(why),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_done_is_not_done_again() {
+        let peer = |text: &str| text.parse::<PeerId>().unwrap();
+        let voters = ["a:1".to_owned(), "b:1".to_owned()];
+        let (add, remove) = (Change::Add(peer("b:1")), Change::Remove(peer("c:1")));
+        assert_eq!(add.operation(&voters), None);
+        assert_eq!(remove.operation(&voters), None);
+        let replace = Change::Replace(peer("b:1"), peer("c:1"));
+        let both = vec![peer("a:1"), peer("c:1")];
+        assert_eq!(
+            replace.operation(&voters),
+            Some(Operation::ChangePeers(both))
+        );
+        let replaced = ["a:1".to_owned(), "c:1".to_owned()];
+        assert_eq!(replace.operation(&replaced), None);
+    }
+}

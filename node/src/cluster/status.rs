@@ -1,0 +1,218 @@
+//! Combines the leaders' reports into the status of the whole cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use diwan_admin::cluster::{ClusterGroup, ClusterNode, ClusterStatus};
+use diwan_external::LogStatus;
+use diwan_runtime::NodeHandle;
+use tokio::task::JoinSet;
+
+use super::{
+    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, PROBE_TIMEOUT, at_leader,
+    conflict, groups, may_fail, probe,
+};
+
+/// What is known of a member.
+#[derive(Default)]
+struct Member {
+    /// None while nobody knows.
+    is_alive: Option<bool>,
+    leads: Vec<String>,
+    behind: u64,
+    silent_ms: u64,
+    /// It fetches a snapshot, or its disk is full.
+    acknowledges_nothing: bool,
+}
+
+/// What each group's leader says of it, all asked at once.
+async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
+    let mut asked = JoinSet::new();
+    for (group, known) in groups(node).await.0 {
+        let node = node.clone();
+        asked.spawn(async move {
+            let said = at_leader(&node, &LeaderRequest::status(&group), ASK_TIMEOUT).await;
+            (group, known, said)
+        });
+    }
+    let mut said = asked.join_all().await;
+    said.sort_by(|one, other| one.0.cmp(&other.0));
+    said
+}
+
+/// Asks members how they do, but for those that a leader has given up. What is wrong with them.
+async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Member>) -> Vec<String> {
+    let asked = members
+        .iter()
+        .filter(|(_, member)| member.is_alive != Some(false));
+    let asked: Vec<&String> = asked.map(|(name, _)| name).collect();
+    let said = probe(node, asked, PROBE_TIMEOUT).await;
+    let mut troubles = Vec::new();
+    for (name, member) in members {
+        let said = said.get(name).and_then(|said| said.as_ref().ok());
+        // All nodes report a log that holds a future time.
+        for problem in said.map_or(Vec::new(), |said| said.clock_problems.clone()) {
+            if !troubles.contains(&problem) {
+                troubles.push(problem);
+            }
+        }
+        if !*member.is_alive.get_or_insert(said.is_some()) {
+            troubles.push(format!("{name} does not answer"));
+        } else if said.is_some_and(|said| said.disk_full) {
+            member.acknowledges_nothing = true;
+            troubles.push(format!(
+                "{name} has a full disk: make room, and it goes on by itself"
+            ));
+        } else if member.acknowledges_nothing {
+            troubles.push(format!("{name} fetches a snapshot: wait until it is ready"));
+        }
+    }
+    troubles
+}
+
+/// `least`: how many members may fail in the group that bears the fewest.
+fn verdict(least: Option<usize>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
+    let all_answer = members.values().all(|it| it.is_alive == Some(true));
+    match least {
+        None => NO_MEMBER,
+        _ if !all_work && all_answer => {
+            "not all groups work, though all nodes answer: one with an empty directory does not vote, nor does a role that is turned off"
+        }
+        _ if !all_work => "not all groups work: a majority of their members has to answer",
+        Some(0) if members.len() <= 1 => "no node may fail: this is the only one; add two",
+        Some(0) => "no node may fail now",
+        Some(1) => "one node may fail",
+        Some(more) => return format!("{more} nodes may fail"),
+    }
+    .to_owned()
+}
+
+/// All groups at once, and how many nodes may fail.
+pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStatus {
+    let (mut rows, mut troubles) = (Vec::new(), Vec::new());
+    let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
+    for (group, known, said) in of_leaders(node).await {
+        match said {
+            Ok(said) => {
+                let status = said.status.unwrap_or_default();
+                let alive = said.answer.and_then(|it| it.peers).unwrap_or_default();
+                for voter in &status.peers {
+                    let member = members.entry(voter.clone()).or_default();
+                    *member.is_alive.get_or_insert(true) &= alive.contains(voter);
+                    if let Some(follower) = status.followers.iter().find(|it| it.peer == *voter) {
+                        member.behind += follower.lag;
+                        member.silent_ms = member.silent_ms.max(follower.silent_ms);
+                        member.acknowledges_nothing |= follower.state == "snapshot";
+                    }
+                    if status.leader.as_ref() == Some(voter) {
+                        member.leads.push(group.clone());
+                    }
+                }
+                memberships.insert(status.peers.iter().cloned().collect::<BTreeSet<String>>());
+                rows.push(ClusterGroup {
+                    group,
+                    leader: status.leader,
+                    voters: status.peers,
+                    alive: Some(alive),
+                    learners: Some(status.learners),
+                    clock_ahead_s: Some(status.clock_ahead_s),
+                    ..ClusterGroup::default()
+                });
+            }
+            Err(why) => {
+                for voter in &known {
+                    members.entry(voter.clone()).or_default();
+                }
+                troubles.push(format!("{group}: {why}"));
+                rows.push(ClusterGroup {
+                    group,
+                    voters: known,
+                    error: Some(why),
+                    ..ClusterGroup::default()
+                });
+            }
+        }
+    }
+    let all_work = troubles.is_empty();
+    if !all_work {
+        // What other leaders have said is as old as the wait for the missing ones.
+        for member in members.values_mut() {
+            member.is_alive.take_if(|is_alive| *is_alive);
+        }
+    }
+    if memberships.len() > 1 {
+        troubles.push(
+            "the groups have different members: repeat `diwan cluster add` or `remove`".to_owned(),
+        );
+    }
+    troubles.extend(member_troubles(node, &mut members).await);
+    for row in rows.iter_mut().filter(|row| row.error.is_none()) {
+        let counts = |name: &&String| {
+            members
+                .get(*name)
+                .is_some_and(|it| !it.acknowledges_nothing)
+        };
+        let counting = row.alive.iter().flatten().filter(counts).count();
+        row.may_fail = may_fail(row.voters.len(), counting);
+    }
+    let least = rows.iter().map(|row| row.may_fail.unwrap_or(0));
+    let least = least.min();
+    let mut verdict = verdict(least, all_work, &members);
+    let mut cluster_id = None;
+    if let Some(own) = node.ask(|node| node.metrics()).await {
+        let system = own.groups.iter().find(|group| group.name == system_group);
+        cluster_id = system.and_then(|group| group.status.cluster_id);
+        if own.groups.iter().any(|it| conflict::is_stopped(&it.status)) {
+            verdict = "stopped: two clusters are in conflict".to_owned();
+            // That each group has no leader is only a consequence.
+            troubles.retain(|trouble| !trouble.ends_with(NO_LEADER));
+        }
+        troubles.splice(..0, conflict::explain(&own.id, &own.groups, system_group));
+    }
+    let nodes = members.into_iter().map(|(node, member)| ClusterNode {
+        node,
+        alive: member.is_alive,
+        leads: member.leads,
+        behind: member.behind,
+        silent_ms: Some(member.silent_ms).filter(|ms| member.is_alive == Some(false) && *ms > 0),
+    });
+    ClusterStatus {
+        verdict,
+        cluster_id: cluster_id.map(|id| id.to_string()),
+        may_fail: least.unwrap_or(0),
+        troubles,
+        nodes: nodes.collect(),
+        groups: rows,
+    }
+}
+
+/// The same where an engine has the logs: nobody votes, and nodes are known by what they own.
+pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatus {
+    let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
+    for log in logs {
+        match &log.status.owner {
+            Some(owner) => owners.entry(owner).or_default().push(log.name.clone()),
+            None => troubles.push(format!("{}: no node owns it", log.name)),
+        }
+    }
+    let may_fail = owners.len().saturating_sub(1);
+    let nodes = owners.into_iter().map(|(node, leads)| ClusterNode {
+        node: node.to_owned(),
+        alive: Some(true),
+        leads,
+        ..ClusterNode::default()
+    });
+    let groups = logs.iter().map(|log| ClusterGroup {
+        group: log.name.clone(),
+        leader: log.status.owner.clone(),
+        may_fail: Some(may_fail),
+        ..ClusterGroup::default()
+    });
+    ClusterStatus {
+        verdict: format!("all nodes but one may fail: the logs are in {engine}"),
+        cluster_id: None,
+        may_fail,
+        troubles,
+        nodes: nodes.collect(),
+        groups: groups.collect(),
+    }
+}

@@ -1,0 +1,44 @@
+//! Assembles and runs a Diwan node.
+//!
+//! [`run`] reads the settings, opens the logs and starts the roles in [`ROLES`]. The crate also
+//! contains what all roles share: the admin API, the audit log, backups and membership changes.
+
+mod admin;
+mod audit;
+mod backup;
+mod certificate;
+mod clock;
+mod cluster;
+mod console;
+mod console_port;
+mod engine;
+mod environment;
+mod limits;
+mod local_user;
+pub mod logging;
+mod login;
+mod meta;
+mod metrics;
+mod oidc;
+mod own_traces;
+mod ports;
+mod probe;
+pub mod proxies;
+pub mod raft_operation;
+mod role_cluster;
+mod role_ports;
+mod roles;
+mod run;
+mod security;
+mod service_manager;
+mod settings;
+mod summary;
+mod transport;
+
+pub use diwan_role::settings::ConfigError;
+pub use roles::{ROLES, after_restore, all_logs, external_logs, roles_without};
+pub use run::{ServeError, end_of_input, run};
+pub use settings::help as settings_help;
+pub use settings::{Overrides, security};
+
+use run::io;
