@@ -13,12 +13,10 @@ use axum::middleware::{self, Next};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
 use diwan_metrics::{Counter, Gauge, Named};
-use diwan_net::admission::AdmittedStream;
-use diwan_net::{ServerTls, TlsStream};
-use tokio::net::TcpListener;
+use diwan_net::{ClientStream, Encryption, Listener, PortPolicy, ServerTls};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::admin::{self, Admin};
 use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
@@ -32,9 +30,7 @@ use diwan_auth::reject_foreign_pages;
 use diwan_http::server::{serve_connection, with_body_rules};
 
 const COOKIE: &str = "diwan-session";
-/// Who says nothing is not waited for.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
-/// The same while others wait.
+/// Time allowed for a TLS handshake while other connections wait for theirs.
 const CROWDED_WITHIN: Duration = Duration::from_secs(1);
 const LOGIN_BYTES_MAX: usize = 4096;
 /// Connections that are encrypted and wait to be served.
@@ -93,16 +89,17 @@ impl Port {
     }
 
     pub(crate) async fn bind(self) -> Result<Encrypted, ServeError> {
-        let listener = TcpListener::bind(self.at).await;
+        let encryption = Encryption::Required(self.tls.clone());
+        let listener = Listener::bind(self.at, PortPolicy::new("console.listen", None, encryption));
         let listener = listener.map_err(failed(format!("console.listen = {}", self.at)))?;
         let local = listener.local_addr().map_err(failed("console.listen"))?;
         let (ready, connections) = mpsc::channel(READY_MAX);
-        let (files, used) = (self.files.clone(), self.tls.clone());
+        let (files, used) = (self.files.clone(), self.tls);
         tokio::spawn(certificate::renew(self.files.into(), move || {
             used.replace(&load(&files)?);
             Ok(())
         }));
-        tokio::spawn(encrypt(listener, self.tls, ready));
+        tokio::spawn(encrypt(listener, ready));
         Ok(Encrypted {
             local,
             connections,
@@ -111,19 +108,16 @@ impl Port {
     }
 }
 
-/// Takes connections; one that says nothing makes room for the next.
-async fn encrypt(
-    listener: TcpListener,
-    tls: ServerTls,
-    ready: mpsc::Sender<(TlsStream<AdmittedStream>, SocketAddr)>,
-) {
+/// Accepts connections and performs their handshakes. If too many are in progress, the oldest one
+/// is aborted.
+async fn encrypt(listener: Listener, ready: mpsc::Sender<(ClientStream, SocketAddr)>) {
     static DROPPED: Named<Counter> = Named::new(
         "diwan_console_handshakes_dropped",
         "Connections to console.listen that did not begin TLS while others waited",
     );
     let mut beginning = VecDeque::<(Instant, JoinHandle<()>)>::new();
     loop {
-        let (stream, remote) = CONSOLE_CONNECTIONS.accept(&listener).await;
+        let incoming = listener.accept(&CONSOLE_CONNECTIONS).await;
         beginning.retain(|(_, handshake)| !handshake.is_finished());
         if beginning.len() >= HANDSHAKES_MAX
             && let Some((since, mut oldest)) = beginning.pop_front()
@@ -134,12 +128,10 @@ async fn encrypt(
             oldest.abort();
             DROPPED.add(1);
         }
-        let (tls, ready) = (tls.clone(), ready.clone());
+        let ready = ready.clone();
         let handshake = tokio::spawn(async move {
-            match timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await {
-                Ok(Ok(stream)) => drop(ready.send((stream, remote)).await),
-                Ok(Err(error)) => tracing::debug!(%remote, %error, "no TLS"),
-                Err(_) => tracing::debug!(%remote, "no TLS in time"),
+            if let Some(connection) = incoming.negotiate().await {
+                let _ = ready.send(connection).await;
             }
         });
         beginning.push_back((Instant::now(), handshake));
@@ -149,7 +141,7 @@ async fn encrypt(
 /// A listener whose connections are encrypted.
 pub(crate) struct Encrypted {
     local: SocketAddr,
-    connections: mpsc::Receiver<(TlsStream<AdmittedStream>, SocketAddr)>,
+    connections: mpsc::Receiver<(ClientStream, SocketAddr)>,
     oidc: Option<Oidc>,
 }
 

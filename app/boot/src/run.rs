@@ -8,6 +8,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use diwan_http::server::serve_in;
+use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
 use diwan_rpc::server::HealthCheck;
 use diwan_rpc::{Server, SetupError};
@@ -191,7 +193,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
         if admin_at.is_some_and(|at| at.ip().is_loopback()) {
             router = actuator::refuse_browsers(router);
         }
-        tokio::spawn(async { axum::serve(listener, router).await });
+        tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
     }
 
     let started = async {

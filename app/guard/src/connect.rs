@@ -1,13 +1,14 @@
 //! Rules from outside: out of a file that is watched, or from a node, which gets the program's figures in return.
 
 use std::collections::HashMap;
-use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
+use diwan_http::client::{Limits, Origin, send_blocking};
+use diwan_http::{Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -17,9 +18,9 @@ use crate::rule::Rules;
 use crate::tokens;
 
 const PERIOD: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Rules that a node may send.
-const ANSWER_MAX: u64 = 64 << 20;
+/// The response contains all rules of the application, so it can be large.
+const LIMITS: Limits =
+    Limits::new(Duration::from_secs(6), 64 << 20).with_connect_timeout(Duration::from_secs(3));
 /// Resources that are told of in one message: those with the most calls.
 const RESOURCES_TOLD: usize = 1_000;
 
@@ -234,26 +235,13 @@ pub(crate) fn again(guard: &Weak<Shared>) -> Option<Guard> {
 }
 
 fn exchange(node: &str, message: &Message) -> io::Result<NodeResponse> {
-    let body = serde_json::to_string(message)?;
-    let addr = node.to_socket_addrs()?.next();
-    let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, REQUEST_TIMEOUT)?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
-    write!(
-        stream,
-        "POST /guard/report HTTP/1.0\r\nHost: {node}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )?;
-    let mut answer = String::new();
-    stream.take(ANSWER_MAX).read_to_string(&mut answer)?;
-    let (head, body) = answer
-        .split_once("\r\n\r\n")
-        .ok_or(io::ErrorKind::UnexpectedEof)?;
-    if !head.lines().next().unwrap_or("").contains(" 200") {
-        return Err(io::Error::other(body.to_owned()));
+    let body = serde_json::to_vec(message)?;
+    let request = Request::post("/guard/report").header(header::CONTENT_TYPE, "application/json");
+    let response = send_blocking(&Origin::plain(node), request, body.into(), LIMITS)?;
+    if response.status() != StatusCode::OK {
+        return Err(io::Error::other(String::from_utf8_lossy(response.body())));
     }
-    Ok(serde_json::from_str(body)?)
+    Ok(serde_json::from_slice(response.body())?)
 }
 
 /// The released name of [`NodeResponse`].

@@ -1,14 +1,16 @@
 //! Sends spans to a node.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use diwan_call::{Outcome, now_ns};
+use diwan_http::client::{Limits, Origin, send_blocking};
+use diwan_http::{Request, header};
 use diwan_metrics::{CallMeter, Counter, Named, Side};
 use diwan_otlp::to_hex;
 use percent_encoding::percent_decode_str;
@@ -20,7 +22,9 @@ use crate::tracer::{Ended, Kind, Options, Shared};
 
 const PERIOD: Duration = Duration::from_millis(500);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
-const ANSWER_MAX: u64 = 16 << 20;
+/// A large request gets another second for each this many bytes.
+const UPLOAD_BYTES_PER_SECOND_MIN: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 static NOT_LOGGED: Named<Counter> = Named::new(
     "diwan_trace_spans_not_logged",
@@ -42,7 +46,7 @@ pub(crate) struct Exporter {
     logs_fail: bool,
     under_way: Option<Message>,
     outgoing: Sender<(Message, Vec<u8>)>,
-    answers: Receiver<io::Result<Vec<u8>>>,
+    answers: Receiver<io::Result<Bytes>>,
 }
 
 impl Exporter {
@@ -58,7 +62,7 @@ impl Exporter {
                     Message::Question => ("/diwan/v1/kept", "application/json"),
                     Message::Spans => ("/v1/traces", "application/x-protobuf"),
                 };
-                if answer.send(post(&to, path, kind, &body)).is_err() {
+                if answer.send(post(&to, path, kind, body)).is_err() {
                     return;
                 }
                 reader.unpark();
@@ -142,13 +146,7 @@ impl Exporter {
     }
 
     /// Sends what is kept once the node has answered, and ends the turn when there is no more of it.
-    fn answered(
-        &mut self,
-        message: Message,
-        answer: io::Result<Vec<u8>>,
-        shared: &Shared,
-        now: u64,
-    ) {
+    fn answered(&mut self, message: Message, answer: io::Result<Bytes>, shared: &Shared, now: u64) {
         let result = match (message, answer) {
             (Message::Question, Ok(answer)) => {
                 self.keeper.answered(&answer, now).map_err(Into::into)
@@ -205,8 +203,8 @@ fn show_beside_metrics(ended: &Ended) {
     }
 }
 
-/// The `Authorization` line of every request to a node, or an empty string.
-static AUTHORIZATION: OnceLock<String> = OnceLock::new();
+/// The `Authorization` header of every request to a node.
+static AUTHORIZATION: OnceLock<Option<String>> = OnceLock::new();
 
 /// Sets the token with which this process sends spans to a node that has `observe.write_token_file`.
 ///
@@ -214,62 +212,48 @@ static AUTHORIZATION: OnceLock<String> = OnceLock::new();
 /// `OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer%20TOKEN`. Returns false if it is too late.
 pub fn set_token(token: &str) -> bool {
     AUTHORIZATION
-        .set(authorization_line(&format!("Bearer {token}")))
+        .set(Some(header_value(&format!("Bearer {token}"))))
         .is_ok()
 }
 
-fn authorization_line(value: &str) -> String {
-    let value: String = value.chars().filter(|it| !it.is_control()).collect();
-    format!("Authorization: {value}\r\n")
+fn header_value(text: &str) -> String {
+    text.chars().filter(|it| !it.is_control()).collect()
 }
 
 /// Finds the header `Authorization` in OpenTelemetry's list of `name=value` pairs.
 fn authorization_in(headers: &str) -> Option<String> {
     let mut pairs = headers.split(',').filter_map(|pair| pair.split_once('='));
     let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case("authorization"))?;
-    Some(authorization_line(
+    Some(header_value(
         &percent_decode_str(value.trim()).decode_utf8_lossy(),
     ))
 }
 
-/// The body of a successful answer.
-pub(crate) fn post(node: &str, path: &str, kind: &str, body: &[u8]) -> io::Result<Vec<u8>> {
-    let addr = node.to_socket_addrs()?.next();
-    let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, EXPORT_TIMEOUT)?;
-    stream.set_read_timeout(Some(EXPORT_TIMEOUT))?;
-    stream.set_write_timeout(Some(EXPORT_TIMEOUT))?;
+/// Sends a request to a node, and returns the body of a successful response.
+pub(crate) fn post(node: &str, path: &str, kind: &str, body: Vec<u8>) -> io::Result<Bytes> {
     let authorization = AUTHORIZATION.get_or_init(|| {
-        let headers = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
-        authorization_in(&headers).unwrap_or_default()
+        authorization_in(&std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default())
     });
-    let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {node}\r\n{authorization}Content-Type: {kind}\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(&[head.as_bytes(), body].concat())?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_MAX).read_to_end(&mut answer)?;
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n");
-    let end = end.ok_or(io::ErrorKind::UnexpectedEof)?;
-    let body = answer.split_off(end + 4);
-    // `HTTP/1.1 200 OK`
-    match answer.get(9..12) {
-        Some(b"200" | b"202" | b"204") => Ok(body),
-        Some(b"404" | b"405") => Err(io::ErrorKind::NotFound.into()),
-        Some(b"400" | b"413") => Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            String::from_utf8_lossy(&body),
-        )),
-        _ => Err(io::Error::other(
-            String::from_utf8_lossy(&body).into_owned(),
-        )),
+    let mut request = Request::post(path).header(header::CONTENT_TYPE, kind);
+    if let Some(authorization) = authorization {
+        request = request.header(header::AUTHORIZATION, authorization);
+    }
+    let upload = Duration::from_secs((body.len() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
+    let limits = Limits::new(EXPORT_TIMEOUT + upload, RESPONSE_BYTES_MAX)
+        .with_connect_timeout(EXPORT_TIMEOUT);
+    let response = send_blocking(&Origin::plain(node), request, body.into(), limits)?;
+    let text = || String::from_utf8_lossy(response.body());
+    match response.status().as_u16() {
+        200 | 202 | 204 => Ok(response.into_body()),
+        404 | 405 => Err(io::ErrorKind::NotFound.into()),
+        400 | 413 => Err(io::Error::new(io::ErrorKind::InvalidData, text())),
+        _ => Err(io::Error::other(text())),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::BufRead as _;
+    use std::io::{BufRead as _, Read as _, Write as _};
     use std::net::TcpListener;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -285,7 +269,7 @@ mod tests {
     #[test]
     fn the_token_is_read_from_opentelemetrys_header_list() {
         let line = authorization_in("tenant=a, authorization = Bearer%20x=%0D%0A");
-        assert_eq!(line.as_deref(), Some("Authorization: Bearer x=\r\n"));
+        assert_eq!(line.as_deref(), Some("Bearer x="));
         assert_eq!(authorization_in("tenant=a"), None);
     }
 

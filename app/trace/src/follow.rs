@@ -108,7 +108,7 @@ impl Follower {
                 &self.node,
                 "/v1/traces",
                 "application/x-protobuf",
-                &request.encode_to_vec(),
+                request.encode_to_vec(),
             )?;
         }
         followed.sent += sent;

@@ -1,24 +1,32 @@
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use http_body_util::{BodyExt, Full};
-use hyper::body::Bytes;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use diwan_http::client::{Client, Limits, Origin, Reuse};
+use diwan_http::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 
-/// One kept connection to the gateway; made again when it breaks.
+/// Callers that need a shorter timeout apply their own.
+const LIMITS: Limits = Limits::new(Duration::from_secs(600), 64 << 20);
+const REUSE: Reuse = Reuse {
+    idle_timeout: Duration::from_secs(60),
+    needs_keep_alive_header: false,
+};
+
+/// A JSON client for one server. It keeps its connection open.
 pub(crate) struct Http {
-    addr: SocketAddr,
-    sender: Option<SendRequest<Full<Bytes>>>,
+    origin: Origin,
+    client: Client,
 }
 
 impl Http {
     pub(crate) fn new(addr: SocketAddr) -> Self {
-        Self { addr, sender: None }
+        Self {
+            origin: Origin::plain(addr),
+            client: Client::default().with_reuse(REUSE),
+        }
     }
 
     pub(crate) async fn post<T: DeserializeOwned>(
@@ -68,43 +76,15 @@ impl Http {
         path: &str,
         body: Vec<u8>,
     ) -> io::Result<(StatusCode, Bytes)> {
-        let mut sender = match self.sender.take() {
-            Some(sender) if !sender.is_closed() => sender,
-            _ => self.connect().await?,
-        };
         let mut request = Request::builder()
             .method(method)
             .uri(path)
-            .header("host", self.addr.to_string())
             .header("content-type", "application/json");
         for (name, value) in diwan::trace::current().iter().flat_map(|one| one.to_http()) {
             request = request.header(name, value);
         }
-        let request = request
-            .body(Full::new(Bytes::from(body)))
-            .map_err(io::Error::other)?;
-        let response = sender
-            .send_request(request)
-            .await
-            .map_err(io::Error::other)?;
-        let status = response.status();
-        let body = response
-            .into_body()
-            .collect()
-            .await
-            .map_err(io::Error::other)?
-            .to_bytes();
-        self.sender = Some(sender);
-        Ok((status, body))
-    }
-
-    async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
-        let stream = TcpStream::connect(self.addr).await?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(io::Error::other)?;
-        tokio::spawn(connection);
-        Ok(sender)
+        let response = self.client.send(&self.origin, request, body.into(), LIMITS);
+        let response = response.await?;
+        Ok((response.status(), response.into_body()))
     }
 }

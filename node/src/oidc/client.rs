@@ -1,24 +1,17 @@
 //! HTTPS requests to the provider, with limits on time and size.
 
-use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_http::client::{self, Limits, Origin};
+use diwan_http::{Request, Response, StatusCode, Uri, header};
 use diwan_net::ClientTls;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::handshake;
-use hyper::{Request, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 
 use super::LoginError;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_BYTES_MAX: usize = 256 << 10;
-
-type BoxError = Box<dyn Error + Send + Sync>;
+const LIMITS: Limits = Limits::new(Duration::from_secs(5), 256 << 10);
 
 #[derive(Debug)]
 pub(crate) struct Client(pub(crate) ClientTls);
@@ -45,11 +38,8 @@ impl Client {
         form: Option<String>,
     ) -> Result<T, LoginError> {
         let failed = |why: String| LoginError::Provider(format!("{url}: {why}"));
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.send(url, authorization, form));
-        let (status, body) = response
-            .await
-            .map_err(|_| failed(format!("no response within {REQUEST_TIMEOUT:?}")))?
-            .map_err(|error| failed(error.to_string()))?;
+        let response = self.send(url, authorization, form).await.map_err(failed)?;
+        let (status, body) = (response.status(), response.into_body());
         if status == StatusCode::OK {
             return serde_json::from_slice(&body).map_err(|error| failed(error.to_string()));
         }
@@ -66,10 +56,11 @@ impl Client {
         url: &str,
         authorization: Option<String>,
         form: Option<String>,
-    ) -> Result<(StatusCode, Bytes), BoxError> {
-        let url = https_url(url).ok_or("not an https:// URL")?;
-        let authority = url.authority().ok_or("no host")?;
-        let mut request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
+    ) -> Result<Response<Bytes>, String> {
+        let uri = https_url(url).ok_or("not an https:// URL")?;
+        let authority = uri.authority().ok_or("no host")?;
+        let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
+        let mut request = Request::get(path)
             .header(header::HOST, authority.as_str())
             .header(header::USER_AGENT, "diwan")
             .header(header::ACCEPT, "application/json");
@@ -81,17 +72,8 @@ impl Client {
                 .method("POST")
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
-        let request = request.body(Full::new(Bytes::from(form.unwrap_or_default())))?;
-
-        let host = authority.host().trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-        let stream = self.0.to_server(host)?.connect(stream).await?;
-        let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // Dropping the set closes the connection, also after a timeout.
-        let mut tasks = tokio::task::JoinSet::new();
-        tasks.spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
-        Ok((head.status, body.to_bytes()))
+        let client = client::Client::default().with_trust(self.0.clone());
+        let response = client.send(&origin, request, form.unwrap_or_default().into(), LIMITS);
+        response.await.map_err(|error| error.to_string())
     }
 }

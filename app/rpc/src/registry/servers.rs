@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use diwan_http::client::{Client, Limits, Origin};
+use diwan_http::{Request, StatusCode};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// An answer is read up to here.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Asking one endpoint takes no longer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The newer and the older form of the question: only servers since 6.5 know the first.
@@ -29,11 +29,19 @@ pub(super) async fn ask(endpoints: &[String], query: &str) -> Result<Vec<SocketA
 }
 
 async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
+    let (client, origin) = (Client::default(), Origin::plain(endpoint));
+    let limits = Limits::new(ASK_TIMEOUT, RESPONSE_BYTES_MAX);
     for path in PATHS {
-        let answer = get(endpoint, &format!("{path}?{query}")).await;
-        match body(&answer.map_err(|error| error.to_string())?)? {
-            Some(body) => return resolve(names(body)).await,
-            None => continue,
+        let request = Request::get(format!("{path}?{query}")).header("Accept", "*/*");
+        let response = client.send(&origin, request, Default::default(), limits);
+        let response = response.await.map_err(|error| error.to_string())?;
+        match response.status() {
+            StatusCode::OK => {
+                let body = std::str::from_utf8(response.body());
+                return resolve(names(body.map_err(|_| "the response is not UTF-8")?)).await;
+            }
+            StatusCode::NOT_FOUND => {}
+            status => return Err(format!("status {}", status.as_u16())),
         }
     }
     Err("it is no endpoint of a registry: not found".to_owned())
@@ -56,34 +64,6 @@ pub(super) async fn resolve(names: Vec<&str>) -> Result<Vec<SocketAddr>, String>
     }
 }
 
-/// HTTP/1.0, so that the answer is not cut into chunks and ends with the connection.
-async fn get(endpoint: &str, target: &str) -> std::io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(endpoint).await?;
-    let request = format!("GET {target} HTTP/1.0\r\nHost: {endpoint}\r\nAccept: */*\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream
-        .take(ANSWER_BYTES_MAX)
-        .read_to_end(&mut answer)
-        .await?;
-    Ok(answer)
-}
-
-/// The body of an answer; None for one that says there is no such page.
-fn body(answer: &[u8]) -> Result<Option<&str>, String> {
-    let answer = std::str::from_utf8(answer).map_err(|_| "the answer is no text".to_owned())?;
-    let (head, body) = answer
-        .split_once("\r\n\r\n")
-        .ok_or("the answer is no HTTP")?;
-    let mut status = head.lines().next().unwrap_or_default().split(' ');
-    match (status.next(), status.next()) {
-        (Some("HTTP/1.0" | "HTTP/1.1"), Some("200")) => Ok(Some(body)),
-        (Some("HTTP/1.0" | "HTTP/1.1"), Some("404")) => Ok(None),
-        (Some("HTTP/1.0" | "HTTP/1.1"), Some(status)) => Err(format!("status {status}")),
-        _ => Err("the answer is no HTTP".to_owned()),
-    }
-}
-
 /// `ip:port?weight=100;ip:port`.
 fn names(body: &str) -> Vec<&str> {
     body.split(';')
@@ -95,6 +75,7 @@ fn names(body: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -136,8 +117,8 @@ mod tests {
         assert_eq!(
             asked.await.unwrap(),
             [
-                "GET /api/servers/queryWithWeight?zone=Z HTTP/1.0",
-                "GET /api/servers/query?zone=Z HTTP/1.0"
+                "GET /api/servers/queryWithWeight?zone=Z HTTP/1.1",
+                "GET /api/servers/query?zone=Z HTTP/1.1"
             ]
         );
     }
@@ -148,8 +129,8 @@ mod tests {
             ("HTTP/1.1 200 OK\r\n\r\n", "it knows no server"),
             ("HTTP/1.1 200 OK\r\n\r\n;;?weight=1", "it knows no server"),
             ("HTTP/1.1 503 No\r\n\r\n", "status 503"),
-            ("SSH-2.0-x\r\n\r\n", "no HTTP"),
-            ("", "no HTTP"),
+            ("SSH-2.0-x\r\n\r\n", "invalid HTTP"),
+            ("", "connection closed"),
         ] {
             let (addr, _) = endpoint(Vec::leak(vec![answer])).await;
             let error = ask(&[addr], "").await.unwrap_err();
@@ -166,11 +147,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_answer_is_read_or_refused(answer: Vec<u8>, text in "HTTP/1.[01] .{0,9}\r\n\r\n.{0,20}") {
-            let _ = body(&answer);
-            if let Ok(Some(body)) = body(text.as_bytes()) {
-                names(body);
-            }
+        fn no_list_causes_a_panic(body in ".{0,20}") {
+            names(&body);
         }
     }
 }

@@ -1,18 +1,14 @@
 //! One request to a node's administration.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::handshake;
-use hyper::header::HeaderValue;
-use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use diwan_http::client::{Client, Error, Limits, Origin};
+use diwan_http::header::HeaderValue;
+use diwan_http::{Method, Request};
 use serde_json::Value;
-use tokio::net::TcpStream;
 
 use diwan_role::read_barrier::STALE;
 
@@ -51,11 +47,7 @@ pub(crate) async fn try_send(
     body: String,
     timeout: Duration,
 ) -> Result<Result<Value, Value>, String> {
-    let asked = tokio::time::timeout(timeout, exchange(method, addr, path, body)).await;
-    let answer = match asked {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {timeout:?}")),
-    };
+    let answer = exchange(method, addr, path, body, timeout).await;
     let (success, body) = answer.map_err(|why| format!("administration at {addr}: {why}"))?;
     let json: Value = serde_json::from_slice(&body).map_err(|_| {
         format!(
@@ -66,33 +58,19 @@ pub(crate) async fn try_send(
     Ok(if success { Ok(json) } else { Err(json) })
 }
 
-async fn respond(
-    method: Method,
-    addr: SocketAddr,
-    path: &str,
-    body: String,
-) -> io::Result<Response<Incoming>> {
-    let stream = TcpStream::connect(addr).await?;
-    let (mut sender, connection) = handshake(TokioIo::new(stream))
-        .await
-        .map_err(io::Error::other)?;
-    tokio::spawn(connection);
-    let request = Request::builder()
-        .method(method)
-        .uri(path)
-        .header("host", addr.to_string())
-        .body(Full::new(Bytes::from(body)))
-        .map_err(io::Error::other)?;
-    sender.send_request(request).await.map_err(io::Error::other)
-}
-
 async fn exchange(
     method: Method,
     addr: SocketAddr,
     path: &str,
     body: String,
-) -> io::Result<(bool, Bytes)> {
-    let response = respond(method, addr, path, body).await?;
+    timeout: Duration,
+) -> Result<(bool, Bytes), Error> {
+    let request = Request::builder().method(method).uri(path);
+    // An operator may list everything that a node stores.
+    let limits = Limits::new(timeout, usize::MAX);
+    let response = Client::default()
+        .send(&Origin::plain(addr), request, body.into(), limits)
+        .await?;
     if let Some(why) = response.headers().get(STALE) {
         // Who asks again and again is not told the same each time.
         static TOLD: Mutex<Option<HeaderValue>> = Mutex::new(None);
@@ -101,13 +79,7 @@ async fn exchange(
             eprintln!("note: {}", why.to_str().unwrap_or("stale"));
         }
     }
-    let success = response.status().is_success();
-    let body = response
-        .into_body()
-        .collect()
-        .await
-        .map_err(io::Error::other)?;
-    Ok((success, body.to_bytes()))
+    Ok((response.status().is_success(), response.into_body()))
 }
 
 /// GETs a stream and gives `each` its pieces. What is no success is an error with what the node says.
@@ -117,17 +89,18 @@ pub(crate) async fn stream(
     mut each: impl FnMut(Bytes) -> Result<(), String>,
 ) -> Result<(), String> {
     let failed = |why: &dyn std::fmt::Display| format!("administration at {addr}: {why}");
-    let response = respond(Method::GET, addr, path, String::new()).await;
+    let response = Client::default()
+        .stream(&Origin::plain(addr), Request::get(path), Bytes::new())
+        .await;
     let response = response.map_err(|error| failed(&error))?;
     let is_success = response.status().is_success();
     let mut body = response.into_body();
     let mut refusal = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| failed(&error))?;
-        match frame.into_data() {
-            Ok(piece) if is_success => each(piece)?,
-            Ok(piece) => refusal.extend_from_slice(&piece),
-            Err(_) => {}
+    while let Some(chunk) = body.chunk().await.map_err(|error| failed(&error))? {
+        if is_success {
+            each(chunk)?;
+        } else {
+            refusal.extend_from_slice(&chunk);
         }
     }
     match is_success {

@@ -5,18 +5,19 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
+use axum::{Json, Router};
 use diwan_limits::{TooManyElements, check_estimate, json_tree_bytes};
 use diwan_nacos::{Parameters, TooManyParameters};
-use diwan_net::admission::{BodyError, CLIENT_MEMORY, Reservation, read_body};
+use diwan_net::admission::{BodyError, CLIENT_CONNECTIONS, CLIENT_MEMORY, Reservation, read_body};
 use http_body_util::BodyExt as _;
 use serde_json::json;
+use tokio::net::TcpListener;
 
 /// The limit of most routes, which is also axum's default.
 pub const DEFAULT_BYTES_MAX: usize = 2 << 20;
@@ -55,7 +56,18 @@ enum Rejection {
     Parameters(#[from] TooManyParameters),
 }
 
-pub(super) async fn read(State(rules): State<BodyRules>, request: Request, next: Next) -> Response {
+/// Serves a port with the default limits until the process ends.
+pub async fn serve(listener: TcpListener, router: Router) {
+    let router = with_body_rules(router, default_rules);
+    super::serve_in(&CLIENT_CONNECTIONS, listener, router).await;
+}
+
+/// Returns a router that reads and checks each body before `router` gets the request.
+pub fn with_body_rules(router: Router, rules: BodyRules) -> Router {
+    router.layer(from_fn_with_state(rules, read))
+}
+
+async fn read(State(rules): State<BodyRules>, request: Request, next: Next) -> Response {
     let (head, mut body) = request.into_parts();
     let (limit, syntax) = rules(&head);
     let rejection = match read_body(&mut body, limit, &CLIENT_MEMORY).await {

@@ -1,6 +1,8 @@
-//! Serves HTTP on a port. Unlike `axum::serve`, it limits connections, closes idle ones, and reads
-//! request bodies within the process's memory budget.
+//! Serves an axum router on a port. Unlike `axum::serve`, it limits connections and closes idle
+//! ones. With the feature `body-rules`, it also reads request bodies within the process's memory
+//! budget.
 
+#[cfg(feature = "body-rules")]
 mod bodies;
 
 use std::net::SocketAddr;
@@ -9,36 +11,25 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, header};
-use axum::middleware::from_fn_with_state;
-use diwan_net::admission::{CLIENT_CONNECTIONS, ConnectionPool};
+use diwan_net::admission::ConnectionPool;
 use diwan_net::{Listener, OverTls};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
-use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-pub use bodies::{BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules};
+#[cfg(feature = "body-rules")]
+pub use bodies::{BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules, serve, with_body_rules};
 
-/// Until the next request's head has come. Longer than most clients keep a connection that they do not use, such as Go's 90 s.
+/// Time allowed until the head of the next request has arrived. It is longer than the time for
+/// which most clients keep an idle connection, such as Go's 90 s.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Maximum size of a request line with its headers, and of a connection's read buffer.
 const HEAD_BYTES_MAX: usize = 96 << 10;
 
-/// Serves a port with the default limits until the process ends.
-pub async fn serve(listener: TcpListener, router: Router) {
-    let router = with_body_rules(router, default_rules);
-    serve_in(&CLIENT_CONNECTIONS, listener, router).await;
-}
-
-/// Returns a router that reads and checks each body before `router` gets the request.
-pub fn with_body_rules(router: Router, rules: BodyRules) -> Router {
-    router.layer(from_fn_with_state(rules, bodies::read))
-}
-
-/// Serves the connections that fit into `pool` until the process ends. `router` must come from
-/// [`with_body_rules`] or read its bodies within the memory budget itself.
+/// Serves the connections that fit into `pool` until the future is dropped. `router` must limit
+/// request bodies. On a node it must also charge them to the memory budget: see `with_body_rules`.
 pub async fn serve_in(
     pool: &'static ConnectionPool,
     listener: impl Into<Listener>,
@@ -92,10 +83,13 @@ async fn serve_requests(
         .timer(TokioTimer::new())
         .max_buf_size(HEAD_BYTES_MAX)
         .header_read_timeout(IDLE_MAX);
+    #[cfg(feature = "server-http2")]
     http.http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(IDLE_MAX);
-    if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
+    // An application's own routes may use WebSockets.
+    let connection = http.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    if let Err(error) = connection.await {
         tracing::debug!(%from, %error, "a connection has ended");
     }
 }

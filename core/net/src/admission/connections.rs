@@ -1,13 +1,9 @@
 //! A limit on the open connections of several listeners.
 
-use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::count_for_log;
@@ -88,19 +84,6 @@ impl ConnectionPool {
         None
     }
 
-    /// Accepts the next connection that fits into the pool, and closes those that do not.
-    pub async fn accept(&'static self, listener: &TcpListener) -> (AdmittedStream, SocketAddr) {
-        loop {
-            let (stream, remote) = self.accept_unchecked(listener).await;
-            // Every protocol here has clients that wait for small responses.
-            if let Some(_slot) = self.admit(remote)
-                && stream.set_nodelay(true).is_ok()
-            {
-                return (AdmittedStream { stream, _slot }, remote);
-            }
-        }
-    }
-
     /// Accepts the next connection without taking a slot. Retries after errors.
     pub(crate) async fn accept_unchecked(&self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
         loop {
@@ -112,58 +95,5 @@ impl ConnectionPool {
                 }
             }
         }
-    }
-}
-
-/// A TCP stream that holds a slot of a [`ConnectionPool`] until it is dropped.
-#[derive(Debug)]
-pub struct AdmittedStream {
-    stream: TcpStream,
-    _slot: ConnectionSlot,
-}
-
-impl AdmittedStream {
-    fn stream(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
-        Pin::new(&mut self.get_mut().stream)
-    }
-}
-
-impl AsyncRead for AdmittedStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.stream().poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for AdmittedStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.stream().poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.stream().poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_flush(cx)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_shutdown(cx)
     }
 }

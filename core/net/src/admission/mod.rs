@@ -11,7 +11,7 @@ mod memory;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 pub use body::{BodyError, GrpcMessage, GrpcReader, read_body};
-pub use connections::{AdmittedStream, ConnectionPool, ConnectionSlot};
+pub use connections::{ConnectionPool, ConnectionSlot};
 pub(crate) use frames::FrameMemory;
 pub use memory::{MemoryBudget, MemoryExhausted, Reservation};
 

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hyper::StatusCode;
+use diwan_http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

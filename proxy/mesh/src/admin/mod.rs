@@ -4,17 +4,15 @@ mod dump;
 mod stats;
 mod switches;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use axum::Router;
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use diwan_http::server::serve_in;
 use diwan_net::Listening;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use diwan_net::admission::ConnectionPool;
 use tokio::net::TcpListener;
 
 use crate::mesh::Inner;
@@ -36,6 +34,9 @@ const APIS: [&str; 12] = [
 
 const BODY_BYTES_MAX: usize = 4096;
 
+/// Admin connections are counted separately, so that traffic never locks out an operator.
+static CONNECTIONS: ConnectionPool = ConnectionPool::new("mesh-admin");
+
 /// Which pages a port has.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Pages {
@@ -53,45 +54,20 @@ pub(crate) async fn serve(mesh: Arc<Inner>, pages: Pages, listener: Listening) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the administration cannot listen"),
     };
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            continue;
-        };
-        let (mesh, pages) = (mesh.clone(), pages.clone());
-        let service = service_fn(move |request| {
-            let (mesh, pages) = (mesh.clone(), pages.clone());
-            async move { Ok::<_, Infallible>(answer(&mesh, &pages, request).await) }
-        });
-        tokio::task::spawn_local(async move {
-            let mut http = hyper::server::conn::http1::Builder::new();
-            let served = http
-                .timer(TokioTimer::new())
-                .serve_connection(TokioIo::new(stream), service);
-            // Who breaks off has no answer to wait for.
-            let _ = served.await;
-        });
-    }
+    let handler = move |request: Request| async move { respond(&mesh, &pages, request).await };
+    serve_in(&CONNECTIONS, listener, Router::new().fallback(handler)).await;
 }
 
-async fn answer(
-    mesh: &Arc<Inner>,
-    pages: &Pages,
-    request: Request<Incoming>,
-) -> Response<Full<Bytes>> {
+async fn respond(mesh: &Arc<Inner>, pages: &Pages, request: Request) -> (StatusCode, String) {
     let (status, text) = match pages {
         Pages::Prometheus(path) if request.uri().path() == path => (200, stats::prometheus(mesh)),
         Pages::Prometheus(_) => (404, String::new()),
         Pages::Admin => admin(mesh, request).await,
     };
-    let mut answer = Response::new(Full::from(text));
-    *answer.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
-    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-    answer.headers_mut().insert(CONTENT_TYPE, plain);
-    answer
+    (StatusCode::from_u16(status).unwrap_or_default(), text)
 }
 
-async fn admin(mesh: &Arc<Inner>, request: Request<Incoming>) -> (u16, String) {
+async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
     let (request, body) = request.into_parts();
     let uri = &request.uri;
     let query: Vec<(&str, &str)> = uri
@@ -109,8 +85,8 @@ async fn admin(mesh: &Arc<Inner>, request: Request<Incoming>) -> (u16, String) {
             Err(problems) => (400, lines(&problems) + "nothing was changed\n"),
         },
         "update_loglevel" | "enable_log" | "disable_log" if is_post => {
-            match Limited::new(body, BODY_BYTES_MAX).collect().await {
-                Ok(body) => switches::log(mesh, page, &body.to_bytes()),
+            match to_bytes(body, BODY_BYTES_MAX).await {
+                Ok(body) => switches::log(mesh, page, &body),
                 Err(_) => (400, "{ \"error\": \"read body error\" }".to_owned()),
             }
         }

@@ -5,11 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use diwan_http::client::{Client, Limits, Origin};
+use diwan_http::{Request, StatusCode, Version, header, request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::nodes::Message;
 use super::{Quota, lock, now_ms};
@@ -20,7 +19,7 @@ const APPLICATIONS_MAX: usize = 100_000;
 /// How long an application has to answer a command.
 const COMMAND: Duration = Duration::from_secs(1);
 /// The figures of some ten thousand resources.
-const ANSWER_MAX: u64 = 2 << 20;
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 /// How long to wait before an application is asked again where it asks for tokens.
 const AGAIN_MS: u64 = 300;
 /// How long to wait before rules are given again to one that did not take them.
@@ -217,37 +216,24 @@ async fn move_client(at: SocketAddr, dead: &[String], to: &str) -> Option<bool> 
     Some(answer.trim() == "success")
 }
 
-/// Gives an application's command centre a command.
+/// Sends a command to an application's command centre.
 pub(super) async fn command(at: SocketAddr, command: &str) -> Option<String> {
-    ask(at, format!("GET /{command} HTTP/1.0\r\nHost: {at}\r\n\r\n")).await
+    send(at, Request::get(format!("/{command}")), String::new()).await
 }
 
-/// The same with a form, which may be long.
+/// Sends a command with a form, which can be longer than a query.
 pub(super) async fn post(at: SocketAddr, command: &str, form: &str) -> Option<String> {
-    let length = form.len();
-    let head = format!(
-        "POST /{command} HTTP/1.0\r\nHost: {at}\r\nContent-Type: application/x-www-form-urlencoded"
-    );
-    ask(
-        at,
-        format!("{head}\r\nContent-Length: {length}\r\n\r\n{form}"),
-    )
-    .await
+    let request = Request::post(format!("/{command}"))
+        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    send(at, request, form.to_owned()).await
 }
 
-async fn ask(at: SocketAddr, request: String) -> Option<String> {
-    let ask = async {
-        let mut stream = TcpStream::connect(at).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_MAX).read_to_end(&mut answer).await?;
-        std::io::Result::Ok(answer)
-    };
-    let answer = timeout(COMMAND, ask).await.ok()?.ok()?;
-    let answer = String::from_utf8(answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    head.lines()
-        .next()?
-        .contains(" 200")
-        .then(|| body.to_owned())
+async fn send(at: SocketAddr, request: request::Builder, body: String) -> Option<String> {
+    // Sentinel's simple command centre implements only HTTP/1.0.
+    let request = request.version(Version::HTTP_10);
+    let (client, origin) = (Client::default(), Origin::plain(at));
+    let limits = Limits::new(COMMAND, RESPONSE_BYTES_MAX);
+    let response = client.send(&origin, request, body.into(), limits).await;
+    let response = response.ok().filter(|it| it.status() == StatusCode::OK)?;
+    String::from_utf8(response.into_body().into()).ok()
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use hyper::Request;
+use diwan_http::Request;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -1,0 +1,256 @@
+//! An HTTP/1 client with timeouts, a limit on response size, TLS and optional connection reuse.
+//!
+//! It follows no redirects and repeats no request. [`Error::was_not_sent`] tells a caller whether a
+//! repetition is safe.
+
+mod connection;
+mod origin;
+mod pool;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+#[cfg(feature = "client-tls")]
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+#[cfg(feature = "client-tls")]
+use diwan_net::ClientTls;
+use hyper::header::{CONTENT_LENGTH, HOST};
+use hyper::http::request::Builder;
+use hyper::{Method, Request, Response};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+pub use connection::Body;
+use connection::Connection;
+pub use origin::{Origin, UrlError};
+use pool::Pool;
+pub use pool::Reuse;
+
+/// The reason why a request has no complete response.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The path or a header is invalid.
+    #[error(transparent)]
+    Request(#[from] hyper::http::Error),
+    /// The name was not resolved, or the TCP connection failed.
+    #[error(transparent)]
+    Connect(io::Error),
+    #[error("no connection within {0:?}")]
+    ConnectTimeout(Duration),
+    /// There are no certificate authorities with which to verify the server.
+    #[error("{0}")]
+    NoAuthorities(String),
+    /// The server is not trusted or does not support TLS.
+    #[error(transparent)]
+    Handshake(io::Error),
+    /// The connection closed before any part of the request was written.
+    #[error(transparent)]
+    Closed(hyper::Error),
+    /// The connection failed after the request was started, or the response is not HTTP.
+    #[error(transparent)]
+    Response(hyper::Error),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("response too large: the limit is {0} bytes")]
+    TooLarge(usize),
+}
+
+impl Error {
+    /// Returns true if the server certainly has not received the request.
+    pub fn was_not_sent(&self) -> bool {
+        !matches!(
+            self,
+            Self::Response(_) | Self::Timeout(_) | Self::TooLarge(_)
+        )
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Connect(error) => error,
+            Error::ConnectTimeout(_) | Error::Timeout(_) => {
+                Self::new(io::ErrorKind::TimedOut, error)
+            }
+            error => Self::other(error),
+        }
+    }
+}
+
+/// The limits of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Time for name resolution, TCP and TLS. If it is `None`, these count towards `timeout`.
+    pub connect_timeout: Option<Duration>,
+    /// Time for sending the request and receiving the whole response.
+    pub timeout: Duration,
+    /// Maximum size of the response body.
+    pub response_bytes_max: usize,
+}
+
+impl Limits {
+    /// Returns limits with one timeout for the whole exchange, including the connection.
+    pub const fn new(timeout: Duration, response_bytes_max: usize) -> Self {
+        Self {
+            connect_timeout: None,
+            timeout,
+            response_bytes_max,
+        }
+    }
+
+    /// Gives the connection a timeout of its own.
+    #[must_use]
+    pub const fn with_connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = Some(timeout);
+        self
+    }
+}
+
+/// An HTTP client. Clones share their idle connections.
+///
+/// By default it opens a connection for each request and trusts the system's authorities.
+#[derive(Clone, Debug, Default)]
+pub struct Client {
+    pool: Option<Arc<Pool>>,
+    /// The system's authorities are loaded on first use.
+    #[cfg(feature = "client-tls")]
+    trust: Arc<OnceLock<Result<ClientTls, String>>>,
+}
+
+impl Client {
+    /// Keeps connections open for further requests.
+    #[must_use]
+    pub fn with_reuse(mut self, reuse: Reuse) -> Self {
+        self.pool = Some(Arc::new(Pool::new(reuse)));
+        self
+    }
+
+    /// Trusts the authorities of `trust` instead of the system's.
+    #[cfg(feature = "client-tls")]
+    #[must_use]
+    pub fn with_trust(mut self, trust: ClientTls) -> Self {
+        self.trust = Arc::new(OnceLock::from(Ok(trust)));
+        self
+    }
+
+    /// Sends a request and reads its whole response. The URI of `request` is a path with an
+    /// optional query. `Host` and `Content-Length` are added if they are missing.
+    /// # Errors
+    /// There is no complete response within `limits`. An error status is not an error.
+    pub async fn send(
+        &self,
+        origin: &Origin,
+        request: Builder,
+        body: Bytes,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, Error> {
+        let request = complete(origin, request, body)?;
+        let mut connection = match &self.pool {
+            Some(pool) => pool.take(origin).await,
+            None => None,
+        };
+        if let (None, Some(limit)) = (&connection, limits.connect_timeout) {
+            let connected = timeout(limit, self.connect(origin)).await;
+            connection = Some(connected.map_err(|_| Error::ConnectTimeout(limit))??);
+        }
+        let exchange = async {
+            let connection = match connection {
+                Some(connection) => connection,
+                None => self.connect(origin).await?,
+            };
+            let (head, mut body) = connection.send(request).await?.into_parts();
+            let bytes = body.read_to_end(limits.response_bytes_max).await?;
+            if let Some(pool) = &self.pool {
+                pool.put(origin, body.connection, &head.headers);
+            }
+            Ok(Response::from_parts(head, bytes))
+        };
+        let response = timeout(limits.timeout, exchange).await;
+        response.map_err(|_| Error::Timeout(limits.timeout))?
+    }
+
+    /// Sends a request on a new connection and returns the response before its body has arrived.
+    /// It applies no limits, because it is meant for downloads of unknown size and duration.
+    /// # Errors
+    /// There is no response.
+    pub async fn stream(
+        &self,
+        origin: &Origin,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<Response<Body>, Error> {
+        let request = complete(origin, request, body)?;
+        self.connect(origin).await?.send(request).await
+    }
+
+    async fn connect(&self, origin: &Origin) -> Result<Connection, Error> {
+        let stream = TcpStream::connect(origin.address()).await;
+        let stream = stream.map_err(Error::Connect)?;
+        let _ = stream.set_nodelay(true);
+        if origin.is_tls() {
+            // The state of a handshake is large, and plaintext requests should not carry it.
+            Box::pin(self.encrypt(origin, stream)).await
+        } else {
+            Connection::new(stream).await
+        }
+    }
+
+    #[cfg(feature = "client-tls")]
+    async fn encrypt(&self, origin: &Origin, stream: TcpStream) -> Result<Connection, Error> {
+        let system = || ClientTls::from_system_roots("localhost").map_err(|why| why.to_string());
+        let trust = self.trust.get_or_init(system).as_ref();
+        let trust = trust.map_err(|why| Error::NoAuthorities(why.clone()))?;
+        let tls = trust.to_server(origin.server_name());
+        let tls = tls.map_err(|error| Error::Connect(io::Error::other(error)))?;
+        Connection::new(tls.connect(stream).await.map_err(Error::Handshake)?).await
+    }
+
+    #[cfg(not(feature = "client-tls"))]
+    async fn encrypt(&self, _: &Origin, _: TcpStream) -> Result<Connection, Error> {
+        Err(Error::NoAuthorities("this build has no TLS".to_owned()))
+    }
+}
+
+/// Like [`Client::send`] with the default client, but blocks the calling thread. It does not need
+/// a Tokio runtime.
+/// # Errors
+/// There is no complete response within `limits`. An error status is not an error.
+pub fn send_blocking(
+    origin: &Origin,
+    request: Builder,
+    body: Bytes,
+    limits: Limits,
+) -> Result<Response<Bytes>, Error> {
+    let send = move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().map_err(Error::Connect)?;
+        runtime.block_on(Client::default().send(origin, request, body, limits))
+    };
+    if tokio::runtime::Handle::try_current().is_err() {
+        return send();
+    }
+    // Tokio panics if a thread that already drives a runtime starts another one.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, send);
+        let result = thread.map_err(Error::Connect)?.join();
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn complete(origin: &Origin, mut request: Builder, body: Bytes) -> Result<Request<Bytes>, Error> {
+    if request
+        .headers_ref()
+        .is_some_and(|all| !all.contains_key(HOST))
+    {
+        request = request.header(HOST, origin.address());
+    }
+    // Hyper leaves out the length of an empty body, but some servers require it for a POST.
+    if body.is_empty() && request.method_ref() == Some(&Method::POST) {
+        request = request.header(CONTENT_LENGTH, 0);
+    }
+    Ok(request.body(body)?)
+}
