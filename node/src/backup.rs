@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -71,8 +71,7 @@ impl Backups {
             let _is_running = is_running;
             let archives = self.archives.lock();
             let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
-            let began = SystemTime::now().duration_since(UNIX_EPOCH);
-            let began = began.map_or(0, |since| since.as_millis());
+            let began = diwan_clock::unix_time().as_millis();
             let written = files.and_then(|files| {
                 let source = Source {
                     head: Head {

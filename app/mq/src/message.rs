@@ -1,11 +1,12 @@
 //! Messages as applications see them.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_calendar::DateTime;
+use diwan_random::random;
 use diwan_rocketmq::{Compression, Properties, key};
 
 use crate::MqError;
@@ -140,30 +141,17 @@ impl ReceivedMessage {
 pub(crate) fn new_id() -> String {
     static PROCESS: OnceLock<[u64; 2]> = OnceLock::new();
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let process = PROCESS.get_or_init(|| {
-        let state = RandomState::new();
-        [state.hash_one(0), state.hash_one(std::process::id())]
-    });
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let ms = since.map_or(0, |since| since.as_millis() as u64);
+    let process = PROCESS.get_or_init(|| [random(), random()]);
+    let ms = diwan_clock::unix_ms();
     let (first, second) = (process[0], process[1] as u16);
     let next = NEXT.fetch_add(1, Relaxed);
     format!("{first:016X}{second:04X}{:08X}{next:04X}", in_month(ms))
 }
 
-/// Milliseconds since the month began.
-/// Source of the way to the date: howardhinnant.github.io/date_algorithms.html (`civil_from_days`)
-fn in_month(ms: u64) -> u32 {
-    const DAY_MS: u64 = 86_400_000;
-    // Days since a first of March, with which four hundred years begin.
-    let days = ms / DAY_MS + 719_468;
-    let day_of_era = days % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5;
-    (day * DAY_MS + ms % DAY_MS) as u32
+/// Returns the milliseconds since the start of the month, in UTC.
+fn in_month(unix_ms: u64) -> u32 {
+    let at = DateTime::from_unix_ms(unix_ms.cast_signed());
+    (i64::from(at.date.day - 1) * 86_400_000 + at.ms_of_day) as u32
 }
 
 #[cfg(test)]

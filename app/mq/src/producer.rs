@@ -228,8 +228,7 @@ impl Producer {
         flags: i32,
     ) -> Result<(SendReceipt, String, i64), MqError> {
         let mut command = Command::request(code::SEND_MESSAGE_V2, 0);
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let now_ms = since.map_or(0, |since| since.as_millis());
+        let now_ms = diwan_clock::unix_ms();
         for (name, value) in [
             ("a", self.group.to_string()),
             ("b", message.topic.clone()),

@@ -1,7 +1,6 @@
 //! Decides which spans a node is to have. It knows no clock and no socket.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,7 +147,7 @@ impl Keeper {
             counts: Counts::default(),
             told: Counts::default(),
             reported: None,
-            report_id: (std::hash::RandomState::new().hash_one(()), 1),
+            report_id: (diwan_random::random(), 1),
         }
     }
 

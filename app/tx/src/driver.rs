@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +124,7 @@ impl Driver {
         Self {
             servers: config.servers.clone(),
             role: config.role.name(),
-            state: State::new(config, RandomState::new().build_hasher().finish()),
+            state: State::new(config, diwan_random::random()),
             branches,
             tally,
             inputs,

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use diwan_clock::unix_ms;
 use diwan_seata::{BranchEnd, BranchEnded, BranchStatus, BranchType, Outcome};
 use diwan_trace::{Tracer, traced_at};
 use serde::Serialize;
@@ -148,11 +148,6 @@ impl<A: TccAction> Tcc<A> {
         let tried = in_branch(inside.xid, BranchType::Tcc, tried);
         tried.await.map_err(PrepareError::Prepare)
     }
-}
-
-fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }
 
 type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use diwan_clock::unix_seconds;
 use ring::hmac;
 use tokio::sync::SetOnce;
 
@@ -60,11 +60,6 @@ struct Inner {
 #[derive(Clone, Default)]
 pub struct Authenticator(Arc<Inner>);
 
-fn now() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-    since_1970.unwrap_or_default().as_secs()
-}
-
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -94,7 +89,7 @@ impl Authenticator {
         let users = self.attached()?.users();
         let hash = users.get(name).map(|user| user.password.as_str());
         match (self.0.throttle.check(name, hash, password).await, hash) {
-            (true, Some(hash)) => Ok(token::issue(&users, name, hash, now())),
+            (true, Some(hash)) => Ok(token::issue(&users, name, hash, unix_seconds())),
             _ => Err(failed_login().await),
         }
     }
@@ -119,7 +114,12 @@ impl Authenticator {
         if users.secret.is_empty() || !users.is_upgraded() {
             store.change(UserChange::Secret(random_token())).await?;
         }
-        Ok(token::issue_external(&store.users(), name, role, now()))
+        Ok(token::issue_external(
+            &store.users(),
+            name,
+            role,
+            unix_seconds(),
+        ))
     }
 
     /// Revokes a token on all nodes. A token that is already invalid is ignored.
@@ -130,7 +130,7 @@ impl Authenticator {
         let store = self
             .attached()
             .map_err(|error| StoreError(error.to_string()))?;
-        let Ok(claims) = token::verify(&store.users(), token, now()) else {
+        let Ok(claims) = token::verify(&store.users(), token, unix_seconds()) else {
             return Ok(());
         };
         let logout = UserChange::Logout {
@@ -153,7 +153,7 @@ impl Authenticator {
         if token.is_empty() {
             return Err(AuthError::Missing);
         }
-        let (users, now) = (self.attached()?.users(), now());
+        let (users, now) = (self.attached()?.users(), unix_seconds());
         let mut cache = lock(&self.0.cache);
         if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_MAX {
             cache.tokens.clear();

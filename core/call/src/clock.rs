@@ -9,7 +9,7 @@
 use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -33,13 +33,13 @@ struct Start {
 fn start() -> &'static Start {
     static START: OnceLock<Start> = OnceLock::new();
     START.get_or_init(|| {
-        let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let epoch_ns = diwan_clock::unix_ns();
         let (monotonic_ns, ticks) = match counter::is_trusted() {
             true => read_both(),
             false => (monotonic_ns(), None),
         };
         Start {
-            epoch_ns: nanos(since_1970.unwrap_or_default()),
+            epoch_ns,
             monotonic_ns,
             instant: Instant::now(),
             ticks,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use crate::Exemplar;
 use crate::distribution::{Distribution, Sum};
@@ -104,11 +104,10 @@ impl Timer {
 
     /// Shows a trace that is kept beside those that took as long. It was counted before.
     pub fn exemplar(&self, took: Duration, trace: &str) {
-        let at = SystemTime::now().duration_since(UNIX_EPOCH);
         let exemplar = Exemplar {
             trace: trace.to_owned(),
             value: took.as_secs_f64(),
-            at: at.unwrap_or_default().as_secs_f64(),
+            at: diwan_clock::unix_time().as_secs_f64(),
         };
         self.0.exemplar(nanos(took), exemplar);
     }

@@ -1,5 +1,7 @@
 use std::fmt::Write;
 
+use diwan_random::SplitMix64;
+
 use crate::money::{Cents, account_name};
 
 /// The transfers of the demonstration, as `generate(1)` makes them.
@@ -13,7 +15,7 @@ const ACCOUNTS: u32 = 1000;
 /// A file of transfers: accounts chosen by a Pareto distribution, so that a few are in most transfers, and 2% of
 /// lines with every kind of mistake that a real file has. The same seed gives the same bytes.
 pub fn generate(seed: u64) -> Vec<u8> {
-    let mut random = Random(seed);
+    let mut random = Random(SplitMix64::new(seed));
     let mut file = b"id,from,to,amount,currency,memo\n".to_vec();
     let memos = [
         "rent",
@@ -89,15 +91,11 @@ fn spoil(
 }
 
 /// SplitMix64: small, and the same everywhere.
-struct Random(u64);
+struct Random(SplitMix64);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     fn below(&mut self, limit: u32) -> u32 {

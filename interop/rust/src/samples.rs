@@ -7,6 +7,7 @@ use diwan::hessian::{
     Locale, MonthDay, OffsetDateTime, OffsetTime, Period, Shared, Year, YearMonth, ZoneId,
     ZoneOffset, ZonedDateTime,
 };
+use diwan_random::SplitMix64;
 
 use crate::{Cook, Dish, Drawer, Everything, Heat, Item, Knife, Node, Pan, Spice, Times, Tool};
 
@@ -16,21 +17,17 @@ pub const UNICODE: &str =
 
 /// Numbers from a seed (splitmix64).
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct Random(SplitMix64);
 
 impl Random {
     /// Starts from a seed.
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::new(seed))
     }
 
     /// Any number.
     pub fn number(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `bound`.

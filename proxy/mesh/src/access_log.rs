@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
+use diwan_calendar::{Date, DateTime};
 use diwan_net::Address;
 
 use crate::config::Section;
@@ -235,20 +236,9 @@ fn one_line(text: &str) -> String {
 
 /// `2006/01/02 15:04:05.000`, in UTC.
 fn date(time: SystemTime) -> String {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (seconds, millis) = (since.as_secs(), since.subsec_millis());
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms": years begin in March, eras have 400 of them.
-    let shifted = days + 719_468;
-    let (era, day) = (shifted / 146_097, shifted % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = era * 400 + year + u64::from(month <= 2);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year}/{month:02}/{day:02} {hour:02}:{minute:02}:{second:02}.{millis:03}")
+    let at = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
+    let Date { year, month, day } = at.date;
+    format!("{year}/{month:02}/{day:02} {}", at.time())
 }
 
 #[cfg(test)]
@@ -272,7 +262,10 @@ mod tests {
             (4_102_444_799_999, "2099/12/31 23:59:59.999"),
         ];
         for (millis, expected) in cases {
-            assert_eq!(date(UNIX_EPOCH + Duration::from_millis(millis)), expected);
+            assert_eq!(
+                date(SystemTime::UNIX_EPOCH + Duration::from_millis(millis)),
+                expected
+            );
         }
     }
 }

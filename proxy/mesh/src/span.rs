@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use diwan_call::{Outcome, Record};
+use diwan_random::random;
 use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
 
 use crate::failure::Failure;
 use crate::request::Request;
-use crate::worker::random;
 
 /// The calls that a host makes meanwhile are numbered from 1 on, below the same span.
 const FIRST_NUMBER: u32 = 1_000_000;

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Dialer, Instruction, Serving, Socket};
+use diwan_random::random;
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -17,7 +18,7 @@ use crate::cluster::{Choice, tick};
 use crate::config::{Listener, Mode};
 use crate::metrics::Upstream as Counter;
 use crate::route::Target;
-use crate::worker::{Worker, random};
+use crate::worker::Worker;
 
 /// What is read at a time. Connections hold only what the other side did not take.
 const READ_BYTES: usize = 64 << 10;

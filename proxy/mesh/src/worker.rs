@@ -1,11 +1,11 @@
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use diwan_random::random;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Host};
@@ -31,20 +31,6 @@ const SWEEP: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Worker>>> = const { RefCell::new(None) };
-    static RANDOM: Cell<u64> = Cell::new(RandomState::new().build_hasher().finish() | 1);
-}
-
-/// A number that nobody needs to be unable to guess.
-pub(crate) fn random() -> u64 {
-    // Marsaglia's xorshift64*.
-    RANDOM.with(|state| {
-        let mut value = state.get();
-        value ^= value >> 12;
-        value ^= value << 25;
-        value ^= value >> 27;
-        state.set(value);
-        value.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    })
 }
 
 /// Between 0 and 100, without 100.

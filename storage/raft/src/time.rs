@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use diwan_random::SplitMix64;
+
 /// Microseconds of a monotonic clock whose origin is the caller's. It must go on while the machine sleeps (CLOCK_BOOTTIME):
 /// a lease must not outlive a suspended machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,19 +32,15 @@ impl std::ops::Add<Duration> for Time {
 
 /// SplitMix64: the only source of spread in the core, seeded by the caller.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::new(seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Between `low` and twice `low`.

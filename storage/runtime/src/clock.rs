@@ -1,7 +1,6 @@
 //! The clock of timers and leases, and the one that people read.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
 
 use diwan_log::provider::{Applier, ClockGuard, ClockLimits, ClockReading, ClockState, Clocks};
 use diwan_log::{ProposalError, WallClock};
@@ -17,10 +16,7 @@ pub fn now() -> Time {
 
 /// Microseconds since 1970, as the wall clock has it.
 pub fn wall() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| {
-        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-    })
+    diwan_clock::unix_us()
 }
 
 /// Now by both.

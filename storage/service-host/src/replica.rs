@@ -3,7 +3,6 @@
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use diwan_archive::{Archive, Entry, Position};
@@ -112,11 +111,11 @@ impl<S: Service> State<S> {
     /// Returns the wall time that an entry would get now, in milliseconds since 1970. Code outside
     /// the state machine must use this instead of the system's clock.
     pub fn wall_ms(&self) -> u64 {
-        let system_ms = || {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH);
-            since.map_or(0, |since| since.as_millis() as u64)
-        };
-        let node_ms = self.0.wall_clock.get().map_or_else(system_ms, |now| now());
+        let node_ms = self
+            .0
+            .wall_clock
+            .get()
+            .map_or_else(diwan_clock::unix_ms, |now| now());
         node_ms.saturating_add_signed(self.0.future_ms.load(Relaxed))
     }
 

@@ -1,9 +1,10 @@
 use std::collections::HashMap;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
+
+use diwan_random::random;
 
 use super::endpoint::Endpoint;
 use super::ring::{POINTS, Ring};
@@ -191,10 +192,6 @@ fn is_local(ip: IpAddr) -> bool {
     *known
         .entry(ip)
         .or_insert_with(|| std::net::UdpSocket::bind((ip, 0)).is_ok())
-}
-
-pub(super) fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]

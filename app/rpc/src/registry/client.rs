@@ -1,13 +1,14 @@
 use std::collections::HashMap;
 use std::fmt;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use diwan_clock::unix_ms;
 use diwan_net::Workers;
 use diwan_net::bolt::ClientOptions;
+use diwan_random::random;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::announcement::{Announcement, local_ip_towards};
@@ -323,16 +324,6 @@ fn new_id() -> RegistId {
         &hex[16..20],
         &hex[20..]
     ))
-}
-
-/// A fresh hasher is seeded by the system.
-pub(super) fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
-}
-
-pub(super) fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }
 
 #[cfg(test)]

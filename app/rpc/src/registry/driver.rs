@@ -6,15 +6,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_clock::unix_ms;
 use diwan_net::Workers;
 use diwan_net::bolt::{Client, ClientEvent, ClientOptions, Handler, HandlerFactory};
+use diwan_random::random;
 use diwan_registry_wire::{ReceivedData, RegisterResponse};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::client::{Lists, RegistryOptions, Servers, random, unix_ms};
+use super::client::{Lists, RegistryOptions, Servers};
 use super::dial::{Dial, Step};
 use super::event::{RegistryEvent, RegistryStats};
 use super::exchange::{Pushes, register};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use diwan_random::SplitMix64;
 use diwan_seata::frame::Kind;
 use diwan_seata::{
     BranchEnd, BranchEnded, BranchStatus, ExceptionCode, Identify, Message, Outcome,
@@ -109,7 +110,7 @@ pub(crate) struct State {
     next_ticket: Ticket,
     /// Server that the next request goes to if it is all the same.
     next_server: usize,
-    random: u64,
+    random: SplitMix64,
     outputs: Vec<Output>,
 }
 
@@ -126,7 +127,7 @@ impl State {
             orders: Orders::default(),
             next_ticket: 0,
             next_server: (seed % count) as usize,
-            random: seed,
+            random: SplitMix64::new(seed),
             outputs: Vec::new(),
         }
     }
@@ -472,7 +473,7 @@ impl State {
     }
 
     fn lose(&mut self, index: usize, why: &str, now: Duration) {
-        let (random, server) = (self.draw(), &mut self.servers[index]);
+        let (random, server) = (self.random.next_u64(), &mut self.servers[index]);
         let wait = if server.is_ready() {
             part(AFTER_LOSS_MAX, random)
         } else {
@@ -505,15 +506,6 @@ impl State {
 
     fn happened(&mut self, event: Event) {
         self.outputs.push(Output::Happened(event));
-    }
-
-    /// SplitMix64: spreads, no more.
-    fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.random;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
     }
 }
 

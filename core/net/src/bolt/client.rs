@@ -1,6 +1,5 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -303,7 +302,6 @@ impl Slot {
 
 /// Between half of `wait` and all of it, so that clients of a server that went down do not come back in step.
 fn jittered(wait: Duration) -> Duration {
-    // A fresh hasher is seeded by the system: random enough to spread clients.
-    let share = (RandomState::new().build_hasher().finish() >> 48) as u16;
+    let share = (diwan_random::random() >> 48) as u16;
     wait / 2 + wait.mul_f64(f64::from(share) / f64::from(u16::MAX) / 2.0)
 }

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use diwan_clock::unix_ms;
 use diwan_sharding::{Keys, Worker};
 use tokio::time::sleep;
 
-use super::now_ms;
 use crate::xa::{Logs, Number};
 
 /// How often others are looked at.
@@ -59,7 +59,7 @@ struct Reserved {
 impl Reserved {
     async fn renew(&mut self, logs: &Logs, keys: &Keys) {
         let own = logs.own();
-        let now_ms = now_ms();
+        let now_ms = unix_ms();
         if own.number == self.number && self.until_ms > now_ms + RESERVED_MS / 2 {
             return;
         }

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use diwan_random::random;
 use diwan_sharding::Access;
-use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::config::{Group, InTransaction, LoadBalancer};
 
@@ -69,13 +69,6 @@ impl Replicas {
         let mut able = in_turn.filter(|source| can_answer(*source));
         able.next().unwrap_or(self.primary)
     }
-}
-
-fn random() -> u64 {
-    let mut bytes = [0; 8];
-    // Without randomness the first one answers.
-    let _ = SystemRandom::new().fill(&mut bytes);
-    u64::from_le_bytes(bytes)
 }
 
 #[cfg(test)]

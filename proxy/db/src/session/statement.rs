@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use diwan_clock::unix_ms;
 use diwan_mysql::{Done, Execute, Parameter, ServerError, Status};
 use diwan_sharding::{Access, Action, Argument, Merge, Part, Plan, Rejection};
 
@@ -11,7 +12,7 @@ use super::parameters::{parameter_of, value_of};
 use super::transaction::TransactionMode;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
-use crate::cluster::{ReadPreference, now_ms};
+use crate::cluster::ReadPreference;
 
 /// Sends a part to a server; with parameters, as a prepared statement.
 pub(crate) async fn send(
@@ -155,7 +156,7 @@ impl Session {
             .any(|it| it.eq_ignore_ascii_case(b"autocommit"));
         self.shows_autocommit = !self.commits_itself && names_autocommit;
         self.context.last_insert_id = self.last_insert_id;
-        self.context.now_ms = now_ms();
+        self.context.now_ms = unix_ms();
         let values: Vec<_> = parameters.iter().map(value_of).collect();
         self.cluster.planner.plan(sql, &values, &self.context)
     }

@@ -2,7 +2,7 @@
 //! object for each call. The context itself travels in the call's headers, which pass as they are.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
@@ -156,11 +156,7 @@ fn new_id(entry: &Entry) -> String {
         std::net::IpAddr::V4(ip) => u32::from(ip),
         std::net::IpAddr::V6(_) => 0x7f00_0001,
     };
-    let millis = entry
-        .started
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis();
+    let millis = diwan_clock::since_epoch(entry.started).as_millis();
     let number = 1000 + NEXT.fetch_add(1, Relaxed) % 9000;
     format!("{ip:08x}{millis}{number}{}", std::process::id())
 }

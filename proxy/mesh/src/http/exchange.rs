@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_net::Connection;
+use diwan_random::random;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
@@ -25,7 +26,7 @@ use crate::metrics::{Downstream as Counter, Upstream as UpstreamCounter};
 use crate::request::Request as _;
 use crate::route::{Action, Forward, HeaderOptions, RetryPolicy};
 use crate::span;
-use crate::worker::{Worker, random, random_percent};
+use crate::worker::{Worker, random_percent};
 
 /// Larger bodies are neither copied nor sent again.
 const KEPT_BYTES_MAX: usize = 1 << 20;

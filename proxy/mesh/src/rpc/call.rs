@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Connection, LateAnswers};
+use diwan_random::random;
 use diwan_timer::Key;
 use diwan_trace::SpanContext;
 use smallvec::SmallVec;
@@ -21,7 +22,7 @@ use crate::failure::{Cause, Failure};
 use crate::metrics::{Downstream as Counter, ShardedMetrics, Upstream as UpstreamCounter};
 use crate::route::{HeaderOptions, RetryPolicy};
 use crate::span;
-use crate::worker::{Worker, random};
+use crate::worker::Worker;
 
 /// A caller that leaves so much unread is given up: answers to requests that it sent long ago must not fill the memory.
 const UNREAD_BYTES_MAX: usize = 128 << 20;

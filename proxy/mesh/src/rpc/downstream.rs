@@ -4,6 +4,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
+use diwan_random::random;
 use tokio::time::Instant;
 
 use super::codec::each_frame;
@@ -16,7 +17,7 @@ use crate::metrics::Downstream as Counter;
 use crate::request::Request;
 use crate::route::{Action, Forward, Route, Router};
 use crate::span;
-use crate::worker::{Worker, random, random_percent};
+use crate::worker::{Worker, random_percent};
 
 /// The connection of a caller.
 pub(crate) struct Downstream {

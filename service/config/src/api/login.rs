@@ -1,7 +1,7 @@
 //! Authentication of Nacos' and Apollo's clients. The handlers authorise each request.
 //! Source: alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/auth/impl/process/HttpLoginProcessor.java
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
@@ -99,8 +99,7 @@ fn check_signature(
         timestamp.parse().ok().map(Duration::from_millis)
     };
     let signed_at = signed_at().ok_or(AuthError::InvalidToken)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    if now.unwrap_or_default().abs_diff(signed_at) >= SIGNATURE_SKEW_MAX {
+    if diwan_clock::unix_time().abs_diff(signed_at) >= SIGNATURE_SKEW_MAX {
         return Err(AuthError::ExpiredToken);
     }
     Ok(())

@@ -9,12 +9,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use diwan_clock::unix_ns;
 use diwan_otlp::{from_hex, to_hex};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::nodes::AnswerGaps;
-use super::times::{duration_ns, now_ns};
+use super::times::duration_ns;
 use super::{Observe, Protocol};
 use crate::oddities::CLOCKS_DIFFER_NS;
 use crate::store::{Query, TraceId};
@@ -118,7 +119,7 @@ async fn services(State(observe): State<Observe>) -> Response {
 
 /// Parameters: service, operation, error, slow (a duration or nothing), since, until (how long ago it began), came (how long ago at most it came here), limit, where (conditions).
 fn query(pairs: &[(String, String)]) -> Result<Query, String> {
-    let (mut query, now) = (Query::default(), now_ns());
+    let (mut query, now) = (Query::default(), unix_ns());
     // Spans from the future would stand before all others until their time has come.
     query.start.max = now + CLOCKS_DIFFER_NS;
     for (key, value) in pairs {
@@ -171,7 +172,7 @@ impl Observe {
                 let ends = nodes.iter().map(|node| node.entry.span.end_time_unix_nano);
                 let is_young = ends
                     .max()
-                    .is_some_and(|end| now_ns().abs_diff(end) < PROGRAMS_HOLD_NS);
+                    .is_some_and(|end| unix_ns().abs_diff(end) < PROGRAMS_HOLD_NS);
                 is_young && holding > 0 && !self.kept.is_kept(&id)
             }
         };

@@ -8,12 +8,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use diwan_clock::unix_ns;
 use diwan_otlp::{KeyValue, Span, Value, from_hex, to_hex};
 use serde_json::{Value as Json_, json};
 
 use super::Observe;
 use super::nodes::AnswerGaps;
-use super::times::{duration_ns, now_ns};
+use super::times::duration_ns;
 use crate::store::{Comparison, Condition, Field, Filter, Query, Range, Test, TraceId};
 use crate::trace::{Node, json as plain, kind_name, text};
 
@@ -108,7 +109,7 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
             .map(Some)
             .map_err(|error| format!("unable to parse param '{key}': {error}")),
     };
-    let end = number("end")?.map_or_else(now_ns, |us| us.saturating_mul(1_000));
+    let end = number("end")?.map_or_else(unix_ns, |us| us.saturating_mul(1_000));
     let start = number("start")?.map_or(end.saturating_sub(LOOKBACK_NS), |us| {
         us.saturating_mul(1_000)
     });
@@ -245,7 +246,7 @@ async fn dependencies(State(observe): State<Observe>, Parameters(pairs): Pairs) 
     };
     let (end, lookback) = match (ms("endTs").transpose(), ms("lookback").transpose()) {
         (Ok(end), Ok(lookback)) => (
-            end.unwrap_or_else(now_ns),
+            end.unwrap_or_else(unix_ns),
             lookback.unwrap_or(86_400_000_000_000),
         ),
         _ => {

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::State;
+use diwan_clock::unix_ns;
 use diwan_otlp::{from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::Observe;
-use super::times::now_ns;
 use crate::store::TraceId;
 
 /// Programs ask twice a second; what is older than this many others is not told any more.
@@ -119,7 +119,7 @@ pub(super) async fn exchange(
 impl Default for KeptTraces {
     fn default() -> Self {
         Self(Mutex::new(Traces {
-            epoch: now_ns(),
+            epoch: unix_ns(),
             ..Traces::default()
         }))
     }

@@ -1,13 +1,5 @@
 //! Times as clients write them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-/// Nanoseconds since 1970.
-pub(super) fn now_ns() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |now| now.as_nanos() as u64)
-}
-
 /// Nanoseconds of a duration as Go writes it: `1h30m`, `1.5s`, `250us`.
 pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, f64); 8] = [

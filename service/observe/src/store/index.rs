@@ -253,7 +253,7 @@ impl Index {
             .collect();
         let came_ms = query
             .came_within_ms
-            .map_or(0, |within| super::now_ms().saturating_sub(within));
+            .map_or(0, |within| diwan_clock::unix_ms().saturating_sub(within));
         let fits = |place: &&Arc<BlockLocation>| {
             let summary = &place.summary;
             summary.start_min <= query.start.max

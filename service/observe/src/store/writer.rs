@@ -9,12 +9,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use diwan_clock::unix_ms;
 use tokio::sync::oneshot;
 
 use super::batch::Batch;
 use super::builder::{Builder, Places};
 use super::segment::{self, MERGING, Segment};
-use super::{Retention, Shared, StoreError, now_ms};
+use super::{Retention, Shared, StoreError};
 
 /// Bytes of a segment, after which the next one begins.
 const SEGMENT_BYTES: u64 = 32 << 20;
@@ -106,7 +107,7 @@ impl Writer {
         let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
         for builder in builders {
             let place = offset + bytes.len() as u64;
-            let (written, block) = segment::write(&builder.finish(), now_ms(), place);
+            let (written, block) = segment::write(&builder.finish(), unix_ms(), place);
             bytes.extend(written);
             blocks.push(block);
         }
@@ -138,7 +139,7 @@ impl Writer {
         let began_ms = places.first().map_or(0, |first| first.summary.received_ms);
         // It goes when its newest span is old, so where few come it has to end in time.
         let is_young =
-            Duration::from_millis(now_ms().saturating_sub(began_ms)) < self.retention.keep / 8;
+            Duration::from_millis(unix_ms().saturating_sub(began_ms)) < self.retention.keep / 8;
         let blocks = places.len();
         drop(index);
         let segment_bytes = SEGMENT_BYTES.min(self.retention.bytes_max / 8);
@@ -230,7 +231,7 @@ impl Writer {
 
     /// Removes segments whose newest span is too old, and the oldest while there are too many bytes.
     fn expire(&mut self) {
-        let oldest_ms = now_ms().saturating_sub(self.retention.keep.as_millis() as u64);
+        let oldest_ms = unix_ms().saturating_sub(self.retention.keep.as_millis() as u64);
         let mut index = self
             .shared
             .index

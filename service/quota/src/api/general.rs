@@ -7,10 +7,11 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use diwan_call::{ProcessorTime, machine_load};
+use diwan_clock::unix_ms;
 use serde_json::{Map, Value as Json, json};
 
+use super::Quota;
 use super::commands::{Failure, data, number};
-use super::{Quota, wall_ms};
 use crate::state::{Command, Kind};
 
 /// The node's own application.
@@ -227,7 +228,7 @@ impl Quota {
         if !get("identity").is_empty() {
             return Ok(String::new());
         }
-        let second = wall_ms() / 1_000 * 1_000;
+        let second = unix_ms() / 1_000 * 1_000;
         let processors = self.inner.general.processors.zip(ProcessorTime::now());
         let cpu = processors.and_then(|(before, now)| now.busy_since(&before));
         let known = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)];
@@ -246,7 +247,7 @@ fn root() -> Json {
         "resource": "machine-root",
         "threadNum": 0, "passQps": 0, "blockQps": 0, "totalQps": 0, "averageRt": 0, "successQps": 0, "exceptionQps": 0,
         "oneMinutePass": 0, "oneMinuteBlock": 0, "oneMinuteException": 0, "oneMinuteTotal": 0,
-        "timestamp": wall_ms(),
+        "timestamp": unix_ms(),
     })
 }
 

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
+use diwan_clock::unix_ms;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 
+use super::Quota;
 use super::applications::{Application, command, post};
-use super::{Quota, wall_ms};
 
 /// They write a second's figures a little later.
 const METRIC_SPAN_MS: u64 = 3_000;
@@ -52,7 +53,7 @@ impl Quota {
 /// What its resources did in the newest second that it tells of.
 pub(super) async fn figures(application: Application) -> Vec<Json> {
     let at = SocketAddr::new(application.ip, application.port);
-    let now_ms = wall_ms();
+    let now_ms = unix_ms();
     let metric = format!(
         "metric?startTime={}&endTime={now_ms}",
         now_ms.saturating_sub(METRIC_SPAN_MS)

@@ -17,7 +17,7 @@ pub(crate) use commands::fuzz;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use diwan_sentinel::Status;
 use diwan_service_host::Caller;
@@ -140,12 +140,6 @@ fn undecided(asks: &[TokenDemand]) -> Vec<Grant> {
 /// This node's own clock.
 fn now_ms() -> u64 {
     diwan_call::now_ns() / 1_000_000
-}
-
-/// The machine's clock, which others go by, too.
-fn wall_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since_1970.map_or(0, |since_1970| since_1970.as_millis() as u64)
 }
 
 /// Why a change has not been made, as far as is known.

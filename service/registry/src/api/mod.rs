@@ -23,7 +23,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use diwan_bolt::{Frame, FrameWriter, Head, Kind};
 use diwan_net::admission::Admission;
@@ -248,10 +248,7 @@ struct Client {
     reason = "the edge has the clocks that the state is told"
 )]
 fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| {
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    })
+    diwan_clock::unix_ms()
 }
 
 /// The state and its clients.

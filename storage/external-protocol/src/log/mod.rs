@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_random::SplitMix64;
 
 use crate::block::{BLOCK_BYTES, Block, BlockError};
 use crate::record::{Owner, Position, RecordError, Snapshot};
@@ -329,7 +330,7 @@ pub struct Log {
     next_ask: u64,
     asked: BTreeMap<u64, PendingRequest>,
     pauses: BTreeMap<RequestKind, Pause>,
-    drawn: u64,
+    random: SplitMix64,
     requests: Vec<(u64, Request)>,
     steps: Vec<Step>,
 }
@@ -339,6 +340,7 @@ impl Log {
     pub fn new(config: Config, now: Duration) -> Self {
         Self {
             position: Position::beginning(&config.log),
+            random: SplitMix64::new(config.seed),
             config,
             now,
             role: Role::Following,
@@ -359,7 +361,6 @@ impl Log {
             next_ask: 1,
             asked: BTreeMap::new(),
             pauses: BTreeMap::new(),
-            drawn: 0,
             requests: Vec::new(),
             steps: Vec::new(),
         }
@@ -587,16 +588,9 @@ impl Log {
         self.steps.push(Step::Failed(error));
     }
 
-    /// A number that nobody else draws: SplitMix64.
+    /// Returns a nonce that differs from those of other nodes.
     fn draw(&mut self) -> u64 {
-        self.drawn += 1;
-        let mut bits = self
-            .config
-            .seed
-            .wrapping_add(self.drawn.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
+        self.random.next_u64()
     }
 
     /// The most bytes of a command.

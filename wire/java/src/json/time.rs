@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use diwan_calendar::Date;
 use diwan_hessian::{Value, ValueRef};
 
 /// Key, class, handle.
@@ -72,7 +73,7 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
         "InstantHandle" => {
             let seconds = number("seconds")?;
             let (date, of_day) = (
-                civil(seconds.div_euclid(86_400)),
+                Date::from_unix_days(seconds.div_euclid(86_400)),
                 seconds.rem_euclid(86_400),
             );
             let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
@@ -133,29 +134,6 @@ fn fraction(nano: i64) -> String {
     }
 }
 
-/// A day since 1970 (Howard Hinnant's `civil_from_days`).
-fn civil(days: i64) -> String {
-    let shifted = days.saturating_add(719_468);
-    let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day_of_year = day - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}")
-}
-
-/// The way back.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let shifted = if month > 2 { month - 3 } else { month + 9 };
-    let day_of_year = (153 * shifted + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
 /// The handle of a text of a class; `None` if the text is none of it, or the class none of `java.time`.
 pub(super) fn to_handle(class: &str, text: &str) -> Option<Value<'static>> {
     let (_, _, handle) = CLASSES.iter().find(|(_, known, _)| *known == class)?;
@@ -174,11 +152,11 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
     let int = |number: i64| i32::try_from(number).ok().map(Value::int);
     match handle {
         "LocalDateHandle" => {
-            let (year, month, day) = date(text)?;
+            let Date { year, month, day } = date(text)?;
             object(vec![
                 ("year", int(year)?),
-                ("month", int(month)?),
-                ("day", int(day)?),
+                ("month", int(month.into())?),
+                ("day", int(day.into())?),
             ])
         }
         "LocalTimeHandle" => {
@@ -248,12 +226,15 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
         }
         "YearHandle" => object(vec![("year", int(text.parse().ok()?)?)]),
         "YearMonthHandle" => {
-            let (year, month, _) = date(&format!("{text}-01"))?;
-            object(vec![("year", int(year)?), ("month", int(month)?)])
+            let Date { year, month, .. } = date(&format!("{text}-01"))?;
+            object(vec![("year", int(year)?), ("month", int(month.into())?)])
         }
         "MonthDayHandle" => {
-            let (_, month, day) = date(&format!("2000-{}", text.strip_prefix("--")?))?;
-            object(vec![("month", int(month)?), ("day", int(day)?)])
+            let Date { month, day, .. } = date(&format!("2000-{}", text.strip_prefix("--")?))?;
+            object(vec![
+                ("month", int(month.into())?),
+                ("day", int(day.into())?),
+            ])
         }
         "ZoneIdHandle" => object(vec![("zoneId", Value::str(text.to_owned()))]),
         "ZoneOffsetHandle" => object(vec![("seconds", int(offset(text)?)?)]),
@@ -261,17 +242,13 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
     }
 }
 
-/// Year, month and day; none that the calendar has not.
-fn date(text: &str) -> Option<(i64, i64, i64)> {
+/// Parses a date that exists in the calendar and is within the range of Java's `LocalDate`.
+fn date(text: &str) -> Option<Date> {
     let (year, rest) = text.split_at_checked(text.len().checked_sub(6)?)?;
     let (month, day) = rest.strip_prefix('-')?.split_once('-')?;
     let (year, month, day) = (year.parse().ok()?, month.parse().ok()?, day.parse().ok()?);
-    let is_near = |year: &i64| year.abs() <= 999_999_999;
-    let is_day = (1..=12).contains(&month) && (1..=31).contains(&day);
-    (is_near(&year)
-        && is_day
-        && civil(days(year, month, day)) == format!("{year:04}-{month:02}-{day:02}"))
-    .then_some((year, month, day))
+    let date = Date { year, month, day };
+    (year.unsigned_abs() <= 999_999_999 && date.unix_days().is_some()).then_some(date)
 }
 
 /// Seconds of the day, and what is more in nanoseconds.
@@ -315,12 +292,9 @@ fn offset(text: &str) -> Option<i64> {
 fn instant(text: &str) -> Option<(i64, i64)> {
     let (of, zone) = text.split_at(offset_at(text)?);
     let (of_date, of_time) = of.split_once(['T', ' '])?;
-    let (year, month, day) = date(of_date)?;
+    let days = date(of_date)?.unix_days()?;
     let (seconds, nano) = time(of_time)?;
-    Some((
-        days(year, month, day) * 86_400 + seconds - offset(zone)?,
-        nano,
-    ))
+    Some((days * 86_400 + seconds - offset(zone)?, nano))
 }
 
 /// A text as milliseconds since 1970: `java.util.Date`. It must say its offset: what a server's own is nobody knows here.

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_random::random;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::client::{Lists, RegistryOptions, random};
+use super::super::client::{Lists, RegistryOptions};
 use super::super::dial::{Dial, Step};
 use super::super::driver::{ABANDONED_CHECK, Input};
 use super::super::event::{RegistryEvent, RegistryStats};

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan_config::api::export_format;
@@ -254,8 +254,7 @@ fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
         }
         ConfigCommand::History { name } => {
             ask(Method::GET, &path(name), None, &|answer| {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH);
-                let now = now.map_or(0, |now| now.as_millis() as u64);
+                let now = diwan_clock::unix_ms();
                 let columns = ["type", "bytes", "md5", "author", "description"];
                 let rows = releases(answer).into_iter().rev().map(|(number, one)| {
                     let age = now.saturating_sub(one["at_ms"].as_u64().unwrap_or(now));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_external_protocol::{Config, Failure, Leadership, Log, Outcome, Rejection, Reply, Step};
-use ring::rand::{SecureRandom as _, SystemRandom};
+use diwan_random::random;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -57,13 +57,6 @@ struct Driver {
     waiting: HashMap<u64, Waiting>,
     next_ticket: u64,
     calls: JoinSet<(u64, Result<Reply, Failure>)>,
-}
-
-fn random() -> u64 {
-    let mut bytes = [0; 8];
-    // Without randomness a name may be that of another log, which is noticed by its number.
-    let _ = SystemRandom::new().fill(&mut bytes);
-    u64::from_le_bytes(bytes)
 }
 
 /// The name of a proxy's log where it is kept.

@@ -1,0 +1,51 @@
+//! The system's wall clock as Unix time.
+//!
+//! This clock can jump in both directions, and reads as zero while it is set before 1970. Use it
+//! for timestamps that other hosts interpret. Other purposes have other clocks:
+//!
+//! - Timeouts use `Instant`.
+//! - Call durations and spans use `diwan_call::now_ns`, which is faster and ignores later jumps.
+//! - Replicated services use the time that their log or their host passes to them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Returns the time from the Unix epoch to `time`, or zero for an earlier time.
+#[inline]
+pub fn since_epoch(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Returns the time since the Unix epoch.
+#[inline]
+pub fn unix_time() -> Duration {
+    since_epoch(SystemTime::now())
+}
+
+/// Returns the seconds since the Unix epoch.
+#[inline]
+pub fn unix_seconds() -> u64 {
+    unix_time().as_secs()
+}
+
+/// Returns the milliseconds since the Unix epoch.
+#[inline]
+pub fn unix_ms() -> u64 {
+    saturate(unix_time().as_millis())
+}
+
+/// Returns the microseconds since the Unix epoch.
+#[inline]
+pub fn unix_us() -> u64 {
+    saturate(unix_time().as_micros())
+}
+
+/// Returns the nanoseconds since the Unix epoch.
+#[inline]
+pub fn unix_ns() -> u64 {
+    saturate(unix_time().as_nanos())
+}
+
+#[inline]
+fn saturate(value: u128) -> u64 {
+    u64::try_from(value).unwrap_or(u64::MAX)
+}
