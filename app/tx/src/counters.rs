@@ -28,11 +28,12 @@ macro_rules! counters {
 
         impl fmt::Display for Counters {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let mut text = diwan_metrics::Text::default();
                 $(
                     let name = concat!("diwan_tx_client_", stringify!($name), "_total");
-                    writeln!(f, "# HELP {name} {}\n# TYPE {name} counter\n{name} {}", $what, self.$name)?;
+                    text.one(name, "counter", $what, self.$name);
                 )*
-                Ok(())
+                f.write_str(&text.0)
             }
         }
 

@@ -2,6 +2,7 @@
 //! read twice.
 
 mod clock;
+pub mod log_buckets;
 mod machine;
 mod times;
 

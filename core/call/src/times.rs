@@ -1,8 +1,9 @@
 //! How long calls take.
 
-/// Four steps for each doubling, from a microsecond to more than a minute.
-const STEPS: usize = 4;
-const COUNTS: usize = 27 * STEPS;
+use crate::log_buckets::{self, PER_DOUBLING};
+
+/// The buckets reach from a microsecond to more than a minute.
+const COUNTS: usize = 27 * PER_DOUBLING;
 
 /// Calls counted by how long they took, to within a quarter. It costs an addition a call.
 #[derive(Clone, Debug)]
@@ -18,11 +19,7 @@ impl Times {
     /// Counts a call.
     #[inline]
     pub fn add(&mut self, ns: u64) {
-        let us = (ns / 1_000).max(1);
-        let doublings = us.ilog2() as usize;
-        // The two bits below the highest one.
-        let step = ((us << 2 >> doublings) & 3) as usize;
-        let place = (doublings * STEPS + step).min(COUNTS - 1);
+        let place = log_buckets::index(ns / 1_000).min(COUNTS - 1);
         self.0[place] = self.0[place].wrapping_add(1);
     }
 
@@ -34,8 +31,7 @@ impl Times {
 
     /// The microseconds that calls of a step took at most.
     pub fn step_us(place: usize) -> u64 {
-        let (doublings, step) = (place.min(COUNTS - 1) / STEPS, place % STEPS);
-        ((STEPS + step + 1) << doublings).div_ceil(STEPS) as u64
+        log_buckets::range(place.min(COUNTS - 1)).end
     }
 
     /// Adds what [`steps`](Self::steps) has told.
@@ -58,14 +54,7 @@ impl Times {
 
     /// The microseconds within which this share of the calls ended; nothing if there were none.
     pub fn within_us(&self, share: f64) -> Option<u64> {
-        let total: u64 = self.0.iter().copied().map(u64::from).sum();
-        let wanted = (total as f64 * share).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        let place = self.0.iter().position(|count| {
-            seen += u64::from(*count);
-            seen >= wanted
-        })?;
-        Some(Self::step_us(place))
+        log_buckets::quantile(&self.0, share, 1.0).map(Self::step_us)
     }
 }
 

@@ -30,7 +30,7 @@ mod text;
 pub use calls::{CallMeter, Side};
 pub use exemplar::Exemplar;
 pub use meter::Meter;
-pub use metric::{Counter, Gauge, Histogram, Timer};
+pub use metric::{Counter, Gauge, Histogram, HistogramState, Timer};
 pub use named::{Metric, Named};
 pub use readings::Readings;
 pub use text::{Format, Labels, Text};

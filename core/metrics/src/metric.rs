@@ -50,7 +50,36 @@ impl Gauge {
 #[derive(Clone, Debug)]
 pub struct Histogram(pub(crate) Arc<Distribution>);
 
+/// A snapshot of a [`Histogram`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct HistogramState {
+    /// Each upper bound in ascending order, with the number of observations that were at most that.
+    pub buckets: Vec<(f64, u64)>,
+    /// The number of observations.
+    pub count: u64,
+    /// The sum of all observations.
+    pub sum: f64,
+}
+
 impl Histogram {
+    /// Creates a histogram that belongs to no meter. It uses at most 21 upper bounds.
+    pub fn unregistered(bounds: &[u64]) -> Self {
+        Self(Arc::new(Distribution::new(bounds)))
+    }
+
+    /// Returns a snapshot in which the bounds and the sum are divided by `scale`.
+    pub fn state(&self, scale: f64) -> HistogramState {
+        let spread = self.0.spread(scale);
+        let buckets = spread.buckets.into_iter();
+        HistogramState {
+            buckets: buckets
+                .filter_map(|(bound, count, _)| Some((bound?, count)))
+                .collect(),
+            count: spread.count,
+            sum: spread.sum,
+        }
+    }
+
     /// Counts one of this size.
     #[inline]
     pub fn observe(&self, value: u64) {
@@ -115,4 +144,23 @@ impl Timer {
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_counts_all_that_is_at_most_its_bound() {
+        let histogram = Histogram::unregistered(&[10, 100]);
+        for value in [0, 10, 11, 100, 101] {
+            histogram.observe(value);
+        }
+        let expected = HistogramState {
+            buckets: vec![(1.0, 2), (10.0, 4)],
+            count: 5,
+            sum: 22.2,
+        };
+        assert_eq!(histogram.state(10.0), expected);
+    }
 }

@@ -2,7 +2,7 @@
 //! Source: prometheus/docs:content/docs/instrumenting/exposition_formats.md, prometheus/OpenMetrics:specification/OpenMetrics.md
 
 use std::collections::HashSet;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use crate::distribution::Spread;
 use crate::meter::{Family, Value};
@@ -99,33 +99,65 @@ impl Text {
 
     /// What stands before the samples of a family.
     pub fn head(&mut self, name: &str, kind: &str, help: &str) {
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        self.help(name, help);
+        self.kind(name, kind);
+    }
+
+    fn help(&mut self, name: &str, help: &str) {
+        let _ = writeln!(self.0, "# HELP {name} {help}");
+    }
+
+    /// Starts a family that has no help text.
+    pub fn kind(&mut self, name: &str, kind: &str) {
+        let _ = writeln!(self.0, "# TYPE {name} {kind}");
     }
 
     /// One sample.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: f64) {
+        self.series(name, [self::labels(labels).as_str()], value);
+        self.0.push('\n');
+    }
+
+    /// Writes one sample whose value is an integer, without rounding it.
+    pub fn integer_sample(&mut self, name: &str, labels: Labels<'_>, value: u64) {
+        self.series(name, [self::labels(labels).as_str()], value);
+        self.0.push('\n');
+    }
+
+    /// Writes a sample without its line break. `labels` are already formatted, and may be empty.
+    fn series<'a>(
+        &mut self,
+        name: &str,
+        labels: impl IntoIterator<Item = &'a str>,
+        value: impl Display,
+    ) {
         self.0.push_str(name);
-        if !labels.is_empty() {
-            let _ = write!(self.0, "{{{}}}", self::labels(labels));
+        let mut separator = '{';
+        for labels in labels.into_iter().filter(|one| !one.is_empty()) {
+            let _ = write!(self.0, "{separator}{labels}");
+            separator = ',';
         }
-        let _ = writeln!(self.0, " {value}");
+        if separator == ',' {
+            self.0.push('}');
+        }
+        let _ = write!(self.0, " {value}");
     }
 
     /// A family with one sample and no label.
     pub fn one(&mut self, name: &str, kind: &str, help: &str, value: u64) {
         self.head(name, kind, help);
-        self.sample(name, &[], value as f64);
+        self.integer_sample(name, &[], value);
     }
 }
 
-/// Writes the families of a meter.
+/// Writes the families of a meter to a [`Text`], with common labels and exemplars.
 pub(crate) struct Writer {
     format: Format,
     /// Each as `key="`, and whole.
     common: Vec<(String, String)>,
     /// The names of families as they are written.
     written: HashSet<String>,
-    text: String,
+    text: Text,
 }
 
 impl Writer {
@@ -137,7 +169,7 @@ impl Writer {
                 .map(|one| (format!("{}=\"", name(one.0)), labels(&[*one])))
                 .collect(),
             written: HashSet::new(),
-            text: String::new(),
+            text: Text::default(),
         }
     }
 
@@ -147,11 +179,10 @@ impl Writer {
             Format::Text => suffix,
             Format::OpenMetrics => "",
         };
-        if !self.written.insert(format!("{name}{suffix}")) {
-            let _ = writeln!(
-                self.text,
-                "# HELP {name}{suffix}_left_out Another metric has this name"
-            );
+        let name = format!("{name}{suffix}");
+        if !self.written.insert(name.clone()) {
+            self.text
+                .help(&format!("{name}_left_out"), "Another metric has this name");
             return false;
         }
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
@@ -159,16 +190,11 @@ impl Writer {
             Format::Text => help,
             Format::OpenMetrics => help.replace('"', "\\\""),
         };
-        let _ = writeln!(
-            self.text,
-            "# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}"
-        );
+        self.text.head(&name, kind, &help);
         true
     }
 
-    fn sample(&mut self, name: &str, labels: &[&str], value: impl std::fmt::Display) {
-        self.text.push_str(name);
-        let mut separator = '{';
+    fn sample(&mut self, name: &str, labels: &[&str], value: impl Display) {
         // A series' own label counts; in a value a quote has a backslash before it.
         let has = |key: &str| {
             labels
@@ -180,14 +206,7 @@ impl Writer {
         let all = common
             .map(|(_, label)| label.as_str())
             .chain(labels.iter().copied());
-        for labels in all.filter(|one| !one.is_empty()) {
-            let _ = write!(self.text, "{separator}{labels}");
-            separator = ',';
-        }
-        if separator == ',' {
-            self.text.push('}');
-        }
-        let _ = write!(self.text, " {value}");
+        self.text.series(name, all, value);
     }
 
     pub(crate) fn family(&mut self, name: &str, family: &Family) {
@@ -206,11 +225,11 @@ impl Writer {
             match value {
                 Value::Counter(counter) => {
                     self.sample(&format!("{total}_total"), &[labels], counter.get());
-                    self.text.push('\n');
+                    self.text.0.push('\n');
                 }
                 Value::Gauge(gauge) => {
                     self.sample(name, &[labels], gauge.get());
-                    self.text.push('\n');
+                    self.text.0.push('\n');
                 }
                 Value::Timer(timer) => self.spread(&seconds, labels, &timer.0.spread(1e9)),
                 Value::Histogram(histogram) => self.spread(name, labels, &histogram.0.spread(1.0)),
@@ -229,14 +248,14 @@ impl Writer {
             self.sample(&bucket, &[labels, &format!("le=\"{bound}\"")], count);
             if let (Format::OpenMetrics, Some(exemplar)) = (self.format, exemplar) {
                 let (trace, value, at) = (escaped(&exemplar.trace), exemplar.value, exemplar.at);
-                let _ = write!(self.text, " # {{trace_id=\"{trace}\"}} {value} {at:.3}");
+                let _ = write!(self.text.0, " # {{trace_id=\"{trace}\"}} {value} {at:.3}");
             }
-            self.text.push('\n');
+            self.text.0.push('\n');
         }
         self.sample(&format!("{name}_sum"), &[labels], spread.sum);
-        self.text.push('\n');
+        self.text.0.push('\n');
         self.sample(&format!("{name}_count"), &[labels], spread.count);
-        self.text.push('\n');
+        self.text.0.push('\n');
     }
 
     pub(crate) fn refused(&mut self, count: u64) {
@@ -244,14 +263,14 @@ impl Writer {
         let help = "Series that are counted together with others, because their name has too many";
         self.head(name, "_total", "counter", help);
         self.sample(&format!("{name}_total"), &[], count);
-        self.text.push('\n');
+        self.text.0.push('\n');
     }
 
     pub(crate) fn finish(mut self) -> String {
         if self.format == Format::OpenMetrics {
-            self.text.push_str("# EOF\n");
+            self.text.0.push_str("# EOF\n");
         }
-        self.text
+        self.text.0
     }
 }
 

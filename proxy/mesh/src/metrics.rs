@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use diwan_call::log_buckets;
+
 macro_rules! counters {
     ($(#[$doc:meta])* $kind:ident { $($variant:ident = $name:literal,)* }) => {
         $(#[$doc])*
@@ -99,7 +101,7 @@ impl Downstream {
 
 const COUNTERS_MAX: usize = 20;
 /// Four for each power of two nanoseconds, up to an hour.
-const BUCKETS: usize = 42 * 4;
+const BUCKETS: usize = 42 * log_buckets::PER_DOUBLING;
 
 /// Counters and durations of one thing, in a shard for each worker.
 #[derive(Debug)]
@@ -160,7 +162,7 @@ impl ShardedMetrics {
         if nanos > shard.nanos_max.load(Relaxed) {
             shard.nanos_max.store(nanos, Relaxed);
         }
-        let bucket = &shard.buckets[bucket(nanos)];
+        let bucket = &shard.buckets[log_buckets::index(nanos).min(BUCKETS - 1)];
         bucket.store(bucket.load(Relaxed).wrapping_add(1), Relaxed);
     }
 
@@ -187,13 +189,6 @@ impl ShardedMetrics {
         }
         durations
     }
-}
-
-fn bucket(nanos: u64) -> usize {
-    let nanos = nanos.max(4);
-    let power = nanos.ilog2();
-    let quarter = (nanos >> (power - 2)) & 3;
-    (power as usize * 4 + quarter as usize).min(BUCKETS - 1)
 }
 
 /// How long things took, in nanoseconds.
@@ -228,19 +223,11 @@ impl Durations {
 
     /// What so many percent did not exceed, to an eighth.
     pub(crate) fn percentile(&self, percent: f64) -> u64 {
-        let count: u64 = self.buckets.iter().sum();
-        let wanted = (count as f64 * percent / 100.0).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        for (index, bucket) in self.buckets.iter().enumerate() {
-            seen += bucket;
-            if seen >= wanted {
-                let power = index as u32 / 4;
-                let width = 1u64 << power.saturating_sub(2);
-                let middle = (1u64 << power) + width * (index as u64 % 4) + width / 2;
-                return middle.clamp(self.min.unwrap_or(0), self.max);
-            }
-        }
-        0
+        log_buckets::quantile(&self.buckets, percent, 100.0).map_or(0, |index| {
+            let range = log_buckets::range(index);
+            let middle = range.start.midpoint(range.end);
+            middle.clamp(self.min.unwrap_or(0), self.max)
+        })
     }
 }
 

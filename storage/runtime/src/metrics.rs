@@ -1,10 +1,11 @@
 //! What a node counts, as one picture for operators. Everything is counted on the node's own thread: the disk thread tells its
 //! part with each batch that became durable, so that nothing on the way of a write takes a lock.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 
 use diwan_log::LogTime;
 use diwan_log::provider::Versions;
+use diwan_metrics::{Histogram, HistogramState};
 use diwan_raft::{PeerId, Status};
 use diwan_replica::Held;
 
@@ -95,61 +96,6 @@ pub struct DiskMetrics {
     pub wal: diwan_wal::Stats,
 }
 
-/// A histogram as it is now.
-#[derive(Clone, Debug, PartialEq)]
-pub struct HistogramState {
-    /// Upper bound of each bucket and how many observations were at most that, ascending.
-    pub buckets: Vec<(f64, u64)>,
-    /// All observations.
-    pub count: u64,
-    /// Their sum.
-    pub sum: f64,
-}
-
-/// Counts observations by size, in whole units of which `scale` make one of those that are shown.
-#[derive(Debug)]
-struct Histogram {
-    bounds: &'static [u64],
-    scale: f64,
-    /// One more than bounds: the last one is for what is larger.
-    counts: RefCell<Vec<u64>>,
-    sum: Cell<u64>,
-}
-
-impl Histogram {
-    fn new(bounds: &'static [u64], scale: f64) -> Self {
-        Self {
-            bounds,
-            scale,
-            counts: RefCell::new(vec![0; bounds.len() + 1]),
-            sum: Cell::new(0),
-        }
-    }
-
-    fn observe(&self, value: u64) {
-        let bucket = self.bounds.partition_point(|bound| *bound < value);
-        self.counts.borrow_mut()[bucket] += 1;
-        self.sum.set(self.sum.get().saturating_add(value));
-    }
-
-    fn state(&self) -> HistogramState {
-        let counts = self.counts.borrow();
-        let mut count = 0;
-        let buckets = self.bounds.iter().zip(counts.iter());
-        let buckets = buckets
-            .map(|(bound, here)| {
-                count += here;
-                (*bound as f64 / self.scale, count)
-            })
-            .collect();
-        HistogramState {
-            buckets,
-            count: counts.iter().sum(),
-            sum: self.sum.get() as f64 / self.scale,
-        }
-    }
-}
-
 const SYNC_MICROS: &[u64] = &[
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000,
@@ -177,9 +123,9 @@ pub(crate) struct DiskCounts {
 impl DiskCounts {
     pub(crate) fn new(wal: diwan_wal::Stats) -> Self {
         Self {
-            sync: Histogram::new(SYNC_MICROS, 1e6),
-            writes: Histogram::new(WRITES, 1.0),
-            bytes: Histogram::new(BYTES, 1.0),
+            sync: Histogram::unregistered(SYNC_MICROS),
+            writes: Histogram::unregistered(WRITES),
+            bytes: Histogram::unregistered(BYTES),
             wal: Cell::new(wal),
         }
     }
@@ -197,31 +143,10 @@ impl DiskCounts {
 
     pub(crate) fn state(&self) -> DiskMetrics {
         DiskMetrics {
-            sync_seconds: self.sync.state(),
-            batch_writes: self.writes.state(),
-            batch_bytes: self.bytes.state(),
+            sync_seconds: self.sync.state(1e6),
+            batch_writes: self.writes.state(1.0),
+            batch_bytes: self.bytes.state(1.0),
             wal: self.wal.get(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bucket_counts_all_that_is_at_most_its_bound() {
-        let histogram = Histogram::new(&[10, 100], 10.0);
-        for value in [0, 10, 11, 100, 101] {
-            histogram.observe(value);
-        }
-        assert_eq!(
-            histogram.state(),
-            HistogramState {
-                buckets: vec![(1.0, 2), (10.0, 4)],
-                count: 5,
-                sum: 22.2
-            }
-        );
     }
 }

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_metrics::{Format, Meter};
+use diwan_metrics::{Format, Meter, Text};
 use diwan_net::Stats;
 use serde_json::{Map, Value as Json};
 
@@ -216,44 +216,36 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
         .prometheus
         .as_ref()
         .map(|prometheus| &prometheus.percentiles[..]);
-    let mut metrics: BTreeMap<String, String> = BTreeMap::new();
+    let mut families: BTreeMap<String, Text> = BTreeMap::new();
     for group in collect(mesh) {
-        let labels = group
-            .labels
-            .iter()
-            .map(|(key, value)| format!("{key}=\"{}\"", escaped(value)));
-        let labels = labels.collect::<Vec<_>>().join(",");
+        let labels = group.labels.iter();
+        let labels: Vec<_> = labels.map(|(key, value)| (*key, value.as_str())).collect();
         for (name, value) in group.values() {
             let name = format!("{}_{name}", group.kind);
-            let lines = metrics.entry(name.clone()).or_default();
-            let _ = writeln!(lines, "{name}{{{labels}}} {value}");
+            family(&mut families, &name).integer_sample(&name, &labels, value);
         }
         if let Some((name, durations)) = &group.durations {
             let name = format!("{}_{name}", group.kind);
-            let lines = metrics.entry(name.clone()).or_default();
+            let text = family(&mut families, &name);
             for percent in percentiles.unwrap_or(&[50.0, 99.0]) {
-                let value = durations.percentile(*percent);
-                let _ = writeln!(
-                    lines,
-                    "{name}{{{labels},percentile=\"P{percent}\"}} {value}"
-                );
+                let percentile = format!("P{percent}");
+                let labels = [&labels[..], &[("percentile", &percentile)]].concat();
+                text.integer_sample(&name, &labels, durations.percentile(*percent));
             }
         }
     }
-    let mut page = String::new();
-    for (name, lines) in metrics {
-        let is_counter = ["_total", "_close", "_fail"]
-            .iter()
-            .any(|end| name.ends_with(end));
-        let kind = if is_counter { "counter" } else { "gauge" };
-        let _ = write!(page, "# TYPE {name} {kind}\n{lines}");
-    }
+    let page: String = families.into_values().map(|text| text.0).collect();
     page + &Meter::global().text(Format::Text, &[])
 }
 
-fn escaped(label: &str) -> String {
-    label
-        .replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
+/// Returns the text of the family `name`, and starts it if it is new.
+fn family<'a>(families: &'a mut BTreeMap<String, Text>, name: &str) -> &'a mut Text {
+    families.entry(name.to_owned()).or_insert_with(|| {
+        let is_counter = ["_total", "_close", "_fail"]
+            .iter()
+            .any(|end| name.ends_with(end));
+        let mut text = Text::default();
+        text.kind(name, if is_counter { "counter" } else { "gauge" });
+        text
+    })
 }
