@@ -1,5 +1,4 @@
-//! Keys of the configuration out of the environment: `DIWAN__TX__LISTEN` is `tx.listen`. With one underscore Kubernetes has names of its
-//! own, such as `DIWAN_PORT` for a Service called diwan.
+//! Applies environment variables to the settings file: `DIWAN__TX__LISTEN` sets `tx.listen`.
 
 use toml::{Table, Value};
 
@@ -7,65 +6,42 @@ use super::settings::{full_name, keys, tables};
 use crate::ConfigError;
 use diwan_role::settings::malformed;
 
-const PREFIX: &str = "DIWAN__";
+const APPLICATION: &str = "diwan";
 
-/// The variable that is a key.
+/// Returns the name of the variable that sets a key.
 pub(crate) fn variable_of(table: &str, key: &str) -> String {
-    format!("{PREFIX}{}", full_name(table, key).replace('.', "__")).to_uppercase()
+    diwan_environment::variable_name(APPLICATION, &full_name(table, key))
 }
 
-/// A value as it is written in a file. A text needs no quotes, even if it looks like a number, and a list no brackets. Keys without a default are texts.
-fn value(text: &str, default: Option<&Value>) -> Value {
-    let written = toml::from_str::<Table>(&format!("value = {text}"));
-    let written = written.ok().filter(|table| table.len() == 1);
-    match (written.and_then(|mut table| table.remove("value")), default) {
-        (Some(written @ Value::Array(_)), Some(Value::Array(_)))
-        | (Some(written @ Value::String(_)), None | Some(Value::String(_))) => written,
-        (_, Some(Value::Array(_))) => {
-            let items = text
-                .split(',')
-                .map(str::trim)
-                .filter(|item| !item.is_empty());
-            items.collect::<Vec<_>>().into()
-        }
-        (_, None | Some(Value::String(_))) | (None, _) => text.into(),
-        (Some(written), _) => written,
-    }
-}
-
-/// The file's text with what the variables say, which counts more; none if they say nothing.
+/// Returns the file's text with the variables applied, or `None` if no variable sets a key.
 /// # Errors
-/// A variable names no key.
+/// A variable names an unknown key, or the file is malformed.
 pub(crate) fn merge(
     text: &str,
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Option<String>, ConfigError> {
     let mut merged: Option<Table> = None;
-    for (variable, text_of) in variables {
-        let Some(name) = variable.strip_prefix(PREFIX) else {
-            continue;
-        };
-        let name = name.to_ascii_lowercase().replace("__", ".");
+    for variable in diwan_environment::variables(APPLICATION, variables) {
+        let name = variable.key();
         let (table, key) = name.rsplit_once('.').unwrap_or(("", &name));
         if !keys().any(|known| known == (table, key)) {
-            return Err(ConfigError(format!("{variable}: there is no such key")));
+            return Err(ConfigError(format!(
+                "{}: there is no such key",
+                variable.name
+            )));
         }
         let all = match &mut merged {
             Some(all) => all,
             None => merged.insert(toml::from_str(text).map_err(malformed)?),
         };
-        let mut of_table = all;
-        for part in table.split_terminator('.') {
-            let inner = of_table.entry(part).or_insert_with(|| Table::new().into());
-            let wrong = || ConfigError(format!("{table}: this is no table"));
-            of_table = inner.as_table_mut().ok_or_else(wrong)?;
-        }
         let defaults =
             |name: &str| Some((tables().find(|(table, _)| *table == name)?.1.defaults)());
-        // A whole table may be given, too.
+        // A variable may also contain a whole table.
         let whole = defaults(&name).map(Value::Table);
         let default = whole.or_else(|| defaults(table)?.remove(key));
-        of_table.insert(key.to_owned(), value(&text_of, default.as_ref()));
+        let path = table.split_terminator('.').chain([key]);
+        diwan_environment::set(all, path, variable.value_like(default.as_ref()))
+            .map_err(|_| ConfigError(format!("{table}: this is no table")))?;
     }
     let text = merged.map(|all| toml::to_string(&all)).transpose();
     text.map_err(|error| ConfigError(error.to_string()))

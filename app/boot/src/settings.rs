@@ -1,9 +1,10 @@
-//! Settings: a TOML file, then the environment. `SHOP__DB__URL` is `db.url` of the application `shop`, with two underscores, because Kubernetes
-//! has names with one.
+//! Reads settings from a TOML file and then from the environment. `SHOP__DB__URL` sets `db.url` of
+//! the application `shop`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use diwan_environment::Variable;
 use diwan_trace::LogFormat;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
@@ -192,14 +193,12 @@ pub fn from<S: DeserializeOwned>(
     let in_file =
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
     let mut all: Table = toml::from_str(text).map_err(in_file)?;
-    let prefix = format!("{}__", name.to_uppercase().replace('-', "_"));
-    let mut variables: Vec<Variable> = variables
-        .filter_map(|(name, text)| Variable::new(&prefix, name, &text))
-        .collect();
+    let variables = diwan_environment::variables(name, variables);
+    let mut variables: Vec<Override> = variables.map(Override::new).collect();
     for variable in &mut variables {
         variable.put_next(&mut all)?;
     }
-    let names: Vec<&str> = variables.iter().map(|variable| &*variable.name).collect();
+    let names: Vec<&str> = variables.iter().map(|it| &*it.variable.name).collect();
     let from_where = match names.is_empty() {
         true => file.to_owned(),
         false => format!("{file} with {}", names.join(", ")),
@@ -236,62 +235,37 @@ fn typed<S: DeserializeOwned>(all: Table) -> Result<(S, Framework), toml::de::Er
     ))
 }
 
-/// A setting out of the environment.
-struct Variable {
-    name: String,
-    /// `table__key`
-    key: String,
-    /// What its text may mean and has not been tried yet, the likeliest last.
-    readings: Vec<Value>,
+/// A variable whose type is found by trying its possible values.
+struct Override {
+    variable: Variable,
+    /// The values that have not been tried, with the most likely one last.
+    candidates: Vec<Value>,
 }
 
-impl Variable {
-    /// As it is written in a file, a text without its quotes, or a list without its brackets.
-    fn new(prefix: &str, name: String, text: &str) -> Option<Self> {
-        let key = name.strip_prefix(prefix)?.to_lowercase();
-        let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-        let mut readings = vec![items.collect::<Vec<_>>().into(), text.into()];
-        readings.extend(text.parse::<Value>().ok());
-        Some(Self {
-            name,
-            key,
-            readings,
-        })
+impl Override {
+    fn new(variable: Variable) -> Self {
+        let candidates = variable.candidates();
+        Self {
+            variable,
+            candidates,
+        }
     }
 
-    /// Whether an error of `toml` is about it, and it can be read otherwise.
+    /// Returns true if an error of `toml` is about this setting and another value may avoid it.
     fn may_mend(&self, error: &str) -> bool {
-        let place = format!("in `{}`", self.key.replace("__", "."));
-        // A list where none is wanted would only be what the error then speaks of.
+        let place = format!("in `{}`", self.variable.key());
+        // Trying a list where none is expected would only make the error message misleading.
         let fits = |next: &Value| !next.is_array() || error.contains("expected a sequence");
         let is_type = error.starts_with("invalid type");
-        is_type && error.ends_with(&place) && self.readings.last().is_some_and(fits)
+        is_type && error.ends_with(&place) && self.candidates.last().is_some_and(fits)
     }
 
     fn put_next(&mut self, all: &mut Table) -> Result<(), SettingsError> {
-        let done = self.readings.pop().map(|value| put(all, &self.key, value));
-        done.unwrap_or(Ok(()))
-            .map_err(|why| SettingsError(format!("{}: {why}", self.name)))
-    }
-}
-
-/// Sets `table__key`, however deep.
-fn put(table: &mut Table, key: &str, value: Value) -> Result<(), String> {
-    match key.split_once("__") {
-        None if key.is_empty() => Err("it names no key".to_owned()),
-        None => {
-            table.insert(key.to_owned(), value);
-            Ok(())
-        }
-        Some((first, rest)) => {
-            let inner = table.entry(first).or_insert_with(|| Table::new().into());
-            let inner = inner.as_table_mut();
-            put(
-                inner.ok_or_else(|| format!("{first} is no table"))?,
-                rest,
-                value,
-            )
-        }
+        let Some(value) = self.candidates.pop() else {
+            return Ok(());
+        };
+        diwan_environment::set(all, self.variable.path(), value)
+            .map_err(|why| SettingsError(format!("{}: {why}", self.variable.name)))
     }
 }
 
