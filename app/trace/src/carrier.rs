@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 
 use diwan_otlp::to_hex;
 use http::HeaderMap;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::SpanContext;
 use crate::context::{Baggage, SpanIdentity};
@@ -357,18 +358,16 @@ fn is_of_sofa(trace: &str, span: &str) -> bool {
         && is_id(trace.strip_suffix('T').unwrap_or(trace), 33)
 }
 
-/// Java's form for texts in headers, in which all but letters, digits and some signs are written as `%XX`.
+/// Encodes a header value like Java's `URLEncoder`.
 fn encoded(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'.')
+        .remove(b'-')
+        .remove(b'*')
+        .remove(b'_');
     let mut encoded = String::with_capacity(text.len() * 2);
-    for byte in text.bytes() {
-        match byte {
-            b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'.' | b'-' | b'*' | b'_' => {
-                encoded.push(byte.into());
-            }
-            b' ' => encoded.push('+'),
-            _ => drop(write!(encoded, "%{byte:02X}")),
-        }
-    }
+    let parts = utf8_percent_encode(text, ESCAPED);
+    encoded.extend(parts.map(|part| if part == "%20" { "+" } else { part }));
     encoded
 }
 
@@ -377,22 +376,11 @@ fn decoded(text: &str) -> Cow<'_, str> {
     if text.contains('=') {
         return text.into();
     }
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let [first, after @ ..] = rest {
-        let digits = after.get(..2).and_then(|two| std::str::from_utf8(two).ok());
-        let byte = digits.and_then(|two| u8::from_str_radix(two, 16).ok());
-        match (first, byte) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = &after[2..];
-                continue;
-            }
-            (b'+', _) => bytes.push(b' '),
-            _ => bytes.push(*first),
-        }
-        rest = after;
-    }
-    String::from_utf8_lossy(&bytes).into_owned().into()
+    let spaced = text.replace('+', " ");
+    percent_decode_str(&spaced)
+        .decode_utf8_lossy()
+        .into_owned()
+        .into()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Aligned columns for the terminal.
 
+use unicode_width::UnicodeWidthStr as _;
+
 use crate::operator::printable;
 
 /// A table with a heading; numbers stand to the right. No cell steers the terminal, or begins a line.
@@ -10,9 +12,12 @@ pub(crate) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
         .enumerate()
         .map(|(column, name)| {
             let cells = || rows.iter().filter_map(|row| row.get(column));
-            let width = cells().map(|cell| cell.chars().count()).max().unwrap_or(0);
+            let width = cells()
+                .map(|cell| printable(cell).width())
+                .max()
+                .unwrap_or(0);
             let numbers = !rows.is_empty() && cells().all(|cell| is_number(cell));
-            (width.max(name.chars().count()), numbers)
+            (width.max(name.width()), numbers)
         })
         .collect();
     let mut out = String::new();
@@ -22,9 +27,13 @@ pub(crate) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
             .iter()
             .map(|cell| printable(cell))
             .zip(&columns)
-            .map(|(cell, (width, numbers))| match numbers {
-                true => format!("{cell:>width$}"),
-                false => format!("{cell:<width$}"),
+            .map(|(cell, (width, numbers))| {
+                let padding = " ".repeat(width.saturating_sub(cell.width()));
+                if *numbers {
+                    padding + &cell
+                } else {
+                    cell + &padding
+                }
             })
             .collect();
         out.push_str(cells.join("  ").trim_end());
@@ -46,6 +55,15 @@ mod tests {
         assert_eq!(
             table(&["PEER", "LAG"], &rows),
             "PEER           LAG\nh:1              7\nhost:8701  1234567\n"
+        );
+    }
+
+    #[test]
+    fn chinese_characters_take_two_columns() {
+        let rows = [["订单服务", "up"], ["pay", "down"]].map(|row| row.map(String::from).to_vec());
+        assert_eq!(
+            table(&["NAME", "STATE"], &rows),
+            "NAME      STATE\n订单服务  up\npay       down\n"
         );
     }
 

@@ -65,15 +65,11 @@ fn next_delimited<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
 }
 
 fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
+    // Every message ends here, and prost would allocate an error for it.
+    if rest.is_empty() {
+        return None;
     }
-    None
+    prost::encoding::decode_varint(rest).ok()
 }
 
 #[cfg(test)]

@@ -49,13 +49,9 @@ pub fn read_json(bytes: &[u8]) -> Result<ExportTraceServiceRequest, Error> {
     Ok(serde_json::from_slice(bytes)?)
 }
 
-/// Bytes as lower-case digits.
+/// Encodes an ID as lower-case hexadecimal digits.
 pub fn to_hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(DIGITS[usize::from(digit)]))
-        .collect()
+    hex::encode(bytes)
 }
 
 /// An id of hexadecimal digits, of at most `N` bytes; leading zeros may be left out.

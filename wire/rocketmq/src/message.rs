@@ -265,11 +265,7 @@ impl fmt::Display for OffsetId {
         let mut bytes = Vec::with_capacity(28);
         write_host(self.host, &mut bytes);
         bytes.extend(self.offset.to_be_bytes());
-        let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        let text: String = digits
-            .map(|digit| char::from(b"0123456789ABCDEF"[usize::from(digit)]))
-            .collect();
-        f.write_str(&text)
+        f.write_str(&hex::encode_upper(bytes))
     }
 }
 
@@ -277,14 +273,10 @@ impl FromStr for OffsetId {
     type Err = MessageError;
 
     fn from_str(text: &str) -> Result<Self, MessageError> {
-        let digit = |at: usize| {
-            let digits = text.get(at..at + 2).ok_or(MessageError::Text(at))?;
-            u8::from_str_radix(digits, 16).map_err(|_| MessageError::Text(at))
-        };
-        let bytes: Vec<u8> = (0..text.len())
-            .step_by(2)
-            .map(digit)
-            .collect::<Result<_, _>>()?;
+        let bytes = hex::decode(text).map_err(|error| match error {
+            hex::FromHexError::InvalidHexCharacter { index, .. } => MessageError::Text(index & !1),
+            _ => MessageError::Text(text.len() & !1),
+        })?;
         let mut cursor = Cursor {
             bytes: &bytes,
             at: 0,

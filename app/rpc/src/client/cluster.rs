@@ -483,12 +483,7 @@ impl Inner {
             return String::new();
         };
         let number = first.as_i64().map(|number| number.to_string());
-        let bytes = || {
-            bytes[..decoder.position()]
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect()
-        };
+        let bytes = || hex::encode(&bytes[..decoder.position()]);
         first
             .as_str()
             .map(str::to_owned)

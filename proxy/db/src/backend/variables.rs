@@ -52,12 +52,7 @@ pub(crate) fn joined(parts: &[&[u8]]) -> Vec<u8> {
 /// A text as SQL that reads the same under every `sql_mode`.
 pub(crate) fn quoted(value: &[u8]) -> Vec<u8> {
     if value.contains(&b'\\') || value.contains(&b'\'') {
-        let mut literal = b"x'".to_vec();
-        for byte in value {
-            literal.extend_from_slice(format!("{byte:02x}").as_bytes());
-        }
-        literal.push(b'\'');
-        return literal;
+        return joined(&[b"x'", hex::encode(value).as_bytes(), b"'"]);
     }
     joined(&[b"'", value, b"'"])
 }

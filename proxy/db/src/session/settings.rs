@@ -287,7 +287,7 @@ fn literal_of(column: &Column, value: &[u8], charset: &[u8], collation: &[u8]) -
         Kind::DOUBLE if value.contains(&b'e') => value.to_vec(),
         Kind::DOUBLE => joined(&[value, b"e0"]),
         _ => {
-            let hex: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = hex::encode(value);
             joined(&[
                 b"_",
                 charset,

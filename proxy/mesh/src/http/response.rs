@@ -3,6 +3,7 @@
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::body::ProxyBody;
 use super::request::HttpRequest;
@@ -49,15 +50,10 @@ pub(super) fn failure(failure: &Failure, request: &Parts) -> ProxyResponse {
     answer
 }
 
+/// Encodes the value of `grpc-message`.
 fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b' '..=b'~' if byte != b'%' => encoded.push(char::from(byte)),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Sends the caller to another address, which keeps the query unless the rule has one.

@@ -151,12 +151,8 @@ impl Users {
             .ok_or(AccessError::Nobody)?;
         // Some clients say where they are behind their key.
         let name = name.split('/').next().unwrap_or_default();
-        let digits = signature.as_bytes().chunks_exact(2);
-        let bytes = digits.map(|two| {
-            let two = std::str::from_utf8(two).unwrap_or_default();
-            u8::from_str_radix(two, 16).unwrap_or(0)
-        });
-        let signature: Vec<u8> = bytes.collect();
+        // A malformed signature is rejected and counted like a wrong one.
+        let signature = hex::decode(signature).unwrap_or_default();
         let user = self.verified(name, [date_time.as_bytes()], &signature)?;
         if !signed_date::is_recent(date_time, now, self.client_time_zone.as_ref()) {
             AuthError::ExpiredToken.counted();
@@ -222,11 +218,7 @@ mod tests {
             AccessError::Nobody
         );
 
-        let hex: String = sign(&key, b"20261220T160000Z")
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02X}"))
-            .collect();
+        let hex = hex::encode_upper(sign(&key, b"20261220T160000Z"));
         let said =
             format!("MQv2-HMAC-SHA1 Credential=ann, SignedHeaders=x-mq-date-time, Signature={hex}");
         let now = "2026-12-20T16:00:00Z".parse().unwrap();

@@ -75,17 +75,7 @@ pub(super) fn unique_id(id: &str) -> [u8; 16] {
         34 => id.strip_prefix("01").unwrap_or_default(),
         _ => id,
     };
-    from_digits(digits.as_bytes()).unwrap_or_else(|| md5::compute(id).0)
-}
-
-fn from_digits(digits: &[u8]) -> Option<[u8; 16]> {
-    let digits: &[u8; 32] = digits.try_into().ok()?;
-    let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let digit = |at: usize| char::from(pair[at]).to_digit(16);
-        *byte = (digit(0)? << 4 | digit(1)?) as u8;
-    }
-    Some(bytes)
+    hex::FromHex::from_hex(digits).unwrap_or_else(|_| md5::compute(id).0)
 }
 
 #[cfg(test)]

@@ -139,17 +139,9 @@ impl Access {
     }
 }
 
+/// Decodes a signature of at most 32 bytes.
 fn hexadecimal(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| {
-        let digit = char::from(*byte).to_digit(16)?;
-        u8::try_from(digit).ok()
-    };
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    if !rest.is_empty() || text.len() > 64 {
-        return None;
-    }
-    let byte = |[high, low]: &[u8; 2]| Some(digit(high)? << 4 | digit(low)?);
-    pairs.iter().map(byte).collect()
+    (text.len() <= 64).then(|| hex::decode(text).ok())?
 }
 
 #[cfg(test)]

@@ -51,13 +51,7 @@ fn from_node<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
             Number::from_f64(double).map_or_else(|| Json::from(double.to_string()), Json::Number)
         }
         Kind::Date(ms) => single("$date", Json::from(ms)),
-        Kind::Bytes(bytes) => {
-            let mut hex = String::with_capacity(bytes.len() * 2);
-            for byte in bytes {
-                let _ = write!(hex, "{byte:02x}");
-            }
-            single("$bytes", Json::from(hex))
-        }
+        Kind::Bytes(bytes) => single("$bytes", Json::from(hex::encode(bytes))),
         Kind::List => {
             open.nodes.push(node);
             let items = node.items().map(|item| from_node(item, open)).collect();

@@ -471,16 +471,7 @@ fn of_marked(
 }
 
 fn bytes(json: &Json) -> Result<Value<'static>, String> {
-    let hex = json
-        .as_str()
-        .filter(|hex| hex.is_ascii() && hex.len().is_multiple_of(2));
-    let bytes = hex.and_then(|hex| {
-        let pair = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).ok();
-        (0..hex.len())
-            .step_by(2)
-            .map(pair)
-            .collect::<Option<Vec<u8>>>()
-    });
+    let bytes = json.as_str().and_then(|digits| hex::decode(digits).ok());
     let bytes = bytes.ok_or("\"$bytes\" must be an even number of hexadecimal digits")?;
     Ok(Value::bytes(bytes))
 }

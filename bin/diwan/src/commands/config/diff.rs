@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use hyper::Method;
 use serde_json::{Value, json};
+use similar::{Algorithm, DiffTag};
 
 use super::{Error, listing, path, read, releases};
 use crate::operator::{Node, cell, fetch, list};
@@ -139,17 +140,23 @@ fn two_namespaces(
     Ok(pairs)
 }
 
-/// Lines that only one of two texts has, in their order: what is common in the beginning and in the end is left out.
+/// Returns the removed and the added lines, each with its line number.
 fn difference(old: &str, new: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    let same =
-        |pairs: &mut dyn Iterator<Item = (&&str, &&str)>| pairs.take_while(|(a, b)| a == b).count();
-    let begin = same(&mut old.iter().zip(&new));
-    let end = same(&mut old[begin..].iter().rev().zip(new[begin..].iter().rev()));
+    // After the deadline the result is still correct, but it may not be minimal.
+    let deadline = Some(std::time::Instant::now() + std::time::Duration::from_secs(2));
     let mut text = String::new();
-    for (sign, lines) in [('-', &old), ('+', &new)] {
-        for (number, line) in lines[..lines.len() - end].iter().enumerate().skip(begin) {
-            let _ = writeln!(text, "{sign}{:>5} {line}", number + 1);
+    for change in similar::capture_diff_slices_deadline(Algorithm::Myers, &old, &new, deadline) {
+        if change.tag() == DiffTag::Equal {
+            continue;
+        }
+        for (sign, lines, range) in [
+            ('-', &old, change.old_range()),
+            ('+', &new, change.new_range()),
+        ] {
+            for index in range {
+                let _ = writeln!(text, "{sign}{:>5} {}", index + 1, lines[index]);
+            }
         }
     }
     text
@@ -164,6 +171,10 @@ mod tests {
         assert_eq!(
             difference("a\nb\nc", "a\nx\ny\nc"),
             "-    2 b\n+    2 x\n+    3 y\n"
+        );
+        assert_eq!(
+            difference("a\nb\nc", "x\nb"),
+            "-    1 a\n+    1 x\n-    3 c\n"
         );
         assert_eq!(difference("a", "a"), "");
         assert_eq!(difference("", "a\n"), "+    1 a\n");

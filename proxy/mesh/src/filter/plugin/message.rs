@@ -1,70 +1,52 @@
-//! `proto.Plugin/Call` (`mosn/mosn:pkg/plugin/proto/plugin.proto`): a request with headers, an answer of which only the status counts.
+//! The messages of `proto.Plugin/Call`, with the fields that the mesh uses.
+//! Source: mosn/mosn:pkg/plugin/proto/plugin.proto
 
-/// The request as gRPC frames it: `map<string, string> header = 1`.
+use prost::Message;
+
+/// A gRPC message starts with a compression flag and a 32-bit length.
+const PREFIX_BYTES: usize = 5;
+
+#[derive(Message)]
+struct Request {
+    /// `map<string, string>`, declared as a list to keep the order of the headers.
+    #[prost(message, repeated, tag = "1")]
+    header: Vec<Header>,
+}
+
+#[derive(Message)]
+struct Header {
+    #[prost(string, required, tag = "1")]
+    key: String,
+    #[prost(string, required, tag = "2")]
+    value: String,
+}
+
+#[derive(Message)]
+struct Response {
+    #[prost(int32, tag = "4")]
+    status: i32,
+}
+
+/// Encodes a request with its gRPC prefix.
 pub(super) fn request(headers: &[(String, String)]) -> Vec<u8> {
-    let mut message = vec![0; 5];
-    for (key, value) in headers {
-        let mut entry = Vec::new();
-        for (tag, text) in [(0x0a, key), (0x12, value)] {
-            entry.push(tag);
-            varint(&mut entry, text.len() as u64);
-            entry.extend_from_slice(text.as_bytes());
-        }
-        message.push(0x0a);
-        varint(&mut message, entry.len() as u64);
-        message.append(&mut entry);
+    let header = headers
+        .iter()
+        .cloned()
+        .map(|(key, value)| Header { key, value });
+    let message = Request {
+        header: header.collect(),
     }
-    let length = (message.len() - 5) as u32;
-    message[1..5].copy_from_slice(&length.to_be_bytes());
-    message
+    .encode_to_vec();
+    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()
 }
 
-fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// `int32 status = 4` of an answer; None if it is none.
+/// Returns the status in a response with its gRPC prefix, or `None` if it is malformed.
 pub(super) fn status(message: &[u8]) -> Option<i32> {
-    let (head, rest) = message.split_first_chunk::<5>()?;
-    let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-    let mut rest = rest.get(..length).filter(|_| head[0] == 0)?;
-    let mut status = 0;
-    while !rest.is_empty() {
-        let key = take_varint(&mut rest)?;
-        match key & 7 {
-            0 => {
-                let value = take_varint(&mut rest)?;
-                if key >> 3 == 4 {
-                    status = value as i32;
-                }
-            }
-            2 => {
-                let length = usize::try_from(take_varint(&mut rest)?).ok()?;
-                rest = rest.get(length..)?;
-            }
-            1 => rest = rest.get(8..)?,
-            5 => rest = rest.get(4..)?,
-            _ => return None,
-        }
-    }
-    Some(status)
-}
-
-fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (&byte, behind) = rest.split_first()?;
-        *rest = behind;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    let ([0, length @ ..], rest) = message.split_first_chunk::<PREFIX_BYTES>()? else {
+        return None;
+    };
+    let message = rest.get(..u32::from_be_bytes(*length) as usize)?;
+    Some(Response::decode(message).ok()?.status)
 }
 
 #[cfg(test)]
