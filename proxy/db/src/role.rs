@@ -9,6 +9,7 @@ use diwan_role::settings::ConfigError;
 use diwan_role::{
     LogSpec, Node, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, role_section,
 };
+use diwan_service_host::submit_entry;
 use tokio::runtime::Handle;
 
 use crate::{NODE_CLASS, NodeLogs};
@@ -64,7 +65,7 @@ fn serve(node: &Node, logs: &NodeLogs) {
             let (proposer, logs, is_current) = (proposer.clone(), logs.clone(), is_current.clone());
             runtime.spawn(async move {
                 if NodeLogs::is_change(&request) {
-                    if let Ok(response) = proposer.propose(request, None).await {
+                    if let Ok(response) = submit_entry(&*proposer, request).await {
                         reply(response);
                     }
                 } else if is_current.confirmed().await {

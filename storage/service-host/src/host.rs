@@ -12,12 +12,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::log::{Barrier, Proposer, read};
 use crate::replica::{Signal, State};
 use crate::service::Service;
-use crate::submit::{Retry, SubmitError, Submitter, unknown_command};
+use crate::submit::{LEADER_TIMEOUT, Retry, SubmitError, Submitter, unknown_command};
 
 /// The interval at which [`State::clock`] learns of new entries.
 const TICK: Duration = Duration::from_millis(50);
-/// The time for which [`Host::submit`] waits for a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Audits a client's change. The arguments are the client's address, its user, a description of
 /// the change, and whether the change was applied.

@@ -30,5 +30,5 @@ pub use log::{
 };
 pub use replica::{Leader, Signal, Signals, State};
 pub use service::{Context, Ended, Output, Service};
-pub use submit::SubmitError;
+pub use submit::{SubmitError, submit_entry};
 pub use wall::WallOffset;

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +15,8 @@ use crate::batch::{Batch, Batcher};
 use crate::log::{AttemptError, OnAccepted, Proposal, Proposer};
 use crate::service::Service;
 
+/// The time for which a submission without a timeout of its own waits for a leader.
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause while there is no leader or the leader is overloaded.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after a rejection.
@@ -133,6 +136,22 @@ impl<S: Service> Submitter<S> {
                 _ => return Err(error.into()),
             };
             sleep(pause).await;
+        }
+    }
+}
+
+/// Applies an encoded entry at most once, and waits up to 2 s for a leader. It is meant for a
+/// state machine that is not a [`Service`] and therefore has no host.
+/// # Errors
+/// The entry was not applied, or its outcome is unknown.
+pub async fn submit_entry(proposer: &dyn Proposer, entry: Bytes) -> Result<Bytes, SubmitError> {
+    let deadline = Instant::now() + LEADER_TIMEOUT;
+    loop {
+        match proposer.propose(entry.clone(), None).await {
+            Err(AttemptError::Unavailable(_)) if Instant::now() < deadline => {
+                sleep(UNAVAILABLE_PAUSE).await;
+            }
+            outcome => return Ok(outcome?),
         }
     }
 }
