@@ -23,5 +23,5 @@ mod request;
 
 pub use block::{BLOCK_BYTES, Block, BlockError, COMMAND_BYTES};
 pub use log::{Config, Leadership, Log, LogError, Outcome, Rejection, Status, Step};
-pub use record::{Owner, Position, RecordError, Snapshot};
+pub use record::{ChainError, Owner, Position, RecordError, Snapshot};
 pub use request::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};

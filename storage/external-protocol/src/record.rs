@@ -50,6 +50,21 @@ pub struct Position {
     pub chain: u32,
 }
 
+/// The reason why a block does not continue a log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChainError {
+    #[error("it calls itself block {0}")]
+    Number(u64),
+    #[error(
+        "it follows a block with checksum {found:08x}, not {expected:08x}: it is of another log, or the one before it was changed"
+    )]
+    Checksum { found: u32, expected: u32 },
+    #[error("it begins with command {found}, not {expected}")]
+    FirstCommand { found: u64, expected: u64 },
+    #[error("it is of term {found}, the one before it of {previous}")]
+    Term { found: u64, previous: u64 },
+}
+
 impl Position {
     /// The beginning of a log.
     pub fn beginning(log: &str) -> Self {
@@ -61,33 +76,26 @@ impl Position {
         }
     }
 
-    /// Whether a block is the next one.
+    /// Checks that `block` is the next one in this log.
     /// # Errors
-    /// What is wrong with it.
-    pub fn check(&self, block: &Block) -> Result<(), String> {
-        let Block {
-            number,
-            term,
-            first,
-            chain,
-            ..
-        } = *block;
-        match () {
-            () if number != self.next => Err(format!("it calls itself block {number}")),
-            () if chain != self.chain => Err(format!(
-                "it follows a block with checksum {chain:08x}, not {:08x}: it is of another log, or the one before it was changed",
-                self.chain
-            )),
-            () if first != self.index + 1 => Err(format!(
-                "it begins with command {first}, not {}",
-                self.index + 1
-            )),
-            () if term < self.epoch => Err(format!(
-                "it is of term {term}, the one before it of {}",
-                self.epoch
-            )),
-            () => Ok(()),
+    /// The block does not continue the log at this position.
+    pub fn check(&self, block: &Block) -> Result<(), ChainError> {
+        if block.number != self.next {
+            return Err(ChainError::Number(block.number));
         }
+        if block.chain != self.chain {
+            let (found, expected) = (block.chain, self.chain);
+            return Err(ChainError::Checksum { found, expected });
+        }
+        if block.first != self.index + 1 {
+            let (found, expected) = (block.first, self.index + 1);
+            return Err(ChainError::FirstCommand { found, expected });
+        }
+        if block.term < self.epoch {
+            let (found, previous) = (block.term, self.epoch);
+            return Err(ChainError::Term { found, previous });
+        }
+        Ok(())
     }
 
     /// The position behind a block with this checksum.

@@ -327,7 +327,8 @@ impl Log {
             if block.number < number {
                 continue;
             }
-            if let Err(what) = self.position.check(&block) {
+            if let Err(error) = self.position.check(&block) {
+                let what = error.to_string();
                 return self.fail(LogError::Chain { number, what });
             }
             self.apply(block, checksum, bytes.len(), Vec::new());

@@ -262,7 +262,9 @@ async fn walk(
             let wrong = |what| CopyError::Log(format!("block {number}: {what}"));
             let (block, checksum) =
                 Block::read(&bytes).map_err(|error| wrong(error.to_string()))?;
-            position.check(&block).map_err(wrong)?;
+            position
+                .check(&block)
+                .map_err(|error| wrong(error.to_string()))?;
             position = Position::after(&block, checksum);
             on(Part::Block(&block, &bytes))?;
         }
