@@ -47,7 +47,7 @@ fn start(directory: &Path, number: usize, living: &Living) -> Observe {
     };
     let node = Observe::new(store).among(Nodes {
         others: watch::channel(others).1,
-        call: caller_fn(call),
+        caller: caller_fn(call),
     });
     living.lock().unwrap().insert(number, node.clone());
     node
@@ -153,7 +153,7 @@ async fn a_node_that_hangs_is_waited_for_once() {
     };
     let node = start(directory.path(), 0, &Living::default()).among(Nodes {
         others: watch::channel(vec!["1".to_owned()]).1,
-        call: caller_fn(hangs),
+        caller: caller_fn(hangs),
     });
     for (ms, why) in [(3_000, "no answer"), (500, "still no answer")] {
         let began = tokio::time::Instant::now();

@@ -23,8 +23,8 @@ pub struct Nodes {
     pub name: String,
     /// The names of all of them, as they change.
     pub all: watch::Receiver<Vec<String>>,
-    /// The way to them.
-    pub call: Arc<dyn Caller>,
+    /// Sends requests to the other nodes.
+    pub caller: Arc<dyn Caller>,
 }
 
 /// A client that has a configuration, as a node tells it to another.
@@ -95,7 +95,7 @@ impl Configuration {
         let mut asked = JoinSet::new();
         let others: Vec<String> = nodes.all.borrow().clone();
         for name in others.into_iter().filter(|name| *name != nodes.name) {
-            let called = nodes.call.request(&name, question.clone());
+            let called = nodes.caller.request(&name, question.clone());
             asked.spawn(async move {
                 let answer = called.await.map_err(|error| error.to_string());
                 let answer = answer.and_then(|answer| {

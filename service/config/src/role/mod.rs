@@ -144,7 +144,7 @@ impl Config {
         let configuration = configuration.among(Nodes {
             name: node.name.clone(),
             all,
-            call: node.cluster.caller(WATCHERS_CLASS, CALL_TIMEOUT),
+            caller: node.cluster.caller(WATCHERS_CLASS, CALL_TIMEOUT),
         });
         let asked = configuration.clone();
         node.cluster.serve(

@@ -33,8 +33,8 @@ pub const STALE: &str = "diwan-stale";
 pub struct Nodes {
     /// The names of all others, as they change.
     pub others: watch::Receiver<Vec<String>>,
-    /// The way to them.
-    pub call: Arc<dyn Caller>,
+    /// Sends requests to the other nodes.
+    pub caller: Arc<dyn Caller>,
 }
 
 /// A node that did not answer the last question has to answer an easy one within this: one that hangs would hold up each step of each answer.
@@ -212,10 +212,10 @@ impl Observe {
         let silent = || self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut asked = JoinSet::new();
         for name in others {
-            let called = nodes.call.request(&name, question.clone());
+            let called = nodes.caller.request(&name, question.clone());
             let probe = silent()
                 .contains(&name)
-                .then(|| nodes.call.request(&name, probe()));
+                .then(|| nodes.caller.request(&name, probe()));
             asked.spawn(async move {
                 let answer = tokio::select! {
                     answer = called => answer.map_err(|error| error.to_string()),
@@ -253,7 +253,7 @@ impl Observe {
             heard.silent_rounds = heard.silent_rounds.saturating_add(1);
             let question = serde_json::to_vec(&PeerRequest::Kept(heard.last, heard.epoch));
             let called = nodes
-                .call
+                .caller
                 .request(&name, question.unwrap_or_default().into());
             asked.spawn(async move { (name, called.await) });
         }

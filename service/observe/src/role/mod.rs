@@ -185,7 +185,7 @@ fn among_nodes(observe: Observe, node: &Node) -> Observe {
     let (tell, others) = watch::channel(Vec::new());
     let observe = observe.among(Nodes {
         others,
-        call: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
+        caller: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
     });
     tokio::spawn(watch_others(node.clone(), tell));
     let learning = observe.clone();

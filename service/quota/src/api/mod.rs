@@ -46,8 +46,8 @@ pub struct Options {
     pub node: String,
     /// The nodes that have the log.
     pub all: watch::Receiver<Vec<String>>,
-    /// The way to them.
-    pub call: Arc<dyn Caller>,
+    /// Sends requests to the other nodes.
+    pub caller: Arc<dyn Caller>,
     /// Where clients find this node's tokens.
     pub advertise: String,
     /// Applications may name another address than the one that they call from.
@@ -100,7 +100,7 @@ struct Inner {
     advertise: String,
     trusts_addresses: bool,
     all: watch::Receiver<Vec<String>>,
-    call: Arc<dyn Caller>,
+    caller: Arc<dyn Caller>,
     runtime: tokio::runtime::Handle,
     rules: Arc<RwLock<Arc<Ruleset>>>,
     leads: watch::Receiver<Leads>,
@@ -203,7 +203,7 @@ impl Quota {
                 advertise: options.advertise,
                 trusts_addresses: options.trusts_addresses,
                 all: options.all,
-                call: options.call,
+                caller: options.caller,
                 runtime: tokio::runtime::Handle::current(),
                 rules,
                 leads,

@@ -99,7 +99,7 @@ pub(super) struct Lease {
 impl Quota {
     pub(super) async fn send(&self, node: &str, message: &Message) -> Option<Reply> {
         let content = serde_json::to_vec(message).ok()?;
-        let answer = self.inner.call.request(node, content.into()).await.ok()?;
+        let answer = self.inner.caller.request(node, content.into()).await.ok()?;
         serde_json::from_slice(&answer).ok()
     }
 
@@ -109,7 +109,7 @@ impl Quota {
         let all = self.inner.all.borrow().clone();
         let mut asked = JoinSet::new();
         for node in all.iter().filter(|node| **node != self.inner.node) {
-            let answer = self.inner.call.request(node, content.clone());
+            let answer = self.inner.caller.request(node, content.clone());
             asked.spawn(timeout(PEER_TIMEOUT, answer));
         }
         let mut replies = Vec::new();

@@ -109,7 +109,7 @@ impl Config {
             host: options,
             node: node.name.clone(),
             all,
-            call: node.cluster.caller(CLASS, CALL_TIMEOUT),
+            caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
             advertise: node.advertised("quota", self.listen, self.advertise.as_deref()),
             trusts_addresses: self.trust_addresses,
         });

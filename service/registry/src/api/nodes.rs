@@ -18,8 +18,8 @@ pub struct Nodes {
     pub name: String,
     /// The names of all of them, as they change.
     pub all: watch::Receiver<Vec<String>>,
-    /// The way to them.
-    pub call: Arc<dyn Caller>,
+    /// Sends requests to the other nodes.
+    pub caller: Arc<dyn Caller>,
 }
 
 impl Shared {
@@ -28,7 +28,7 @@ impl Shared {
         let Some(nodes) = &self.nodes else { return };
         let messages = self.registry.borrow_mut().to_nodes(self.now());
         for (node, message) in messages {
-            let called = nodes.call.request(&node, message.encode_to_vec().into());
+            let called = nodes.caller.request(&node, message.encode_to_vec().into());
             let edge = self.clone();
             tokio::task::spawn_local(async move {
                 let answer = called.await.map_err(|error| error.to_string());

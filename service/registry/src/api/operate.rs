@@ -186,7 +186,7 @@ impl Http {
             return Err(format!("there is no node {node}"));
         }
         let content = serde_json::to_vec(ask).map_err(|error| error.to_string())?;
-        let answer = nodes.call.request(node, content.into()).await;
+        let answer = nodes.caller.request(node, content.into()).await;
         let answer = answer.map_err(|error| error.to_string())?;
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }

@@ -177,7 +177,7 @@ impl Config {
             nodes: Some(Nodes {
                 name: node.name.clone(),
                 all: all.clone(),
-                call: node.cluster.caller(CLASS, CALL_TIMEOUT),
+                caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
             }),
             directory: Some(node.data.join("registry")),
             access_keys,
@@ -205,7 +205,7 @@ impl Config {
             nodes: Some(Nodes {
                 name: node.name.clone(),
                 all,
-                call: node.cluster.caller(OPERATE_CLASS, CALL_TIMEOUT),
+                caller: node.cluster.caller(OPERATE_CLASS, CALL_TIMEOUT),
             }),
         };
         let operators = Operators {

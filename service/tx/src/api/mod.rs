@@ -125,7 +125,7 @@ impl Handle {
                 let said = PeerRequest {
                     kind: Some(PeerOperation::Ports(true)),
                 };
-                let called = nodes.call.request(&other, said.encode_to_vec().into());
+                let called = nodes.caller.request(&other, said.encode_to_vec().into());
                 let answered = tokio::time::timeout(PORTS_TIMEOUT, called).await;
                 let answered = answered.ok().and_then(Result::ok);
                 let answered = answered.and_then(|content| PeerResponse::decode(&content[..]).ok());

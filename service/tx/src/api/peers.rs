@@ -24,8 +24,8 @@ pub struct Nodes {
     pub name: String,
     /// All of them.
     pub all: watch::Receiver<Vec<String>>,
-    /// The way to them.
-    pub call: Arc<dyn Caller>,
+    /// Sends requests to the other nodes.
+    pub caller: Arc<dyn Caller>,
 }
 
 /// From one node to another.

@@ -244,7 +244,9 @@ impl RequestQueue {
         let message = PeerRequest {
             kind: Some(question.clone()),
         };
-        let called = nodes.call.request(&leader, message.encode_to_vec().into());
+        let called = nodes
+            .caller
+            .request(&leader, message.encode_to_vec().into());
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let answered = match called.await {
@@ -592,7 +594,7 @@ impl RequestQueue {
                         kind: Some(PeerOperation::Call(Call::new(commit, &end, &client))),
                     };
                     let called = nodes
-                        .call
+                        .caller
                         .request(other, message.encode_to_vec().into())
                         .await;
                     let answered = called

@@ -138,7 +138,7 @@ impl Config {
             nodes: Some(Nodes {
                 name: node.name.clone(),
                 all,
-                call: node.cluster.caller(TX_CLASS, CALL_TIMEOUT),
+                caller: node.cluster.caller(TX_CLASS, CALL_TIMEOUT),
             }),
             decision_timeout: api::DECISION_TIMEOUT,
         })
