@@ -178,6 +178,22 @@ impl Archive {
         self.store.list(before, limit, pick)
     }
 
+    /// Counts the records that match. It reads the whole archive.
+    ///
+    /// # Errors
+    /// The archive cannot be read.
+    pub fn count(&self, matches: &dyn Fn(Record) -> bool) -> Result<usize, ArchiveError> {
+        let (mut count, mut before) = (0, None);
+        loop {
+            let page = self.list(before, usize::MAX, |record| matches(record).then_some(()))?;
+            count += page.entries.len();
+            before = page.more;
+            if before.is_none() {
+                return Ok(count);
+            }
+        }
+    }
+
     /// Gives `each` all that ended up to the entry `last` of the log, the oldest first, as of one moment.
     ///
     /// # Errors

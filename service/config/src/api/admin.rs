@@ -1,349 +1,296 @@
-//! What operators ask and change, through the administration of a node.
+//! The admin API for configuration items.
 
 use std::collections::BTreeMap;
 
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, State};
-use axum::http::StatusCode;
-use axum::response::Response;
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
-use diwan_auth::{Denied, Principal};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use axum::extract::DefaultBodyLimit;
+use axum::{Json, Router};
+use diwan_admin::config::{
+    self as api, ConfigItem, ConfigItemList, GrayRelease, PublishRequest, ReleaseAction,
+    ReleaseMetadata, UnreachableNode, Watcher, WatcherList, WatcherQuery,
+};
+use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::{ApiError, ErrorCode, Revision};
+use diwan_auth::Principal;
 
 use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
 use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Rejection, Release};
 
-/// The name of the release that `diwan config rollout` gives to some clients.
+/// The name of the gray release of `diwan config rollout`.
 const ROLLOUT: &str = "rollout";
+const DEFAULT_LIMIT: usize = 1_000;
 
 impl Configuration {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn operator(self) -> Router {
-        let item = get(read).put(publish).delete(remove);
+        let api = Handlers(self.clone());
+        let item = api
+            .get(read)
+            .merge(api.put(publish))
+            .merge(api.delete(remove));
         Router::new()
-            .route("/config/v1/items", get(list))
+            .route("/config/v1/items", api.get(list))
             .route("/config/v1/items/{namespace}/{group}/{data_id}", item)
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/watchers",
-                get(watchers),
+                api.get(watchers),
             )
             .route(
                 "/config/v1/items/{namespace}/{group}/{data_id}/{action}",
-                post(act),
+                api.post(act),
             )
             .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
-            .with_state(self.clone())
             .merge(self.user_routes())
     }
+
+    /// Applies a command on behalf of the request's caller.
+    pub(super) async fn change_for(&self, call: &Call, command: Command) -> Reply<Revision> {
+        let revision = self.change(call.extension()?, command).await?;
+        Ok(Json(Revision { revision }))
+    }
 }
 
-/// Why an operator is refused.
-pub(super) enum Problem {
-    Name(KeyError),
-    Change(ChangeError),
-    Other(StatusCode, String),
-}
-
-impl From<KeyError> for Problem {
+impl From<KeyError> for ApiError {
     fn from(error: KeyError) -> Self {
-        Self::Name(error)
+        Self::invalid(error)
     }
 }
 
-impl From<ChangeError> for Problem {
+impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
-        Self::Change(error)
-    }
-}
-
-impl From<Denied> for Problem {
-    fn from(error: Denied) -> Self {
-        Self::Change(error.into())
-    }
-}
-
-impl axum::response::IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        let (status, why) = match self {
-            Self::Name(error) => (StatusCode::BAD_REQUEST, error.to_string()),
-            Self::Other(status, why) => (status, why),
-            Self::Change(error) => {
-                let status = match error {
-                    ChangeError::Refused(Rejection::NotFound(_)) => StatusCode::NOT_FOUND,
-                    ChangeError::Form(_) | ChangeError::TooLarge => StatusCode::BAD_REQUEST,
-                    ChangeError::Denied(_) => StatusCode::FORBIDDEN,
-                    ChangeError::Refused(_) | ChangeError::NotUpgraded => StatusCode::CONFLICT,
-                    ChangeError::Log(_) | ChangeError::Behind => StatusCode::SERVICE_UNAVAILABLE,
-                };
-                (status, error.to_string())
-            }
+        let code = match error {
+            ChangeError::Refused(Rejection::NotFound(_)) => ErrorCode::NotFound,
+            ChangeError::Form(_) | ChangeError::TooLarge => ErrorCode::InvalidRequest,
+            ChangeError::Denied(_) => ErrorCode::Forbidden,
+            ChangeError::Refused(_) => ErrorCode::Conflict,
+            ChangeError::NotUpgraded => ErrorCode::NotUpgraded,
+            ChangeError::Log(_) | ChangeError::Behind => ErrorCode::Unavailable,
         };
-        (status, Json(json!({ "error": why }))).into_response()
+        Self::new(code, error)
     }
 }
 
-/// By name: whoever has these routes below its own may add parameters.
-#[derive(Deserialize)]
-struct Name {
-    namespace: String,
-    group: String,
-    data_id: String,
-    #[serde(default)]
-    action: String,
-}
-
-fn key(name: &Name) -> Result<Key, KeyError> {
-    Key::new(&name.namespace, &name.group, &name.data_id)
-}
-
-fn named(key: &Key) -> Value {
-    json!({ "name": key.to_string(), "namespace": key.namespace, "group": key.group, "data_id": key.data_id })
-}
-
-fn release(release: &Release, with_content: bool) -> Value {
-    let mut value = serde_json::to_value(release).unwrap_or_default();
-    value["bytes"] = release.content.len().into();
-    if with_content {
-        value["content"] = (*release.content).into();
-    }
-    value
-}
-
-fn item(key: &Key, item: &Item, with_content: bool) -> Value {
-    let mut value = named(key);
-    value["revision"] = item.revision.into();
-    value["live"] = item
-        .live
-        .as_ref()
-        .map(|one| release(one, with_content))
-        .into();
-    let grays = item.grays.iter().map(|(name, gray)| {
-        let gray =
-            json!({ "audience": gray.audience, "release": release(&gray.release, with_content) });
-        (name.clone(), gray)
-    });
-    value["grays"] = Value::Object(grays.collect());
-    if with_content {
-        let earlier = item.earlier.iter().map(|one| release(one, true));
-        value["earlier"] = earlier.collect();
-    }
-    value
-}
-
-#[derive(Deserialize)]
-#[serde(default)]
-struct ListQuery {
-    contains: String,
-    limit: usize,
-}
-
-impl Default for ListQuery {
-    fn default() -> Self {
+impl From<ReleaseMetadata> for About {
+    fn from(about: ReleaseMetadata) -> Self {
         Self {
-            contains: String::new(),
-            limit: 1_000,
+            kind: about.kind,
+            tags: about.tags,
+            description: about.description,
+            application: about.application,
+            encrypted_data_key: about.encrypted_data_key,
+            author: about.author,
         }
     }
+}
+
+fn parse_audience(audience: api::Audience) -> Result<Audience, ApiError> {
+    Ok(match audience {
+        api::Audience::Percent(percent) => Audience::Percent(percent),
+        api::Audience::Label { name, value } => Audience::Label { name, value },
+        api::Audience::Ips(ips) => {
+            let ips: Result<_, _> = ips.iter().map(|ip| ip.parse()).collect();
+            Audience::Ips(ips.map_err(|error| ApiError::invalid(format!("audience: {error}")))?)
+        }
+    })
+}
+
+fn describe_audience(audience: &Audience) -> api::Audience {
+    match audience.clone() {
+        Audience::Percent(percent) => api::Audience::Percent(percent),
+        Audience::Label { name, value } => api::Audience::Label { name, value },
+        Audience::Ips(ips) => api::Audience::Ips(ips.iter().map(ToString::to_string).collect()),
+    }
+}
+
+fn describe_release(release: &Release, with_content: bool) -> api::Release {
+    let about = release.about.clone();
+    api::Release {
+        number: release.number,
+        revision: release.revision,
+        at_ms: release.at_ms,
+        md5: release.md5.clone(),
+        about: ReleaseMetadata {
+            kind: about.kind,
+            tags: about.tags,
+            description: about.description,
+            application: about.application,
+            encrypted_data_key: about.encrypted_data_key,
+            author: about.author,
+        },
+        bytes: release.content.len(),
+        content: with_content.then(|| release.content.to_string()),
+    }
+}
+
+/// Describes an item without its gray and earlier releases.
+pub(super) fn describe_live(key: &Key, item: &Item, with_content: bool) -> ConfigItem {
+    ConfigItem {
+        name: key.to_string(),
+        namespace: key.namespace.clone(),
+        group: key.group.clone(),
+        data_id: key.data_id.clone(),
+        revision: item.revision,
+        live: item
+            .live
+            .as_ref()
+            .map(|live| describe_release(live, with_content)),
+        ..ConfigItem::default()
+    }
+}
+
+fn describe(key: &Key, item: &Item, with_content: bool) -> ConfigItem {
+    let grays = item.grays.iter().map(|(name, gray)| {
+        let audience = describe_audience(&gray.audience);
+        let release = describe_release(&gray.release, with_content);
+        (name.clone(), GrayRelease { audience, release })
+    });
+    let earlier = item.earlier.iter().map(|one| describe_release(one, true));
+    ConfigItem {
+        grays: grays.collect(),
+        earlier: with_content.then(|| earlier.collect()),
+        ..describe_live(key, item, with_content)
+    }
+}
+
+fn key(call: &Call) -> Result<Key, KeyError> {
+    Key::new(
+        call.path("namespace"),
+        call.path("group"),
+        call.path("data_id"),
+    )
 }
 
 fn has_value(item: &Item) -> bool {
     item.live.is_some() || !item.grays.is_empty()
 }
 
-async fn list(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Query(wanted): Query<ListQuery>,
-) -> Json<Value> {
-    let items = configuration
-        .scan(&caller)
-        .filter(|(key, item)| has_value(item) && key.to_string().contains(&wanted.contains));
-    let items = items.take(wanted.limit.saturating_add(1));
-    let items: Vec<Value> = items.map(|(key, one)| item(&key, &one, false)).collect();
-    let is_more = items.len() > wanted.limit;
-    let items: Vec<Value> = items.into_iter().take(wanted.limit).collect();
-    Json(json!({ "items": items, "more": is_more }))
+async fn list(configuration: Configuration, call: Call) -> Reply<ConfigItemList> {
+    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
+    let items = configuration.scan(call.extension()?);
+    let mut matches =
+        items.filter(|(key, item)| has_value(item) && query.matches(&key.to_string()));
+    let page = query.scan(&mut matches);
+    let items = page
+        .items
+        .iter()
+        .map(|(key, item)| describe(key, item, false));
+    Ok(Json(ConfigItemList {
+        items: items.collect(),
+        more: page.more,
+        total: page.total,
+    }))
 }
 
-async fn read(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Path(name): Path<Name>,
-) -> Result<Json<Value>, Problem> {
-    let key = caller.read(key(&name)?)?;
+async fn read(configuration: Configuration, call: Call) -> Reply<ConfigItem> {
+    let key = call.extension::<Principal>()?.read(key(&call)?)?;
     let lookup = || configuration.item(&key);
     let found = configuration
         .find(|| lookup().filter(|item| has_value(item)))
         .await;
-    let unavailable = |error| Problem::Other(StatusCode::SERVICE_UNAVAILABLE, format!("{error}"));
     // A deleted configuration still has its history.
-    let found = found.map_err(unavailable)?.or_else(lookup);
-    let missing = || Problem::Other(StatusCode::NOT_FOUND, format!("there is no {}", *key));
-    let found = found.ok_or_else(missing)?;
-    Ok(Json(item(&key, &found, true)))
+    let found = found.map_err(ApiError::unavailable)?.or_else(lookup);
+    let found = found.ok_or_else(|| ApiError::not_found(format!("there is no {}", *key)))?;
+    Ok(Json(describe(&key, &found, true)))
 }
 
-#[derive(Deserialize)]
-struct NewValue {
-    content: String,
-    #[serde(flatten)]
-    about: About,
-    #[serde(default)]
-    expected_md5: Option<String>,
-    #[serde(default)]
-    audience: Option<Audience>,
-}
-
-fn done(revision: u64) -> Json<Value> {
-    Json(json!({ "revision": revision }))
-}
-
-async fn publish(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Path(name): Path<Name>,
-    body: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let value: NewValue = read_json(&body)?;
+async fn publish(configuration: Configuration, call: Call) -> Reply<Revision> {
+    let request: PublishRequest = call.json()?;
+    let audience = request.audience.map(parse_audience).transpose()?;
     let publish = Publish {
-        key: key(&name)?,
-        about: value.about,
-        expected_md5: value.expected_md5,
-        gray: value
-            .audience
-            .map(|audience| (ROLLOUT.to_owned(), audience)),
-        content: value.content.into(),
+        key: key(&call)?,
+        about: request.about.into(),
+        expected_md5: request.expected_md5,
+        gray: audience.map(|audience| (ROLLOUT.to_owned(), audience)),
+        content: request.content.into(),
     };
-    Ok(done(
-        configuration
-            .change(&caller, Command::Publish(publish))
-            .await?,
-    ))
+    configuration
+        .change_for(&call, Command::Publish(publish))
+        .await
 }
 
-async fn remove(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Path(name): Path<Name>,
-) -> Result<Json<Value>, Problem> {
-    let key = key(&name)?;
+async fn remove(configuration: Configuration, call: Call) -> Reply<Revision> {
+    let key = key(&call)?;
     let remove = Command::Remove { key, gray: None };
-    Ok(done(configuration.change(&caller, remove).await?))
+    configuration.change_for(&call, remove).await
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Details {
-    number: Option<u64>,
-    author: String,
-    audience: Option<Audience>,
-    /// Which release for some clients, if not that of a rollout: Nacos names its own `beta` and `tag_...`.
-    gray: Option<String>,
-}
-
-async fn act(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Path(name): Path<Name>,
-    body: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let key = key(&name)?;
-    let Details {
-        number,
-        author,
-        audience,
-        gray,
-    } = match body.is_empty() {
-        true => Details::default(),
-        false => read_json(&body)?,
-    };
-    let gray = gray.unwrap_or_else(|| ROLLOUT.to_owned());
-    let command = match (&*name.action, audience) {
+async fn act(configuration: Configuration, call: Call) -> Reply<Revision> {
+    let key = key(&call)?;
+    let request: ReleaseAction = call.json_or_default()?;
+    let gray = request.gray.unwrap_or_else(|| ROLLOUT.to_owned());
+    let command = match (call.path("action"), request.audience) {
         ("rollback", None) => Command::Rollback {
             key,
-            number,
-            author,
+            number: request.number,
+            author: request.author,
         },
         ("rollout", Some(audience)) => Command::Widen {
             key,
             gray,
-            audience,
+            audience: parse_audience(audience)?,
         },
         ("promote", None) => Command::Promote { key, gray },
         ("halt", None) => Command::Remove {
             key,
             gray: Some(gray),
         },
-        _ => {
-            let why = format!(
-                "{:?} is nothing that can be done here, or lacks what it needs",
-                name.action
-            );
-            return Err(Problem::Other(StatusCode::BAD_REQUEST, why));
+        (action, _) => {
+            return Err(ApiError::invalid(format!(
+                "invalid action {action:?}: use rollout with an audience, or rollback, promote \
+                 or halt without one"
+            )));
         }
     };
-    Ok(done(configuration.change(&caller, command).await?))
+    configuration.change_for(&call, command).await
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct For {
-    audience: String,
-}
-
-/// Whatever the request says of its type.
-pub(super) fn read_json<T: DeserializeOwned>(body: &Bytes) -> Result<T, Problem> {
-    let wrong =
-        |error: serde_json::Error| Problem::Other(StatusCode::BAD_REQUEST, error.to_string());
-    serde_json::from_slice(body).map_err(wrong)
-}
-
-/// Who has which value, at all nodes; with an audience, also who belongs to it.
-async fn watchers(
-    State(configuration): State<Configuration>,
-    Extension(caller): Extension<Principal>,
-    Path(name): Path<Name>,
-    Query(wanted): Query<For>,
-) -> Result<Json<Value>, Problem> {
-    let key = caller.read(key(&name)?)?;
-    let audience: Option<Audience> = match &*wanted.audience {
-        "" => None,
-        text => {
-            let audience = serde_json::from_str(text);
-            Some(audience.map_err(|error| {
-                Problem::Other(StatusCode::BAD_REQUEST, format!("audience: {error}"))
-            })?)
-        }
+/// Lists the clients of all nodes with the release that each one has.
+async fn watchers(configuration: Configuration, call: Call) -> Reply<WatcherList> {
+    let key = call.extension::<Principal>()?.read(key(&call)?)?;
+    let (query, WatcherQuery { audience }) = (call.list()?, call.query()?);
+    let audience = if audience.is_empty() {
+        None
+    } else {
+        let parsed = serde_json::from_slice(audience.as_bytes());
+        let parsed = parsed.map_err(|error| ApiError::invalid(format!("audience: {error}")))?;
+        Some(parse_audience(parsed)?)
     };
     let item = configuration.item(&key);
     let releases = item.iter().flat_map(|item| item.releases());
     let numbers: BTreeMap<String, u64> =
         releases.map(|one| (one.md5.clone(), one.number)).collect();
     let (mut watchers, mut silent) = (Vec::new(), Vec::new());
-    for (node, said) in configuration.watching(&key).await {
-        let seen = match said {
-            Ok(seen) => seen,
-            Err(why) => {
-                silent.push(json!({ "node": node, "error": why }));
+    for (node, result) in configuration.watching(&key).await {
+        let clients = match result {
+            Ok(clients) => clients,
+            Err(error) => {
+                silent.push(UnreachableNode { node, error });
                 continue;
             }
         };
-        for one in seen {
+        for one in clients {
+            if !query.matches(&one.ip) && !query.matches(&one.application) {
+                continue;
+            }
             let client = one.client();
-            watchers.push(json!({
-                "node": node,
-                "ip": one.ip,
-                "application": one.application,
-                "labels": one.labels,
-                "md5": one.md5,
-                "release": numbers.get(&one.md5),
-                "is_current": configuration.md5(&key, &client) == one.md5,
-                "gets_it": audience.as_ref().map(|it| it.has(&client, &key.to_string())),
-            }));
+            watchers.push(Watcher {
+                node: node.clone(),
+                release: numbers.get(&one.md5).copied(),
+                is_current: configuration.md5(&key, &client) == one.md5,
+                gets_it: audience
+                    .as_ref()
+                    .map(|it| it.has(&client, &key.to_string())),
+                ip: one.ip,
+                application: one.application,
+                labels: one.labels,
+                md5: one.md5,
+            });
         }
     }
-    Ok(Json(json!({ "watchers": watchers, "silent": silent })))
+    let page = query.page(watchers);
+    Ok(Json(WatcherList {
+        watchers: page.items,
+        more: page.more,
+        total: page.total,
+        silent,
+    }))
 }

@@ -2,7 +2,7 @@
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/ConfigController.java
 
 use crate::api::{ChangeError, Configuration, forbidden, import_namespace};
-use crate::state::{About, Command, Key, Publish, Rejection};
+use crate::state::{Command, Key, Publish, Rejection};
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
@@ -12,7 +12,6 @@ use axum::{Extension, Json};
 use diwan_auth::{Principal, Scope};
 use diwan_nacos::{Code, Failure, Parameters, uploaded_file};
 use diwan_net::admission::CLIENT_MEMORY;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::export_format::{self, Entry};
@@ -99,11 +98,9 @@ async fn export(
                 && fits(&key.data_id, parameters.get("dataId"))
                 && fits(&live.about.application, parameters.get("appName"))
                 && (ids.is_empty() || ids.split(',').any(|id| id == revision));
-            let mut release = is_wanted.then(|| json!(live))?;
-            release["content"] = (*live.content).into();
-            Some(json!({ "group": key.group, "data_id": key.data_id, "live": release }))
+            is_wanted.then(|| super::admin::describe_live(&key, &item, true))
         });
-        Some(items.collect::<Vec<Value>>()).filter(|items| !items.is_empty())
+        Some(items.collect::<Vec<_>>()).filter(|items| !items.is_empty())
     };
     let items = match configuration.find(lookup).await {
         Ok(items) => items.unwrap_or_default(),
@@ -116,7 +113,7 @@ async fn export(
             "attachment;filename=nacos_config_export.zip",
         ),
     ];
-    Ok(match export_format::write(&items) {
+    Ok(match export_format::write(items) {
         Ok(file) => (StatusCode::OK, headers, Body::from(file)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     })
@@ -153,19 +150,19 @@ async fn import(
     for Entry {
         group,
         data_id,
-        value,
+        content,
+        about,
     } in entries
     {
         let key = Key::new(namespace, &group, &data_id);
         let key = key.map_err(|error| bad(format!("{group}/{data_id}: {error}")))?;
-        let about = About::deserialize(&value).unwrap_or_default();
         publishes.push(Publish {
             key,
-            about,
+            about: about.into(),
             // The log decides whether a value exists. This node's copy may be behind.
             expected_md5: (policy != Policy::Overwrite).then(String::new),
             gray: None,
-            content: value["content"].as_str().unwrap_or_default().into(),
+            content: content.into(),
         });
     }
     let is_there = |publish: &Publish| {

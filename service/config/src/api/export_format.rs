@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use diwan_admin::config::{ConfigItem, ReleaseMetadata};
+use serde_json::Value;
 
 use diwan_zip::{self as zip, ZipError};
 
@@ -36,8 +37,8 @@ pub enum ImportError {
 pub struct Entry {
     pub group: String,
     pub data_id: String,
-    /// As a node takes it.
-    pub value: Value,
+    pub content: String,
+    pub about: ReleaseMetadata,
 }
 
 /// Returns the size of a file's entries after decompression, which must not exceed `bytes_max`.
@@ -90,13 +91,14 @@ pub fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>, ImportError> {
         Ok(Entry {
             group: group.to_owned(),
             data_id: data_id.to_owned(),
-            value: json!({
-                "content": content,
-                "type": kind,
-                "description": said("desc"),
-                "application": said("appName"),
-                "tags": said("configTags"),
-            }),
+            content,
+            about: ReleaseMetadata {
+                kind,
+                description: said("desc"),
+                application: said("appName"),
+                tags: said("configTags"),
+                ..ReleaseMetadata::default()
+            },
         })
     });
     entries.collect()
@@ -141,58 +143,63 @@ fn scalar(text: &str) -> String {
     }
 }
 
-/// Writes the configurations that a node has told, each with its live value.
-pub fn write(items: &[Value]) -> Result<Vec<u8>, ZipError> {
+/// Writes the live releases of `items`, which must include their content.
+pub fn write(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
     let mut files = Vec::new();
     let mut metadata = String::from("metadata:\n");
     for item in items {
-        let (group, data_id) = (text(&item["group"]), text(&item["data_id"]));
-        let live = &item["live"];
-        // What JSON writes is YAML.
-        for (place, (key, value)) in [
-            ("appName", &live["about"]["application"]),
-            ("configTags", &live["about"]["tags"]),
-            ("dataId", &item["data_id"]),
-            ("desc", &live["about"]["description"]),
-            ("group", &item["group"]),
-            ("type", &live["about"]["type"]),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            metadata += if place == 0 { "- " } else { "  " };
-            metadata += &format!("{key}: {value}\n");
+        let Some(live) = item.live else { continue };
+        let fields = [
+            ("- appName", &live.about.application),
+            ("  configTags", &live.about.tags),
+            ("  dataId", &item.data_id),
+            ("  desc", &live.about.description),
+            ("  group", &item.group),
+            ("  type", &live.about.kind),
+        ];
+        for (key, value) in fields {
+            // A JSON string is also a YAML string.
+            metadata += &format!("{key}: {}\n", Value::from(value.as_str()));
         }
-        files.push((
-            format!("{group}/{data_id}"),
-            text(&live["content"]).into_bytes(),
-        ));
+        let content = live.content.unwrap_or_default().into_bytes();
+        files.push((format!("{}/{}", item.group, item.data_id), content));
     }
     files.push((METADATA.to_owned(), metadata.into_bytes()));
     zip::write(&files)
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
+    use diwan_admin::config::Release;
+
     use super::*;
 
     #[test]
-    fn a_file_comes_back_with_all_that_was_said() {
-        let about = json!({ "type": "yaml", "description": "it's: \"new\"", "application": "", "tags": "a,b" });
-        let item = json!({ "group": "g", "data_id": "limits.yaml", "live": { "content": "a: 1\n", "about": about } });
-        let read = read(&write(&[item]).unwrap(), BYTES_MAX).unwrap();
-        let value = json!({ "content": "a: 1\n", "type": "yaml", "description": "it's: \"new\"", "application": "", "tags": "a,b" });
+    fn content_and_metadata_survive_a_round_trip() {
+        let entry = Entry {
+            group: "g".into(),
+            data_id: "limits.yaml".into(),
+            content: "a: 1\n".into(),
+            about: ReleaseMetadata {
+                kind: "yaml".into(),
+                description: "it's: \"new\"".into(),
+                tags: "a,b".into(),
+                ..ReleaseMetadata::default()
+            },
+        };
+        let item = ConfigItem {
+            group: entry.group.clone(),
+            data_id: entry.data_id.clone(),
+            live: Some(Release {
+                content: Some(entry.content.clone()),
+                about: entry.about.clone(),
+                ..Release::default()
+            }),
+            ..ConfigItem::default()
+        };
         assert_eq!(
-            read,
-            [Entry {
-                group: "g".into(),
-                data_id: "limits.yaml".into(),
-                value
-            }]
+            read(&write(vec![item]).unwrap(), BYTES_MAX).unwrap(),
+            [entry]
         );
     }
 
@@ -216,7 +223,7 @@ mod tests {
                 .to_string()
                 .contains("GROUP/DATA-ID")
         );
-        assert_eq!(file("g/a.json").unwrap()[0].value["type"], "json");
+        assert_eq!(file("g/a.json").unwrap()[0].about.kind, "json");
         assert!(read(b"PK nothing", BYTES_MAX).is_err());
         let too_much = zip::write(&[("g/a".to_owned(), b"xx".to_vec())]).unwrap();
         assert!(

@@ -1,19 +1,22 @@
-//! What the node's administration shows, for `diwan trace` and `diwan observe`.
+//! The admin API for traces, which `diwan trace`, `diwan top` and `diwan observe` use.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use axum::extract::{Path, Query as Parameters, State};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use diwan_clock::unix_ns;
+use diwan_admin::ApiError;
+use diwan_admin::observe::{
+    ObserveStatus, ReceivedRequests, ServiceCalls, ServiceSize, Span, SpanCounts, SpanEvent,
+    StoreSize, Trace, TraceSummary,
+};
+use diwan_admin::server::{Call, Handlers, with_total};
 use diwan_otlp::{from_hex, to_hex};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
+use super::jaeger::LIMIT_MAX;
 use super::nodes::AnswerGaps;
 use super::times::duration_ns;
 use super::{Observe, Protocol};
@@ -33,91 +36,97 @@ const PROGRAMS_HOLD_NS: u64 = 10_000_000_000;
 const SLOW_NS: u64 = 1_000_000_000;
 
 impl Observe {
-    /// The routes under `/observe/v1/`.
+    /// Returns the routes below `/observe/v1/`.
     pub fn operator(&self) -> Router {
+        let api = Handlers(self.clone());
         Router::new()
-            .route("/observe/v1/status", get(status))
-            .route("/observe/v1/services", get(services))
-            .route("/observe/v1/traces", get(find))
-            .route("/observe/v1/traces/{id}", get(trace))
-            .with_state(self.clone())
+            .route("/observe/v1/status", api.get(status))
+            .route("/observe/v1/services", api.get(services))
+            .route("/observe/v1/traces", api.get(find))
+            .route("/observe/v1/traces/{id}", api.get(trace))
     }
-}
 
-/// The administration has a name of its own for the rest of a path.
-#[derive(Deserialize)]
-struct Named {
-    id: String,
-}
-
-fn refusal(status: StatusCode, why: &str) -> Response {
-    (status, Json(json!({ "error": why }))).into_response()
-}
-
-impl Observe {
-    /// What came to this node, and what became of it.
-    pub(super) fn own_status(&self) -> Value {
-        let counters = self.store.counters();
+    /// Returns the status of this node alone.
+    pub(super) fn own_status(&self) -> ObserveStatus {
+        let (counters, size) = (self.store.counters(), self.store.size());
         let received = Protocol::ALL.map(|(protocol, name)| {
             let (requests, malformed) = self.received.of(protocol);
             (
                 name.to_owned(),
-                json!({ "requests": requests, "malformed": malformed }),
+                ReceivedRequests {
+                    requests,
+                    malformed,
+                },
             )
         });
-        let mut services: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+        let mut services = BTreeMap::<String, ServiceSize>::new();
         for operation in self.store.operations() {
             let sum = services.entry(operation.service).or_default();
-            *sum = (sum.0 + operation.spans, sum.1 + operation.bytes);
+            sum.spans += operation.spans;
+            sum.bytes += operation.bytes;
         }
-        let services = services
-            .into_iter()
-            .map(|(name, (spans, bytes))| (name, json!({ "spans": spans, "bytes": bytes })));
         let count = |counter: &AtomicU64| counter.load(Relaxed);
-        json!({
-            "kept": self.store.size(),
-            "received": Map::from_iter(received),
-            "stored": count(&counters.stored),
-            "dropped": {
-                "invalid": count(&counters.invalid),
-                "busy": count(&counters.busy),
-                "disk": count(&counters.disk),
+        let dropped = [
+            ("invalid", &counters.invalid),
+            ("busy", &counters.busy),
+            ("disk", &counters.disk),
+        ];
+        let programs = self.kept.fates().into_iter().map(|(name, counts)| {
+            (
+                name,
+                SpanCounts {
+                    sent: counts.sent,
+                    dropped: counts.dropped,
+                },
+            )
+        });
+        ObserveStatus {
+            kept: StoreSize {
+                spans: size.spans,
+                bytes: size.bytes,
+                segments: size.segments,
             },
-            "shortened": count(&counters.shortened),
-            "expired_segments": count(&counters.expired),
-            "damaged": count(&counters.damaged),
-            "services": Map::from_iter(services),
-            "programs": self.kept.fates(),
-            "nodes_whose_programs_hold": u64::from(self.kept.is_held()),
-        })
+            received: received.into(),
+            stored: count(&counters.stored),
+            dropped: dropped
+                .map(|(reason, spans)| (reason.to_owned(), count(spans)))
+                .into(),
+            shortened: count(&counters.shortened),
+            expired_segments: count(&counters.expired),
+            damaged: count(&counters.damaged),
+            services,
+            programs: programs.collect(),
+            nodes_whose_programs_hold: u64::from(self.kept.is_held()),
+            nodes: 1,
+        }
     }
 }
 
-async fn status(State(observe): State<Observe>) -> Response {
-    let (status, away) = observe.status().await;
-    away.mark(Json(status).into_response())
+async fn status(observe: Observe, _: Call) -> Result<Response, ApiError> {
+    let (status, gaps) = observe.status().await;
+    Ok(gaps.mark(Json(status).into_response()))
 }
 
-/// Services and what they did in the last minute, the busiest first.
-async fn services(State(observe): State<Observe>) -> Response {
-    let (mut active, away) = observe.active().await;
+/// Lists the calls of each service in the last minute, the busiest service first.
+async fn services(observe: Observe, call: Call) -> Result<Response, ApiError> {
+    let query = call.list()?;
+    let (mut active, gaps) = observe.active().await;
+    active.retain(|one| query.matches(&one.service));
     active.sort_by_key(|one| std::cmp::Reverse(one.calls));
-    let services = active.iter().map(|one| {
-        json!({
-            "service": one.service,
-            "calls": one.calls,
-            "per_second": one.calls as f64 / one.seconds,
-            "errors": one.errors,
-            "error_share": one.errors as f64 / one.calls.max(1) as f64,
-            "p50_us": one.within_us(0.5),
-            "p99_us": one.within_us(0.99),
-        })
+    let services = active.iter().map(|one| ServiceCalls {
+        service: one.service.clone(),
+        calls: one.calls,
+        per_second: one.calls as f64 / one.seconds,
+        errors: one.errors,
+        error_share: one.errors as f64 / one.calls.max(1) as f64,
+        p50_us: one.within_us(0.5),
+        p99_us: one.within_us(0.99),
     });
-    let services: Vec<Value> = services.collect();
-    away.mark(Json(services).into_response())
+    let page = query.page(services.collect());
+    Ok(gaps.mark(with_total(page.items, page.total)))
 }
 
-/// Parameters: service, operation, error, slow (a duration or nothing), since, until (how long ago it began), came (how long ago at most it came here), limit, where (conditions).
+/// Parses the parameters of a [`diwan_admin::observe::TraceQuery`] and the limit.
 fn query(pairs: &[(String, String)]) -> Result<Query, String> {
     let (mut query, now) = (Query::default(), unix_ns());
     // Spans from the future would stand before all others until their time has come.
@@ -136,36 +145,44 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
                 query.start.min = value.parse().map_err(|error| format!("after: {error}"))?
             }
             "where" => query.conditions.push(value.parse()?),
+            "offset" | "count" => {}
             "limit" => query.limit = value.parse().map_err(|error| format!("limit: {error}"))?,
             _ => {
                 return Err(format!(
-                    "{key} is not known: service, operation, error, slow, since, until, came, after, where and limit are"
+                    "{key} is not known: service, operation, error, slow, since, until, came, after, where, limit, offset and count are"
                 ));
             }
         }
     }
-    query.limit = query.limit.clamp(1, super::jaeger::LIMIT_MAX);
+    query.limit = query.limit.clamp(1, LIMIT_MAX);
     Ok(query)
 }
 
-async fn find(
-    State(observe): State<Observe>,
-    Parameters(pairs): Parameters<Vec<(String, String)>>,
-) -> Response {
-    let query = match query(&pairs) {
-        Ok(query) => query,
-        Err(why) => return refusal(StatusCode::BAD_REQUEST, &why),
-    };
-    let (traces, away) = observe.found(query).await;
-    let traces: Vec<Value> = traces.iter().map(|(id, nodes)| line(id, nodes)).collect();
-    away.mark(Json(traces).into_response())
+async fn find(observe: Observe, call: Call) -> Result<Response, ApiError> {
+    let mut query = query(&call.query::<Vec<_>>()?).map_err(ApiError::invalid)?;
+    let mut paging = call.list()?;
+    paging.limit = Some(query.limit);
+    // Only the newest `LIMIT_MAX` matches can be listed or counted.
+    let scan_limit = paging.scan_limit().min(LIMIT_MAX + 1);
+    query.limit = scan_limit;
+    let (mut ids, mut gaps) = observe.find(query).await;
+    let is_truncated = ids.len() == scan_limit;
+    ids.truncate(LIMIT_MAX);
+    let page = paging.page_of_prefix(ids, is_truncated);
+    let (traces, more_gaps) = observe.traces(page.items).await;
+    gaps.add(more_gaps);
+    let traces: Vec<_> = traces
+        .iter()
+        .map(|(id, nodes)| describe(id, nodes))
+        .collect();
+    Ok(gaps.mark(with_total(traces, page.total)))
 }
 
 impl Observe {
     /// A trace that somebody names. All or some of it may still be in programs, which are asked for it.
     pub(super) async fn asked_for(&self, id: TraceId) -> (Vec<(TraceId, Vec<Node>)>, AnswerGaps) {
         let ((traces, away), (status, _)) = tokio::join!(self.load(vec![id]), self.status());
-        let holding = status["nodes_whose_programs_hold"].as_u64().unwrap_or(0);
+        let holding = status.nodes_whose_programs_hold;
         let may_come = match traces.first() {
             None => self.kept.has_programs() || holding > 0,
             Some((_, nodes)) => {
@@ -196,54 +213,64 @@ impl Observe {
     }
 }
 
-fn line(id: &TraceId, nodes: &[Node]) -> Value {
+fn describe(id: &TraceId, nodes: &[Node]) -> TraceSummary {
     let summary = summarize(nodes);
-    json!({
-        "trace": to_hex(id),
-        "service": summary.service,
-        "operation": summary.operation,
-        "start_ns": summary.start_ns,
-        "duration_ns": summary.end_ns.saturating_sub(summary.start_ns),
-        "spans": summary.spans,
-        "errors": summary.errors,
-        "services": summary.services.keys().collect::<Vec<_>>(),
-    })
+    TraceSummary {
+        trace: to_hex(id),
+        service: summary.service,
+        operation: summary.operation,
+        start_ns: summary.start_ns,
+        duration_ns: summary.end_ns.saturating_sub(summary.start_ns),
+        spans: summary.spans,
+        errors: summary.errors,
+        services: summary.services.into_keys().collect(),
+    }
 }
 
-async fn trace(State(observe): State<Observe>, Path(Named { id }): Path<Named>) -> Response {
-    let Some(id) = from_hex::<16>(&id) else {
-        return refusal(
-            StatusCode::BAD_REQUEST,
-            "a trace's id has up to 32 hexadecimal digits",
-        );
-    };
-    let (traces, away) = observe.asked_for(id).await;
-    let Some((id, nodes)) = traces.first() else {
-        let why = "there is no such trace here";
-        return away.mark(refusal(StatusCode::NOT_FOUND, why));
-    };
-    let spans = nodes.iter().map(|node| {
-        let span = &node.entry.span;
-        let attributes = span.attributes.iter();
-        let attributes = attributes.map(|one| (one.key.clone(), one.value().map_or(Value::Null, plain)));
-        let events = span.events.iter().map(|event| json!({ "time_ns": event.time_unix_nano, "name": event.name }));
-        json!({
-            "span": to_hex(&span.span_id),
-            "depth": node.depth,
-            "orphan": node.is_orphan,
-            "service": node.entry.resource.service(),
-            "name": span.name,
-            "kind": kind_name(span.kind),
-            "start_ns": span.start_time_unix_nano,
-            "duration_ns": span.duration_ns(),
-            "error": span.is_error(),
-            "message": span.status.as_ref().map(|status| &status.message).filter(|message| !message.is_empty()),
-            "attributes": Map::from_iter(attributes),
-            "events": events.collect::<Vec<_>>(),
-        })
+fn describe_span(node: &Node) -> Span {
+    let span = &node.entry.span;
+    let attributes = span.attributes.iter();
+    let attributes =
+        attributes.map(|one| (one.key.clone(), one.value().map_or(Value::Null, plain)));
+    let events = span.events.iter().map(|event| SpanEvent {
+        time_ns: event.time_unix_nano,
+        name: event.name.clone(),
     });
-    let spans: Vec<Value> = spans.collect();
-    let mut body = line(id, nodes);
-    body["spans"] = spans.into();
-    away.mark(Json(body).into_response())
+    let message = span.status.as_ref().map(|status| status.message.clone());
+    Span {
+        span: to_hex(&span.span_id),
+        depth: node.depth,
+        orphan: node.is_orphan,
+        service: node.entry.resource.service().to_owned(),
+        name: span.name.clone(),
+        kind: kind_name(span.kind).to_owned(),
+        start_ns: span.start_time_unix_nano,
+        duration_ns: span.duration_ns(),
+        error: span.is_error(),
+        message: message.filter(|message| !message.is_empty()),
+        attributes: attributes.collect(),
+        events: events.collect(),
+    }
+}
+
+async fn trace(observe: Observe, call: Call) -> Result<Response, ApiError> {
+    let invalid = || ApiError::invalid("a trace's id has up to 32 hexadecimal digits");
+    let id = from_hex::<16>(call.path("id")).ok_or_else(invalid)?;
+    let (traces, gaps) = observe.asked_for(id).await;
+    let Some((id, nodes)) = traces.first() else {
+        let error = ApiError::not_found("there is no such trace here");
+        return Ok(gaps.mark(error.into_response()));
+    };
+    let summary = describe(id, nodes);
+    let trace = Trace {
+        trace: summary.trace,
+        service: summary.service,
+        operation: summary.operation,
+        start_ns: summary.start_ns,
+        duration_ns: summary.duration_ns,
+        spans: nodes.iter().map(describe_span).collect(),
+        errors: summary.errors,
+        services: summary.services,
+    };
+    Ok(gaps.mark(Json(trace).into_response()))
 }

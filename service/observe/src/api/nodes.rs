@@ -7,11 +7,11 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use bytes::Bytes;
+use diwan_admin::observe::ObserveStatus;
 use diwan_otlp::{from_hex, to_hex};
 use diwan_service_host::{Caller, PendingCall};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -123,31 +123,28 @@ impl AnswerGaps {
         (!said.is_empty()).then(|| said.join("; ").chars().map(visible).collect())
     }
 
-    fn add(&mut self, other: Self) {
+    pub(super) fn add(&mut self, other: Self) {
         self.nodes.extend(other.nodes);
         self.has_more |= other.has_more;
         self.lost.extend(other.lost);
     }
 
     /// With the spans that programs and nodes have lost since the nodes' start.
-    pub(super) fn with_lost(mut self, status: &Value) -> Self {
-        let all = |value: &Value| value.as_object().cloned().unwrap_or_default();
-        let programs = all(&status["programs"]).into_iter();
-        let programs = programs.flat_map(|(name, fates)| {
+    pub(super) fn with_lost(mut self, status: &ObserveStatus) -> Self {
+        let programs = status.programs.iter().flat_map(|(name, counts)| {
             ["overflow", "unsent"].map(|reason| {
-                let count = fates["dropped"][reason].as_u64().unwrap_or(0);
+                let count = counts.dropped.get(reason).copied().unwrap_or(0);
                 (format!("{name}, {reason}"), count)
             })
         });
         let stores = ["busy", "disk"].map(|reason| {
-            let count = status["dropped"][reason].as_u64().unwrap_or(0);
+            let count = status.dropped.get(reason).copied().unwrap_or(0);
             (
                 format!("refused by nodes unless sent again, {reason}"),
                 count,
             )
         });
-        let damaged = status["damaged"].as_u64().unwrap_or(0);
-        let damaged = [("damaged places on a disk,".to_owned(), damaged)];
+        let damaged = [("damaged places on a disk,".to_owned(), status.damaged)];
         let lost = programs.chain(stores).chain(damaged);
         let lost = lost.filter(|(_, count)| *count > 0);
         self.lost = lost
@@ -389,12 +386,12 @@ impl Observe {
     }
 
     /// How the stores of all nodes do together.
-    pub(super) async fn status(&self) -> (Value, AnswerGaps) {
-        let (others, away) = self.others::<Value>(&PeerRequest::Status, json).await;
+    pub(super) async fn status(&self) -> (ObserveStatus, AnswerGaps) {
+        let (others, away) = self
+            .others::<ObserveStatus>(&PeerRequest::Status, json)
+            .await;
         let mut all = self.own_status();
-        let nodes = others.len() + 1;
-        others.iter().for_each(|other| add(&mut all, other));
-        all["nodes"] = nodes.into();
+        others.into_iter().for_each(|other| all.add_node(other));
         (all, away)
     }
 }
@@ -408,25 +405,6 @@ async fn goes_unanswered(probe: Option<PendingCall>) -> bool {
 
 fn json<T: DeserializeOwned>(answer: &[u8]) -> Result<T, String> {
     serde_json::from_slice(answer).map_err(|error| error.to_string())
-}
-
-/// Adds up the numbers of two objects, by their names.
-fn add(all: &mut Value, more: &Value) {
-    match (all, more) {
-        (Value::Object(all), Value::Object(more)) => {
-            for (key, value) in more {
-                match all.get_mut(key) {
-                    Some(known) => add(known, value),
-                    None => drop(all.insert(key.clone(), value.clone())),
-                }
-            }
-        }
-        (all, more) => {
-            if let (Some(one), Some(other)) = (all.as_u64(), more.as_u64()) {
-                *all = one.saturating_add(other).into();
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,38 +1,53 @@
-//! For `diwan quota` and whoever watches.
+//! The admin API for rules, limits and guarded resources.
 
-use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use std::collections::BTreeMap;
+
+use axum::response::Response;
 use axum::{Json, Router};
-use bytes::Bytes;
-use serde_json::{Value, json};
+use diwan_admin::quota::{
+    FlowSettings, NamespaceLimits, NamespaceRules, PutRules, QuotaPeer, QuotaStatus, RecordedCalls,
+    RecordedResource, RollbackRules, RuleMetrics, RuleSet, SentinelApplication, StartRecording,
+};
+use diwan_admin::server::{Call, Handlers, Reply, with_total};
+use diwan_admin::{ApiError, ErrorCode, Revision};
+use serde_json::Value;
 
 use super::{ChangeError, Leads, Quota, lock, now_ms};
-use crate::state::{Command, Kind, Rejection, Rule, RuleText};
+use crate::state::{Command, Kind, Namespace, Rejection, Rule, RuleText};
 
 impl Quota {
-    /// What the administration serves.
+    /// Returns the routes below `/quota/v1/`.
     pub fn operator(self) -> Router {
+        let api = Handlers(self);
         Router::new()
-            .route("/quota/v1/status", get(status))
-            .route("/quota/v1/rules", get(rules))
-            .route("/quota/v1/rules/{namespace}", get(rules_of).put(put_rules))
-            .route("/quota/v1/rules/{namespace}/rollback", post(rollback))
-            .route("/quota/v1/guarded", get(guarded))
-            .route("/quota/v1/applications", get(applications))
-            .route("/quota/v1/recordings", get(recorded).post(record))
-            .with_state(self)
+            .route("/quota/v1/status", api.get(status))
+            .route("/quota/v1/rules", api.get(rules))
+            .route(
+                "/quota/v1/rules/{namespace}",
+                api.get(rules_of).merge(api.put(put_rules)),
+            )
+            .route("/quota/v1/rules/{namespace}/rollback", api.post(rollback))
+            .route("/quota/v1/guarded", api.get(guarded))
+            .route("/quota/v1/applications", api.get(applications))
+            .route(
+                "/quota/v1/recordings",
+                api.get(recorded).merge(api.post(record)),
+            )
     }
 }
 
-/// The administration's own routes have a name in their path, too.
-#[derive(serde::Deserialize)]
-struct Named {
-    namespace: String,
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> Self {
+        let code = match error {
+            ChangeError::Refused(Rejection::NotFound) => ErrorCode::NotFound,
+            ChangeError::Refused(_) => ErrorCode::Conflict,
+            ChangeError::Log(_) => ErrorCode::Unavailable,
+        };
+        Self::new(code, error)
+    }
 }
 
-async fn status(State(quota): State<Quota>) -> Json<Value> {
+async fn status(quota: Quota, _: Call) -> Reply<QuotaStatus> {
     let leads = quota.inner.leads.borrow().clone();
     let grants = match leads {
         Leads::Here(epoch) => quota.decide_here(epoch, &[]).await.is_some(),
@@ -46,172 +61,205 @@ async fn status(State(quota): State<Quota>) -> Json<Value> {
     };
     let namespaces: Vec<String> =
         quota.look(|quotas| quotas.namespaces().keys().cloned().collect());
-    let resources = quota.limits_of(&namespaces).await;
-    let limits = namespaces.into_iter().zip(resources);
-    let limits = limits.map(|(name, resources)| {
-        let resources = with_limits(&quota, resources);
-        let limit = json!({ "clients": quota.clients_of(&name), "resources": resources });
-        (name, limit)
+    let metrics = quota.limits_of(&namespaces).await;
+    let limits = namespaces.into_iter().zip(metrics).map(|(name, metrics)| {
+        let limits = NamespaceLimits {
+            clients: quota.clients_of(&name),
+            resources: with_limits(&quota, serde_json::from_value(metrics).unwrap_or_default()),
+        };
+        (name, limits)
     });
-    let limits: serde_json::Map<String, Value> = limits.collect();
+    let limits = limits.collect();
     let peers = lock(&quota.inner.peers).clone();
-    let nodes = peers.iter().map(|(node, peer)| {
-        json!({ "node": node, "tokens": peer.tokens_at, "lives": peer.lives(now_ms), "clients": peer.clients })
+    let nodes = peers.into_iter().map(|(node, peer)| QuotaPeer {
+        node,
+        lives: peer.lives(now_ms),
+        tokens: peer.tokens_at,
+        clients: peer.clients.into_iter().collect(),
     });
-    let nodes: Vec<Value> = nodes.collect();
+    let leases = quota.leases().await.into_iter();
     let totals = quota.totals();
-    Json(json!({
-        "node": quota.inner.node,
-        "leader": leader,
-        "grants": grants,
-        "tokens": quota.inner.advertise,
-        "limits": limits,
-        "nodes": nodes,
-        "leases": quota.leases().await,
-        "granted": totals.granted,
-        "blocked": totals.blocked,
-        "undecided": totals.undecided,
-        "moved": totals.moved,
+    Ok(Json(QuotaStatus {
+        node: quota.inner.node.clone(),
+        leader,
+        grants,
+        tokens: quota.inner.advertise.clone(),
+        limits,
+        nodes: nodes.collect(),
+        leases: leases.flat_map(serde_json::from_value).collect(),
+        granted: totals.granted,
+        blocked: totals.blocked,
+        undecided: totals.undecided,
+        moved: totals.moved,
     }))
 }
 
-/// Says beside what each rule did how much it allows.
-fn with_limits(quota: &Quota, mut resources: Value) -> Value {
+type MetricsByResource = BTreeMap<String, Vec<RuleMetrics>>;
+
+/// Adds each rule's limit to its metrics.
+fn with_limits(quota: &Quota, mut resources: MetricsByResource) -> MetricsByResource {
     let rules = quota.rules();
-    let lists = resources.as_object_mut().into_iter().flatten();
-    for one in lists.flat_map(|(_, list)| list.as_array_mut().into_iter().flatten()) {
-        let id = one["flowId"].as_i64().unwrap_or_default();
-        let known = [Kind::Flow, Kind::Param].map(|kind| rules.rules.get(&(kind, id)));
-        let mut known = known.into_iter().flatten();
-        if let Some((rule, _)) = known.find(|(rule, _)| one["resourceName"] == rule.resource) {
-            one["limit"] = json!(rule.count);
-            one["perClient"] = json!(rule.is_per_client);
+    for metrics in resources.values_mut().flatten() {
+        let found = [Kind::Flow, Kind::Param].map(|kind| rules.rules.get(&(kind, metrics.flow_id)));
+        let mut found = found.into_iter().flatten();
+        if let Some((rule, _)) = found.find(|(rule, _)| rule.resource == metrics.resource_name) {
+            metrics.limit = Some(rule.count);
+            metrics.per_client = Some(rule.is_per_client);
         }
     }
     resources
 }
 
-async fn rules(State(quota): State<Quota>) -> Response {
-    Json(quota.look(|quotas| quotas.namespaces().clone())).into_response()
-}
-
-async fn rules_of(State(quota): State<Quota>, Path(Named { namespace }): Path<Named>) -> Response {
-    let rules = quota.look(|quotas| quotas.namespaces().get(&namespace).cloned());
-    match rules {
-        Some(rules) => Json(rules).into_response(),
-        None => answer(StatusCode::NOT_FOUND, &format!("{namespace} has no rules")),
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Flow => "flow",
+        Kind::Param => "param",
+        Kind::Local => "local",
     }
 }
 
-/// Takes `{"flow": [..], "param": [..], "local": {..}}`, all or nothing.
-async fn put_rules(
-    State(quota): State<Quota>,
-    Path(Named { namespace }): Path<Named>,
-    body: Bytes,
-) -> Response {
-    let body: Value = match serde_json::from_slice(&body) {
-        Ok(body) => body,
-        Err(error) => return answer(StatusCode::BAD_REQUEST, &error.to_string()),
+fn describe(namespace: Namespace) -> NamespaceRules<RuleText> {
+    let by_name = |rules: BTreeMap<Kind, Vec<RuleText>>| -> RuleSet<RuleText> {
+        let rules = rules.into_iter();
+        rules
+            .map(|(kind, rules)| (kind_name(kind).to_owned(), rules))
+            .collect()
     };
-    let mut commands = Vec::new();
-    for (name, kind) in [("flow", Kind::Flow), ("param", Kind::Param)] {
-        let Some(rules) = body.get(name).and_then(Value::as_array) else {
+    let earlier = namespace.earlier.into_iter();
+    NamespaceRules {
+        rules: by_name(namespace.rules),
+        config: FlowSettings {
+            exceed_count: namespace.config.exceed_count,
+            max_occupy_ratio: namespace.config.max_occupy_ratio,
+            interval_ms: namespace.config.interval_ms,
+            sample_count: namespace.config.sample_count,
+            max_allowed_qps: namespace.config.max_allowed_qps,
+        },
+        revision: namespace.revision,
+        changed_ms: namespace.changed_ms,
+        earlier: earlier
+            .map(|(revision, rules)| (revision, by_name(rules)))
+            .collect(),
+    }
+}
+
+fn find_rules(quota: &Quota, name: &str) -> Option<NamespaceRules<RuleText>> {
+    quota
+        .look(|quotas| quotas.namespaces().get(name).cloned())
+        .map(|namespace| describe(std::sync::Arc::unwrap_or_clone(namespace)))
+}
+
+async fn rules(quota: Quota, call: Call) -> Result<Response, ApiError> {
+    let query = call.list()?;
+    let mut names: Vec<String> = quota.look(|quotas| quotas.namespaces().keys().cloned().collect());
+    names.retain(|name| query.matches(name));
+    let page = query.page(names);
+    let all = page
+        .items
+        .iter()
+        .filter_map(|name| Some((name, find_rules(&quota, name)?)));
+    Ok(with_total(all.collect::<BTreeMap<_, _>>(), page.total))
+}
+
+async fn rules_of(quota: Quota, call: Call) -> Reply<NamespaceRules<RuleText>> {
+    let namespace = call.path("namespace");
+    let missing = || ApiError::not_found(format!("{namespace} has no rules"));
+    find_rules(&quota, namespace).map(Json).ok_or_else(missing)
+}
+
+/// Parses a body that must be an object. serde would also read a struct from an array.
+fn object<T: serde::de::DeserializeOwned>(call: &Call) -> Result<T, ApiError> {
+    if !call.body.trim_ascii_start().starts_with(b"{") {
+        return Err(ApiError::invalid("the body must be a JSON object"));
+    }
+    serde_json::from_value(call.json()?).map_err(ApiError::invalid)
+}
+
+/// Validates all rules before it changes any.
+async fn put_rules(quota: Quota, call: Call) -> Reply<Revision> {
+    let request: PutRules = object(&call)?;
+    let mut changes = Vec::new();
+    for (kind, rules) in [(Kind::Flow, request.flow), (Kind::Param, request.param)] {
+        let Value::Array(rules) = rules else {
             continue;
         };
         let rules: Vec<RuleText> = rules.iter().map(RuleText::from).collect();
         if let Some(error) = Rule::read_all(kind, &rules).1.first() {
-            return answer(StatusCode::BAD_REQUEST, &format!("{name} {error}"));
+            return Err(ApiError::invalid(format!("{} {error}", kind_name(kind))));
         }
-        commands.push(Command::Rules {
-            namespace: namespace.clone(),
-            kind,
-            rules,
-        });
+        changes.push((kind, rules));
     }
-    if let Some(local) = body.get("local") {
-        commands.push(Command::Rules {
-            namespace: namespace.clone(),
-            kind: Kind::Local,
-            rules: vec![local.into()],
-        });
-    }
-    if commands.is_empty() {
-        return answer(
-            StatusCode::BAD_REQUEST,
+    changes.extend(
+        request
+            .local
+            .map(|local| (Kind::Local, vec![(&local).into()])),
+    );
+    if changes.is_empty() {
+        return Err(ApiError::invalid(
             "neither flow nor param rules, nor local ones",
-        );
+        ));
     }
     let mut revision = 0;
-    for command in commands {
-        match quota.change(command).await {
-            Ok(changed) => revision = changed,
-            Err(error) => return failed(&error),
-        }
+    for (kind, rules) in changes {
+        let namespace = call.path("namespace").to_owned();
+        let command = Command::Rules {
+            namespace,
+            kind,
+            rules,
+        };
+        revision = quota.change(command).await?;
     }
-    Json(json!({ "revision": revision })).into_response()
+    Ok(Json(Revision { revision }))
 }
 
-async fn rollback(
-    State(quota): State<Quota>,
-    Path(Named { namespace }): Path<Named>,
-    body: Bytes,
-) -> Response {
-    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let revision = body["revision"].as_u64();
-    let change = Command::Rollback {
-        namespace,
+async fn rollback(quota: Quota, call: Call) -> Reply<Revision> {
+    // Released behaviour: a body without a valid revision selects the previous one.
+    let RollbackRules { revision } = object(&call).unwrap_or_default();
+    let command = Command::Rollback {
+        namespace: call.path("namespace").to_owned(),
         revision,
     };
-    match quota.change(change).await {
-        Ok(revision) => Json(json!({ "revision": revision })).into_response(),
-        Err(error) => failed(&error),
+    let revision = quota.change(command).await?;
+    Ok(Json(Revision { revision }))
+}
+
+/// Lists [`diwan_admin::quota::GuardedResource`] values as the processes have reported them.
+async fn guarded(quota: Quota, call: Call) -> Result<Response, ApiError> {
+    fn names(one: &Value) -> [&str; 3] {
+        ["app", "program", "resource"].map(|key| one[key].as_str().unwrap_or_default())
     }
+    let (query, mut all) = (call.list()?, quota.guarded().await);
+    all.retain(|one| names(one).iter().any(|name| query.matches(name)));
+    all.sort_by(|one, other| names(one).cmp(&names(other)));
+    let page = query.page(all);
+    Ok(with_total(page.items, page.total))
 }
 
-async fn guarded(State(quota): State<Quota>) -> Json<Value> {
-    Json(quota.guarded().await)
+async fn record(quota: Quota, call: Call) -> Reply<RecordedResource> {
+    let StartRecording { resource, seconds } = call.json()?;
+    let result = quota.record(&resource, seconds).await;
+    result.map_err(|error| ApiError::new(ErrorCode::TooManyRequests, error))?;
+    Ok(Json(RecordedResource { resource }))
 }
 
-#[derive(serde::Deserialize)]
-struct Recording {
-    resource: String,
-    #[serde(default)]
-    seconds: u64,
+async fn recorded(quota: Quota, call: Call) -> Reply<Vec<RecordedCalls>> {
+    let RecordedResource { resource } = call.query()?;
+    let all = quota.recorded(&resource).await.into_iter();
+    Ok(Json(all.flat_map(serde_json::from_value).collect()))
 }
 
-async fn record(State(quota): State<Quota>, body: Bytes) -> Response {
-    let wanted: Recording = match serde_json::from_slice(&body) {
-        Ok(wanted) => wanted,
-        Err(error) => return answer(StatusCode::BAD_REQUEST, &error.to_string()),
-    };
-    match quota.record(&wanted.resource, wanted.seconds).await {
-        Ok(()) => Json(json!({ "resource": wanted.resource })).into_response(),
-        Err(why) => answer(StatusCode::TOO_MANY_REQUESTS, &why),
-    }
-}
-
-async fn recorded(State(quota): State<Quota>, Query(wanted): Query<Recording>) -> Json<Value> {
-    Json(quota.recorded(&wanted.resource).await)
-}
-
-async fn applications(State(quota): State<Quota>) -> Json<Value> {
-    let now_ms = now_ms();
-    let all = quota.inner.applications.all().into_iter();
-    let all = all.map(|(one, seen_ms)| {
-        json!({ "app": one.app, "ip": one.ip, "port": one.port, "version": one.version, "silent_ms": now_ms.saturating_sub(seen_ms) })
+async fn applications(quota: Quota, call: Call) -> Result<Response, ApiError> {
+    let (query, now_ms) = (call.list()?, now_ms());
+    let mut all = quota.inner.applications.all();
+    all.retain(|(one, _)| query.matches(&one.app) || query.matches(&one.ip.to_string()));
+    all.sort_unstable_by_key(|(one, _)| (one.ip, one.port));
+    let all = all.into_iter().map(|(one, seen_ms)| SentinelApplication {
+        app: one.app,
+        ip: one.ip,
+        port: one.port,
+        version: one.version,
+        silent_ms: now_ms.saturating_sub(seen_ms),
     });
-    Json(all.collect())
-}
-
-fn failed(error: &ChangeError) -> Response {
-    let status = match error {
-        ChangeError::Refused(Rejection::NotFound) => StatusCode::NOT_FOUND,
-        ChangeError::Refused(_) => StatusCode::CONFLICT,
-        ChangeError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    answer(status, &error.to_string())
-}
-
-fn answer(status: StatusCode, why: &str) -> Response {
-    (status, Json(json!({ "error": why }))).into_response()
+    let page = query.page(all.collect());
+    Ok(with_total(page.items, page.total))
 }

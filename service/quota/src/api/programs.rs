@@ -71,7 +71,7 @@ impl Quota {
     }
 
     /// What the resources of all programs did in the last second. Those with Sentinel for Java are asked.
-    pub(super) async fn guarded(&self) -> Json {
+    pub(super) async fn guarded(&self) -> Vec<Json> {
         let own = self.programs_here();
         let mut all = self.gather(own, &NodeMessage::Programs).await;
         // All nodes know all of these.
@@ -82,7 +82,7 @@ impl Quota {
         while let Some(figures) = asked.join_next().await {
             all.extend(figures.into_iter().flatten());
         }
-        all.into()
+        all
     }
 
     /// The same for those that have this node.

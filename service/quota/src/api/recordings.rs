@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
+use diwan_admin::quota::RecordedCalls;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -83,7 +84,12 @@ impl Recordings {
         recording.count = 0;
         let programs = std::mem::take(&mut recording.programs).into_iter();
         let programs = programs.map(|((app, program), (calls, missed))| {
-            json!({ "app": app, "program": program, "calls": calls, "missed": missed })
+            json!(RecordedCalls {
+                app,
+                program,
+                calls,
+                missed
+            })
         });
         programs.collect()
     }
@@ -110,12 +116,10 @@ impl Quota {
     }
 
     /// What came since the last time, at all nodes.
-    pub(super) async fn recorded(&self, resource: &str) -> Json {
+    pub(super) async fn recorded(&self, resource: &str) -> Vec<Json> {
         let own = self.recorded_here(resource);
         let resource = resource.to_owned();
-        self.gather(own, &Message::Recorded { resource })
-            .await
-            .into()
+        self.gather(own, &Message::Recorded { resource }).await
     }
 
     pub(super) fn recorded_here(&self, resource: &str) -> Vec<Json> {

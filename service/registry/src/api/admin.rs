@@ -1,382 +1,364 @@
-//! What `diwan registry` asks of a node: JSON below `/registry/v1`, on the node's administration port.
+//! The admin API of the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
-use axum::extract::{Query, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
+use diwan_admin::registry::{
+    AddKey, ByNode, ClientQuery, DiffQuery, Difference, DifferenceList, GuardRelease, InstanceList,
+    KeyAdded, KeyQuery, KeyRemoved, NodeLists, NodeResult, OfflineList, PushSwitch, PushView,
+    RegistryKeyList, RegistryNodes, ServiceList, ServiceQuery, ServiceView, ServicesQuery,
+    SubscriberView, SwitchPosition, SwitchQuery,
+};
+use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::{ApiError, ErrorCode, ListQuery};
 use diwan_auth::Principal;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde::de::DeserializeOwned;
 
 use super::access::{self, Secrets};
 use super::http::Http;
 use super::nacos::Name;
 use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::Unchanged;
-use crate::state::ServiceName;
+use crate::state::{InstanceSum, ServiceName};
 
-/// Services that are listed unless more are asked for.
-const SERVICES: usize = 1_000;
-/// Differences that are told.
-const DIFFERENCES_MAX: usize = 1_000;
+/// The default limit of services and differences.
+const DEFAULT_LIMIT: usize = 1_000;
 
 impl Http {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn operator(self) -> Router {
+        let api = Handlers(self);
+        let keys = api
+            .get(keys)
+            .merge(api.post(add_key))
+            .merge(api.delete(remove_key));
         Router::new()
-            .route("/registry/v1/nodes", get(nodes))
-            .route("/registry/v1/services", get(services))
-            .route("/registry/v1/instances", get(instances))
-            .route("/registry/v1/subscribers", get(subscribers))
-            .route("/registry/v1/push-history", get(push_history))
-            .route("/registry/v1/diff", get(diff))
-            .route("/registry/v1/switch", get(switch).post(set_switch))
-            .route("/registry/v1/offline", get(offline).post(set_offline))
-            .route("/registry/v1/online", post(set_online))
+            .route("/registry/v1/nodes", api.get(nodes))
+            .route("/registry/v1/services", api.get(services))
+            .route("/registry/v1/instances", api.get(instances))
+            .route("/registry/v1/subscribers", api.get(subscribers))
+            .route("/registry/v1/push-history", api.get(push_history))
+            .route("/registry/v1/diff", api.get(diff))
             .route(
-                "/registry/v1/keys",
-                get(keys).post(add_key).delete(remove_key),
+                "/registry/v1/switch",
+                api.get(switch).merge(api.post(set_switch)),
             )
-            .route("/registry/v1/guard", get(guarded))
-            .route("/registry/v1/guard/release", post(release))
-            .with_state(self)
+            .route(
+                "/registry/v1/offline",
+                api.get(offline).merge(api.post(set_offline)),
+            )
+            .route("/registry/v1/online", api.post(set_online))
+            .route("/registry/v1/keys", keys)
+            .route("/registry/v1/guard", api.get(guarded))
+            .route("/registry/v1/guard/release", api.post(release))
+    }
+
+    /// Resolves the parameter `service` to the one matching service that the caller may read.
+    async fn resolve(&self, call: &Call) -> Result<ServiceName, ApiError> {
+        let (caller, ServiceQuery { service }) = (call.extension::<Principal>()?, call.query()?);
+        let found = self
+            .registry
+            .here(AdminRequest::Meant(service.clone()))
+            .await;
+        let mut found: Vec<ServiceName> = serde_json::from_value(found).unwrap_or_default();
+        // Other nodes may have a service that this one lacks.
+        if found.is_empty() && service.contains("#@#") {
+            found.push(ServiceName::parse(&service));
+        }
+        found.retain(|service| caller.may_read(&Name::of(service)));
+        match found.as_slice() {
+            [one] => Ok(one.clone()),
+            [] => Err(ApiError::not_found(format!(
+                "there is no service {service}: `diwan registry services` lists them"
+            ))),
+            several => {
+                let names: Vec<String> = several.iter().map(ServiceName::to_string).collect();
+                let message = format!("{service} may mean {}", names.join(" or "));
+                Err(ApiError::new(ErrorCode::AmbiguousName, message))
+            }
+        }
     }
 }
 
-/// Why there is no answer.
-struct Trouble(StatusCode, String);
-
-impl IntoResponse for Trouble {
-    fn into_response(self) -> Response {
-        (self.0, Json(json!({ "error": self.1 }))).into_response()
-    }
-}
-
-impl From<Unchanged> for Trouble {
+impl From<Unchanged> for ApiError {
     fn from(unchanged: Unchanged) -> Self {
-        let (code, why) = unchanged.into_parts();
-        Self(code, why)
+        let (status, message) = unchanged.into_parts();
+        Self::with_status(status, message)
     }
 }
 
-type Answer = Result<Json<Value>, Trouble>;
-
-/// What each node says, or why it says nothing.
-pub(super) fn by_node(said: NodeAnswers) -> Value {
-    let one = |(node, said): (String, Result<Value, String>)| {
-        let said = said.unwrap_or_else(|why| json!({ "error": why }));
-        (node, said)
-    };
-    Value::Object(said.into_iter().map(one).collect::<Map<_, _>>())
+/// Decodes the response of each node.
+pub(super) fn by_node<T: DeserializeOwned>(responses: NodeAnswers) -> ByNode<T> {
+    let mut all = ByNode::new();
+    for (node, response) in responses {
+        let decode = |value| serde_json::from_value(value).map_err(|error| error.to_string());
+        let result = match response.and_then(decode) {
+            Ok(value) => NodeResult::Ok(value),
+            Err(error) => NodeResult::Failed { error },
+        };
+        all.insert(node, result);
+    }
+    all
 }
 
-async fn nodes(State(http): State<Http>) -> Json<Value> {
-    Json(json!({
-        "node": http.own_name(),
-        "nodes": by_node(http.everywhere(AdminRequest::Status).await),
+/// Filters the lists of all nodes, and pages them as if they were one list.
+fn node_lists<T>(
+    service: Option<String>,
+    mut nodes: ByNode<Vec<T>>,
+    query: &ListQuery,
+    name: fn(&T) -> String,
+) -> NodeLists<T> {
+    let mut total = 0;
+    for result in nodes.values_mut() {
+        if let NodeResult::Ok(items) = result {
+            items.retain(|item| {
+                let is_match = query.matches(&name(item));
+                total += usize::from(is_match);
+                is_match && query.includes(total - 1)
+            });
+        }
+    }
+    NodeLists {
+        service,
+        nodes,
+        more: total > query.end(),
+        total: Some(total),
+    }
+}
+
+async fn nodes(http: Http, _: Call) -> Reply<RegistryNodes> {
+    Ok(Json(RegistryNodes {
+        node: http.own_name(),
+        nodes: by_node(http.everywhere(AdminRequest::Status).await),
     }))
 }
 
-#[derive(Deserialize)]
-struct Listed {
-    #[serde(default)]
-    contains: String,
-    limit: Option<usize>,
-    /// With the clients of all nodes that answer, not only of this one.
-    #[serde(default)]
-    everywhere: bool,
-}
+/// The first services of one node, and whether it has more.
+type NodeServices = (Vec<ServiceView>, bool);
 
-async fn services(
-    State(http): State<Http>,
-    caller: Extension<Principal>,
-    Query(listed): Query<Listed>,
-) -> Json<Value> {
-    let limit = listed.limit.unwrap_or(SERVICES);
+async fn services(http: Http, call: Call) -> Reply<ServiceList> {
+    let (caller, ServicesQuery { everywhere }) = (call.extension::<Principal>()?, call.query()?);
+    let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
     // For a viewer with namespaces, the limit applies after filtering.
-    let is_filtered = caller.namespaces().next().is_some();
-    let ask = AdminRequest::Services(
-        listed.contains,
-        if is_filtered { usize::MAX } else { limit },
-    );
-    let said = match listed.everywhere {
-        true => http
-            .everywhere(ask)
-            .await
-            .into_iter()
-            .flat_map(|(_, said)| said)
-            .collect(),
-        false => vec![http.registry.here(ask).await],
+    let needs_all = query.count || caller.namespaces().next().is_some();
+    let limit = if needs_all { usize::MAX } else { query.end() };
+    let request = AdminRequest::Services(query.contains.clone(), limit);
+    let responses = if everywhere {
+        let responses = http.everywhere(request).await.into_iter();
+        responses.flat_map(|(_, response)| response).collect()
+    } else {
+        vec![http.registry.here(request).await]
     };
-    Json(merged(&said, &caller, limit))
+    let lists = responses.into_iter().flat_map(serde_json::from_value);
+    Ok(Json(merge(lists.collect(), caller, &query)))
 }
 
-/// One list of what nodes say, this one first. All know all instances, and each its own clients.
-fn merged(said: &[Value], caller: &Principal, limit: usize) -> Value {
-    let mut all = BTreeMap::<&str, Value>::new();
-    for service in said.iter().filter_map(|said| said[0].as_array()).flatten() {
-        let name = service["service"].as_str().unwrap_or_default();
-        if !caller.may_read(&Name::of(&ServiceName::parse(name))) {
-            continue;
+/// Merges the lists of nodes, this node's first. Each has all instances but only its own clients.
+fn merge(lists: Vec<NodeServices>, caller: &Principal, query: &ListQuery) -> ServiceList {
+    let is_truncated = lists.iter().any(|(_, more)| *more);
+    let mut all = BTreeMap::<String, ServiceView>::new();
+    for service in lists.into_iter().flat_map(|(services, _)| services) {
+        if let Some(sum) = all.get_mut(&service.service) {
+            sum.publishers += service.publishers;
+            sum.subscribers += service.subscribers;
+            sum.watchers += service.watchers;
+        } else if caller.may_read(&Name::of(&ServiceName::parse(&service.service))) {
+            all.insert(service.service.clone(), service);
         }
-        let add = |known: &mut Value| {
-            for key in ["publishers", "subscribers", "watchers"] {
-                let counts = [known[key].as_u64(), service[key].as_u64()];
-                known[key] = counts.into_iter().flatten().sum::<u64>().into();
-            }
-        };
-        all.entry(name)
-            .and_modify(add)
-            .or_insert_with(|| service.clone());
     }
-    let more = all.len() > limit || said.iter().any(|said| said[1] == true);
-    let services: Vec<Value> = all.into_values().take(limit).collect();
-    json!({ "services": services, "more": more })
-}
-
-#[derive(Deserialize)]
-struct Of {
-    service: String,
-}
-
-impl Http {
-    /// Resolves a name to the one matching service that `caller` may read.
-    async fn meant(&self, caller: &Principal, text: &str) -> Result<ServiceName, Trouble> {
-        let meant = self
-            .registry
-            .here(AdminRequest::Meant(text.to_owned()))
-            .await;
-        let mut meant: Vec<ServiceName> = serde_json::from_value(meant).unwrap_or_default();
-        // Other nodes may have a service that this one lacks.
-        if meant.is_empty() && text.contains("#@#") {
-            meant.push(ServiceName::parse(text));
-        }
-        meant.retain(|service| caller.may_read(&Name::of(service)));
-        match meant.as_slice() {
-            [one] => Ok(one.clone()),
-            [] => Err(Trouble(
-                StatusCode::NOT_FOUND,
-                format!("there is no service {text}: `diwan registry services` lists them"),
-            )),
-            several => {
-                let names: Vec<String> = several.iter().map(ServiceName::to_string).collect();
-                Err(Trouble(
-                    StatusCode::CONFLICT,
-                    format!("{text} may mean {}", names.join(" or ")),
-                ))
-            }
-        }
+    let page = query.page_of_prefix(all.into_values().collect(), is_truncated);
+    ServiceList {
+        services: page.items,
+        more: page.more,
+        total: page.total,
     }
 }
 
-async fn instances(
-    State(http): State<Http>,
-    caller: Extension<Principal>,
-    Query(of): Query<Of>,
-) -> Answer {
-    let name = http.meant(&caller, &of.service).await?;
+async fn instances(http: Http, call: Call) -> Reply<InstanceList> {
+    let (query, name) = (call.list()?, http.resolve(&call).await?);
     let service = name.to_string();
     let all = http
         .registry
-        .ask(move |edge| edge.registry.borrow().instances(&name))
-        .await;
-    let instances = all.unwrap_or_default();
-    Ok(Json(json!({ "service": service, "instances": instances })))
-}
-
-async fn subscribers(
-    State(http): State<Http>,
-    caller: Extension<Principal>,
-    Query(of): Query<Of>,
-) -> Answer {
-    let name = http.meant(&caller, &of.service).await?;
-    let service = name.to_string();
-    let nodes = by_node(http.everywhere(AdminRequest::Subscribers(name)).await);
-    Ok(Json(json!({ "service": service, "nodes": nodes })))
-}
-
-async fn push_history(
-    State(http): State<Http>,
-    caller: Extension<Principal>,
-    Query(of): Query<Of>,
-) -> Answer {
-    let name = http.meant(&caller, &of.service).await?;
-    let service = name.to_string();
-    let nodes = by_node(http.everywhere(AdminRequest::PushHistory(name)).await);
-    Ok(Json(json!({ "service": service, "nodes": nodes })))
-}
-
-#[derive(Deserialize)]
-struct Two {
-    one: String,
-    other: String,
-}
-
-/// What is shown of each instance, by service and registration.
-type Sums = BTreeMap<(String, String), u64>;
-
-fn sums(slot: &Value) -> Sums {
-    let all = slot.as_array().into_iter().flatten();
-    let one = |value: &Value| {
-        let text = |key: &str| value[key].as_str().map(str::to_owned);
-        Some((
-            (text("service")?, text("regist_id")?),
-            value["sum"].as_u64()?,
-        ))
-    };
-    all.filter_map(one).collect()
-}
-
-/// Where two nodes do not show the same. What is on its way between them shows up, too: ask again.
-async fn diff(State(http): State<Http>, Query(two): Query<Two>) -> Answer {
-    let ask = async |node: &str, ask: &AdminRequest| {
-        let said = http.at(node, ask).await;
-        said.map_err(|why| Trouble(StatusCode::BAD_GATEWAY, format!("{node}: {why}")))
-    };
-    let one = ask(&two.one, &AdminRequest::SlotSums).await?;
-    let other = ask(&two.other, &AdminRequest::SlotSums).await?;
-    let mut differences = Vec::new();
-    let mut slots = Vec::new();
-    for slot in 0..=u8::MAX {
-        if one[usize::from(slot)] == other[usize::from(slot)] {
-            continue;
-        }
-        slots.push(slot);
-        if differences.len() >= DIFFERENCES_MAX {
-            continue;
-        }
-        let here = sums(&ask(&two.one, &AdminRequest::Slot(slot)).await?);
-        let there = sums(&ask(&two.other, &AdminRequest::Slot(slot)).await?);
-        let names: BTreeSet<_> = here.keys().chain(there.keys()).collect();
-        for name in names {
-            let says = match (here.get(name), there.get(name)) {
-                (Some(here), Some(there)) if here == there => continue,
-                (Some(_), Some(_)) => "differs".to_owned(),
-                (Some(_), None) => format!("only at {}", two.one),
-                _ => format!("only at {}", two.other),
-            };
-            differences.push(json!({ "service": name.0, "regist_id": name.1, "difference": says }));
-        }
-    }
-    let more = differences.len() > DIFFERENCES_MAX;
-    differences.truncate(DIFFERENCES_MAX);
-    Ok(Json(
-        json!({ "slots": slots, "differences": differences, "more": more }),
-    ))
-}
-
-async fn switch(State(http): State<Http>) -> Json<Value> {
-    let stopped = http.registry.ask(|edge| {
-        let registry = edge.registry.borrow();
-        registry.stopped_pushes().cloned()
+        .ask(move |shared| shared.registry.borrow().instances(&name));
+    let mut all = all.await.unwrap_or_default();
+    all.retain(|one| {
+        let mut data = one.data.iter().flatten();
+        query.matches(&one.regist_id) || data.any(|data| query.matches(data))
     });
-    let stopped: Option<BTreeSet<IpAddr>> = stopped.await.flatten();
-    Json(json!({
-        "push": if stopped.is_some() { "closed" } else { "open" },
-        "open_to": stopped.unwrap_or_default(),
+    let page = query.page(all);
+    Ok(Json(InstanceList {
+        instances: page.items,
+        more: page.more,
+        total: page.total,
+        service,
     }))
 }
 
-#[derive(Deserialize)]
-struct Push {
-    push: Position,
+async fn subscribers(http: Http, call: Call) -> Reply<NodeLists<SubscriberView>> {
+    let (query, name) = (call.list()?, http.resolve(&call).await?);
+    let service = Some(name.to_string());
+    let nodes = by_node(http.everywhere(AdminRequest::Subscribers(name)).await);
+    let address = |one: &SubscriberView| one.address.map(|it| it.to_string()).unwrap_or_default();
+    Ok(Json(node_lists(service, nodes, &query, address)))
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Position {
-    Open,
-    Close,
+async fn push_history(http: Http, call: Call) -> Reply<NodeLists<PushView>> {
+    let (query, name) = (call.list()?, http.resolve(&call).await?);
+    let service = Some(name.to_string());
+    let nodes = by_node(http.everywhere(AdminRequest::PushHistory(name)).await);
+    let version = |push: &PushView| push.version.to_string();
+    Ok(Json(node_lists(service, nodes, &query, version)))
 }
 
-async fn set_switch(State(http): State<Http>, Query(push): Query<Push>) -> Answer {
-    http.switch_pushes(push.push == Position::Close).await?;
-    let push = match push.push {
-        Position::Open => "open",
-        Position::Close => "closed",
+/// Compares two nodes. A change that is still being replicated also appears as a difference.
+async fn diff(http: Http, call: Call) -> Reply<DifferenceList> {
+    let DiffQuery { one, other } = call.query()?;
+    let query = call.list()?.limited(DEFAULT_LIMIT, DEFAULT_LIMIT);
+    let request = async |node: &str, request: AdminRequest| {
+        let response = http.at(node, &request).await;
+        response
+            .map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, format!("{node}: {error}")))
     };
-    Ok(Json(json!({ "push": push })))
+    let checksums = async |node: &str, slot: u8| {
+        let response = request(node, AdminRequest::Slot(slot)).await?;
+        let all: Vec<InstanceSum> = serde_json::from_value(response).unwrap_or_default();
+        let all = all.into_iter().filter(|it| query.matches(&it.service));
+        let all = all.map(|it| ((it.service, it.regist_id), it.sum));
+        Ok::<BTreeMap<_, _>, ApiError>(all.collect())
+    };
+    let first = request(&one, AdminRequest::SlotSums).await?;
+    let second = request(&other, AdminRequest::SlotSums).await?;
+    let differs = |slot: &u8| first[usize::from(*slot)] != second[usize::from(*slot)];
+    let slots: Vec<u8> = (0..=u8::MAX).filter(differs).collect();
+    let (mut differences, mut is_truncated) = (Vec::new(), false);
+    for slot in &slots {
+        if differences.len() >= query.scan_limit() {
+            is_truncated = true;
+            break;
+        }
+        let (here, there) = (
+            checksums(&one, *slot).await?,
+            checksums(&other, *slot).await?,
+        );
+        for name in here.keys().chain(there.keys()).collect::<BTreeSet<_>>() {
+            let difference = match (here.get(name), there.get(name)) {
+                (Some(here), Some(there)) if here == there => continue,
+                (Some(_), Some(_)) => "differs".to_owned(),
+                (Some(_), None) => format!("only at {one}"),
+                (None, _) => format!("only at {other}"),
+            };
+            let (service, regist_id) = name.clone();
+            differences.push(Difference {
+                service,
+                regist_id,
+                difference,
+            });
+        }
+    }
+    let page = query.page_of_prefix(differences, is_truncated);
+    Ok(Json(DifferenceList {
+        differences: page.items,
+        more: page.more,
+        total: page.total,
+        slots,
+    }))
 }
 
-async fn offline(State(http): State<Http>) -> Json<Value> {
-    Json(json!({ "offline": http.clients_that_are_off().client_off_address }))
+fn switch_name(is_closed: bool) -> String {
+    if is_closed { "closed" } else { "open" }.to_owned()
 }
 
-#[derive(Deserialize)]
-struct At {
-    ip: IpAddr,
+async fn switch(http: Http, _: Call) -> Reply<PushSwitch> {
+    let stopped = http
+        .registry
+        .ask(|shared| shared.registry.borrow().stopped_pushes().cloned());
+    let stopped = stopped.await.flatten();
+    Ok(Json(PushSwitch {
+        push: switch_name(stopped.is_some()),
+        open_to: Some(stopped.into_iter().flatten().collect()),
+    }))
 }
 
-async fn set_offline(State(http): State<Http>, Query(at): Query<At>) -> Answer {
-    http.turn_off(&BTreeSet::from([at.ip])).await?;
-    Ok(offline(State(http)).await)
+async fn set_switch(http: Http, call: Call) -> Reply<PushSwitch> {
+    let is_closed = call.query::<SwitchQuery>()?.push == SwitchPosition::Close;
+    http.switch_pushes(is_closed).await?;
+    Ok(Json(PushSwitch {
+        push: switch_name(is_closed),
+        open_to: None,
+    }))
 }
 
-async fn set_online(State(http): State<Http>, Query(at): Query<At>) -> Answer {
-    http.turn_on(&BTreeSet::from([at.ip])).await?;
-    Ok(offline(State(http)).await)
+async fn offline(http: Http, call: Call) -> Reply<OfflineList> {
+    let query = call.list()?;
+    let all = http.clients_that_are_off().client_off_address;
+    let all = all.into_iter().map(|ip| ip.to_string());
+    let page = query.page(all.filter(|ip| query.matches(ip)).collect());
+    Ok(Json(OfflineList {
+        offline: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }
 
-/// The access keys of the log. Secrets are told nobody.
-async fn keys(State(http): State<Http>) -> Answer {
+async fn set_offline(http: Http, call: Call) -> Reply<OfflineList> {
+    let ClientQuery { ip } = call.query()?;
+    http.turn_off(&BTreeSet::from([ip])).await?;
+    offline(http, call).await
+}
+
+async fn set_online(http: Http, call: Call) -> Reply<OfflineList> {
+    let ClientQuery { ip } = call.query()?;
+    http.turn_on(&BTreeSet::from([ip])).await?;
+    offline(http, call).await
+}
+
+/// Lists the access keys in the log, without their secrets.
+async fn keys(http: Http, call: Call) -> Reply<RegistryKeyList> {
+    let query = call.list()?;
     let setting = http.registry.settings().get(&access::setting());
     let secrets = setting.map_or_else(|| Ok(Secrets::new()), |setting| setting.json());
-    let secrets =
-        secrets.map_err(|error| Trouble(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    let keys: Vec<String> = secrets.into_keys().collect();
-    Ok(Json(json!({ "keys": keys })))
+    let keys = secrets.map_err(ApiError::internal)?.into_keys();
+    let page = query.page(keys.filter(|key| query.matches(key)).collect());
+    Ok(Json(RegistryKeyList {
+        keys: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewKey {
-    key: String,
-    secret: String,
-}
-
-async fn add_key(State(http): State<Http>, body: String) -> Answer {
-    let new: NewKey = serde_json::from_str(&body)
-        .map_err(|error| Trouble(StatusCode::BAD_REQUEST, error.to_string()))?;
+async fn add_key(http: Http, call: Call) -> Reply<KeyAdded> {
+    let AddKey { key, secret } = call.json()?;
     let add = |secrets: &mut Secrets| {
-        access::add(secrets, &new.key, &new.secret).map_err(|error| error.to_string())
+        access::add(secrets, &key, &secret).map_err(|error| error.to_string())
     };
     http.change(access::setting(), add).await?;
-    Ok(Json(json!({ "added": new.key })))
+    Ok(Json(KeyAdded { added: key }))
 }
 
-#[derive(Deserialize)]
-struct OldKey {
-    key: String,
-}
-
-async fn remove_key(State(http): State<Http>, Query(old): Query<OldKey>) -> Answer {
-    let remove = |secrets: &mut Secrets| match secrets.remove(&old.key) {
+async fn remove_key(http: Http, call: Call) -> Reply<KeyRemoved> {
+    let KeyQuery { key } = call.query()?;
+    let remove = |secrets: &mut Secrets| match secrets.remove(&key) {
         Some(_) => Ok(()),
-        None => Err(format!("there is no access key {}", old.key)),
+        None => Err(format!("there is no access key {key}")),
     };
     http.change(access::setting(), remove).await?;
-    Ok(Json(json!({ "removed": old.key })))
+    Ok(Json(KeyRemoved { removed: key }))
 }
 
-async fn guarded(State(http): State<Http>) -> Json<Value> {
+async fn guarded(http: Http, call: Call) -> Reply<NodeLists<ServiceView>> {
+    let query = call.list()?;
     let nodes = by_node(http.everywhere(AdminRequest::Guarded).await);
-    Json(json!({ "nodes": nodes }))
+    let name = |view: &ServiceView| view.service.clone();
+    Ok(Json(node_lists(None, nodes, &query, name)))
 }
 
-/// Each node guards for itself: all are told.
-async fn release(
-    State(http): State<Http>,
-    caller: Extension<Principal>,
-    Query(of): Query<Of>,
-) -> Answer {
-    let name = http.meant(&caller, &of.service).await?;
-    let service = name.to_string();
-    let nodes = by_node(http.everywhere(AdminRequest::Release(name)).await);
-    Ok(Json(json!({ "service": service, "released": nodes })))
+/// Releases retained instances at all nodes, because each node has its own guard.
+async fn release(http: Http, call: Call) -> Reply<GuardRelease> {
+    let name = http.resolve(&call).await?;
+    Ok(Json(GuardRelease {
+        service: name.to_string(),
+        released: by_node(http.everywhere(AdminRequest::Release(name)).await),
+    }))
 }
 
 #[cfg(test)]
@@ -384,16 +366,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_is_wanted_at_another_node_is_listed() {
-        let service = |name: &str, instances: u64, subscribers: u64| json!({ "service": name, "instances": instances, "publishers": 0, "subscribers": subscribers, "watchers": 0 });
-        let said = [
-            json!([[service("b", 1, 1)], false]),
-            json!([[service("a", 0, 1), service("b", 1, 2)], false]),
-        ];
+    fn a_service_with_subscribers_at_another_node_is_listed() {
+        let service = |name: &str, instances, subscribers| ServiceView {
+            service: name.to_owned(),
+            instances,
+            subscribers,
+            ..ServiceView::default()
+        };
+        let merged = |limit| {
+            let lists = vec![
+                (vec![service("b", 1, 1)], false),
+                (vec![service("a", 0, 1), service("b", 1, 2)], false),
+            ];
+            merge(
+                lists,
+                &Principal::unrestricted(),
+                &ListQuery::new("", Some(limit)),
+            )
+        };
+        assert_eq!(merged(2).services, [service("a", 0, 1), service("b", 1, 3)]);
+        assert_eq!((merged(2).more, merged(1).more), (false, true));
+    }
+
+    #[test]
+    fn a_page_spans_the_lists_of_several_nodes() {
+        let nodes = ByNode::from([
+            ("a".to_owned(), NodeResult::Ok(vec![10, 2, 11])),
+            (
+                "b".to_owned(),
+                NodeResult::Failed {
+                    error: "timeout".into(),
+                },
+            ),
+            ("c".to_owned(), NodeResult::Ok(vec![12, 13])),
+        ]);
+        let query = ListQuery {
+            offset: 1,
+            ..ListQuery::new("1", Some(2))
+        };
+        let page = node_lists(None, nodes, &query, u8::to_string);
         assert_eq!(
-            merged(&said, &Principal::unrestricted(), 2),
-            json!({ "services": [service("a", 0, 1), service("b", 1, 3)], "more": false })
+            serde_json::to_string(&page).unwrap(),
+            r#"{"nodes":{"a":[11],"b":{"error":"timeout"},"c":[12]},"more":true,"total":4}"#
         );
-        assert_eq!(merged(&said, &Principal::unrestricted(), 1)["more"], true);
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use diwan_admin::registry::{RegistryNode, RegistryPeer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -47,17 +48,15 @@ pub(super) enum AdminRequest {
 }
 
 /// A node in short.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Status {
     /// How much there is.
-    #[serde(flatten)]
     pub counts: Counts,
     /// Registrations of clients that were refused.
     pub refused: u64,
     /// Messages of clients that could not be read.
     pub malformed_requests: u64,
     /// The other nodes.
-    #[serde(skip)]
     pub nodes: Vec<NodeState>,
 }
 
@@ -79,9 +78,12 @@ impl Shared {
         match ask {
             AdminRequest::Status => {
                 let status = self.status();
-                let mut said = json!(status);
-                said["nodes"] = status.nodes.iter().map(node_view).collect();
-                said
+                json!(RegistryNode {
+                    counts: status.counts,
+                    refused: status.refused,
+                    malformed_requests: status.malformed_requests,
+                    nodes: status.nodes.iter().map(describe_peer).collect(),
+                })
             }
             AdminRequest::Services(text, limit) => {
                 json!(self.registry.borrow().services(&text, limit, self.now()))
@@ -116,14 +118,14 @@ impl Shared {
     }
 }
 
-fn node_view(node: &NodeState) -> Value {
-    json!({
-        "node": *node.node,
-        "serving": node.serving,
-        "synced": node.synced,
-        "behind": node.behind,
-        "ahead_ms": node.ahead_ms,
-    })
+fn describe_peer(node: &NodeState) -> RegistryPeer {
+    RegistryPeer {
+        node: node.node.to_string(),
+        serving: node.serving,
+        synced: node.synced,
+        behind: node.behind,
+        ahead_ms: node.ahead_ms,
+    }
 }
 
 impl Handle {

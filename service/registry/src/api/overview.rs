@@ -7,6 +7,7 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use diwan_admin::registry::RegistryNode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -67,7 +68,7 @@ async fn slot_status(State(http): State<Http>) -> Response {
 }
 
 async fn nodes(State(http): State<Http>, Path(_): Path<String>) -> Json<Value> {
-    let nodes = by_node(http.everywhere(AdminRequest::Status).await);
+    let nodes = by_node::<RegistryNode>(http.everywhere(AdminRequest::Status).await);
     Json(json!({ DATA_CENTER: nodes }))
 }
 

@@ -193,7 +193,7 @@ fn subscriber(name: &ServiceName, one: &SubscriberView) -> Value {
     let mut view = head(name, &one.regist_id);
     view.insert("sourceAddress".into(), source(one.address));
     view.insert("cell".into(), one.cell.clone().into());
-    view.insert("scope".into(), one.scope.into());
+    view.insert("scope".into(), one.scope.clone().into());
     Value::Object(view)
 }
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+pub use diwan_admin::registry::PushView;
 use diwan_registry_wire::Version;
-use serde::Serialize;
 
 use super::boundary::Now;
 use super::service::ServiceId;
@@ -13,21 +13,6 @@ use super::service::ServiceId;
 const PUSHES_MAX: usize = 16;
 /// Services of which any are kept.
 const SERVICES_MAX: usize = 10_000;
-
-/// One version of a service on its way to those who want it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PushView {
-    /// The version.
-    pub version: i64,
-    /// When the first one was sent, by the node's wall clock.
-    pub unix_ms: u64,
-    /// Times that it was sent to a client.
-    pub receivers: u64,
-    /// How many of them were acknowledged.
-    pub acknowledged: u64,
-    /// How long it took until all were, as far as they are.
-    pub acknowledged_ms: Option<u64>,
-}
 
 #[derive(Debug)]
 struct Pushed {

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use diwan_admin::registry::{
+    InstanceView, RegistryCounts as Counts, ServiceView, SubscriberView,
+};
 use diwan_registry_wire::Version;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::boundary::Now;
 use super::connection::{Connection, ConnectionId};
@@ -26,102 +29,6 @@ pub(super) struct Counters {
     pub(super) retries: u64,
 }
 
-/// How much there is, and what happened since the node began.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
-    /// Clients that have registered something.
-    pub connections: u64,
-    /// Instances of this node's clients.
-    pub publishers: u64,
-    /// Subscribers of this node.
-    pub subscribers: u64,
-    /// Of this node, who wants to know settings.
-    pub watchers: u64,
-    /// Services with instances or subscribers.
-    pub services: u64,
-    /// Instances of all nodes' clients.
-    pub instances: u64,
-    /// Copies of them, one for each node that vouches for one.
-    pub copies: u64,
-    /// Withdrawals that are remembered for a while.
-    pub withdrawn: u64,
-    /// What was sent to clients.
-    pub pushes: u64,
-    /// What was not acknowledged in time, and is sent again.
-    pub retries: u64,
-    /// Clients that were sent something and acknowledged nothing for more than 5 s.
-    pub slow_clients: u64,
-    /// Instances that the shrink guard holds back.
-    pub held: u64,
-    /// Messages of other nodes, and settings, that make no sense.
-    pub malformed: u64,
-    /// Whether pushes are stopped.
-    pub pushes_stopped: bool,
-    /// Whether lists are pushed yet.
-    pub serving: bool,
-}
-
-/// A service in short.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ServiceView {
-    /// `dataId#@#instanceId#@#group`.
-    pub service: String,
-    /// Services are spread over 256 slots.
-    pub slot: u8,
-    /// What its newest list is called.
-    pub version: i64,
-    /// Instances of all nodes' clients.
-    pub instances: usize,
-    /// Of this node's clients.
-    pub publishers: usize,
-    /// This node's clients that subscribe.
-    pub subscribers: usize,
-    /// This node's clients that want to know the setting of this name.
-    pub watchers: usize,
-    /// Instances that the shrink guard holds back.
-    pub held: usize,
-    /// When the guard lets go by itself, in milliseconds from now.
-    pub guard_ms: Option<u64>,
-}
-
-/// An instance as it is shown to subscribers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct InstanceView {
-    /// Its registration.
-    pub regist_id: String,
-    /// The node whose client it is.
-    pub node: String,
-    /// That client, if it is this node's and connected.
-    pub address: Option<SocketAddr>,
-    /// The cell in which it runs.
-    pub cell: String,
-    /// What it publishes.
-    pub data: Vec<Option<String>>,
-    /// How often its client changed it.
-    pub version: i64,
-    /// When, by the client's clock.
-    pub timestamp: i64,
-    /// `connected`; `grace` or `held` after its connection ended; `elsewhere` for another node's.
-    pub state: &'static str,
-    /// It is known from before its node began; its client has not come back yet.
-    pub provisional: bool,
-}
-
-/// A subscriber of this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SubscriberView {
-    /// Its registration.
-    pub regist_id: String,
-    /// Its client.
-    pub address: Option<SocketAddr>,
-    /// How far it looks; `config` for who wants to know a setting.
-    pub scope: &'static str,
-    /// The cell in which it runs.
-    pub cell: String,
-    /// `waiting` for the newest, was `sent` it, or has `acknowledged` it.
-    pub state: &'static str,
-}
-
 /// A client of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConnectionView {
@@ -134,7 +41,7 @@ pub struct ConnectionView {
 }
 
 /// An instance in short, to be compared with what another node has.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceSum {
     /// `dataId#@#instanceId#@#group`.
     pub service: String,
@@ -277,7 +184,8 @@ impl Registry {
                     Owner::Grace(_) => "grace",
                     Owner::Held => "held",
                     Owner::Node => "elsewhere",
-                },
+                }
+                .into(),
                 provisional: copy.provisional,
             }
         };
@@ -290,12 +198,14 @@ impl Registry {
             return Vec::new();
         };
         let service = &self.services[id];
-        let view = |connection: ConnectionId, id: &RegistId, scope, cell: &str| SubscriberView {
-            regist_id: id.to_string(),
-            address: self.address(connection),
-            scope,
-            cell: cell.to_owned(),
-            state: self.stands(connection, name),
+        let view = |connection: ConnectionId, id: &RegistId, scope: &'static str, cell: &str| {
+            SubscriberView {
+                regist_id: id.to_string(),
+                address: self.address(connection),
+                scope: scope.into(),
+                cell: cell.to_owned(),
+                state: self.stands(connection, name).into(),
+            }
         };
         let subscribers = service.subscribers.iter();
         let subscribers = subscribers

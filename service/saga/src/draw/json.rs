@@ -1,6 +1,7 @@
 //! For programs that draw by themselves.
 
-use serde_json::{Value, json};
+use diwan_admin::saga::{DrawnState, DrawnTransition, SagaDrawing};
+use serde_json::Value;
 
 use super::{Drawing, Row, Shape};
 use crate::lang::Machine;
@@ -11,22 +12,27 @@ pub fn json(machine: &Machine) -> Value {
     let drawing = Drawing::of(machine);
     let led_to = |lane: usize| {
         let row = drawing.rows.iter().find(|row| row.lane == Some(lane));
-        row.map(|row| &row.name)
+        row.map(|row| row.name.clone())
     };
     let state = |row: &Row| {
-        let ways = row.ways.iter();
-        let ways = ways.map(|(what, lane)| json!({ "when": what, "to": led_to(*lane) }));
-        json!({
-            "name": row.name,
-            "kind": kind(row.shape),
-            "note": row.note,
-            "undo": row.undo,
-            "goes_on": row.goes_down,
-            "ways": ways.collect::<Vec<_>>(),
-        })
+        let ways = row.ways.iter().map(|(when, lane)| DrawnTransition {
+            when: when.clone(),
+            to: led_to(*lane),
+        });
+        DrawnState {
+            name: row.name.clone(),
+            kind: kind(row.shape).to_owned(),
+            note: row.note.clone(),
+            undo: row.undo.clone(),
+            goes_on: row.goes_down,
+            ways: ways.collect(),
+        }
     };
-    let states: Vec<Value> = drawing.rows.iter().map(state).collect();
-    json!({ "title": drawing.title, "states": states })
+    let drawing = SagaDrawing {
+        title: drawing.title.clone(),
+        states: drawing.rows.iter().map(state).collect(),
+    };
+    serde_json::to_value(drawing).unwrap_or_default()
 }
 
 fn kind(shape: Shape) -> &'static str {

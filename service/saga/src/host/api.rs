@@ -1,273 +1,312 @@
-//! Sagas over HTTP, JSON, below `/saga/v1`: for applications that start them, and for operators.
+//! The HTTP API below `/saga/v1`, for applications that start sagas and for operators.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, Query, State};
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::http::{StatusCode, header};
 use axum::{Json, Router};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use diwan_admin::saga::{
+    self as api, MachineList, SagaDetails, SagaException, SagaId, SagaList, SagaMachine, SagaQuery,
+    SagaRetry, SagaStep, StartSaga, TenantQuery,
+};
+use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::{ApiError, Empty, ErrorCode, ListQuery, Page};
+use serde_json::{Map, Value};
 
 use super::view::{is_stuck, machine_name};
-use super::{HostError, Hosts, Start};
-use crate::engine::{Saga, Sagas};
+use super::{HostError, Hosts, RecordView, SagaView, Start, Summary};
+use crate::engine::{Ended, Saga, Sagas};
 use crate::lang::Machine;
 
-/// Nobody waits longer for a saga.
-const WAIT_MOST_MS: u64 = 60_000;
+/// The variable in which a saga stores the value of [`TRACE_HEADER`] from its start.
+pub const TRACE: &str = "_trace_";
+/// SOFATracer's context header. The server that mounts the router translates other formats to it.
+pub const TRACE_HEADER: &str = "new_rpc_trace_context";
 
-impl Hosts {
-    /// What is offered, for a server to put at its address.
-    pub fn router(self) -> Router {
-        Router::new()
-            .route("/saga/v1/machines", get(machines).post(define))
-            .route("/saga/v1/sagas", get(list).post(start))
-            .route("/saga/v1/sagas/{id}", get(show))
-            .route(
-                "/saga/v1/sagas/{id}/{operation}",
-                post(operate).get(drawing),
-            )
-            .with_state(self)
-    }
-}
-
-fn failed(code: StatusCode, why: impl ToString) -> Response {
-    (code, Json(json!({ "error": why.to_string() }))).into_response()
-}
-
-fn error(error: &HostError) -> Response {
-    failed(
-        match error {
-            HostError::Refused(_) => StatusCode::CONFLICT,
-            HostError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
-            HostError::Archive(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        },
-        error,
-    )
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct Tenant {
-    tenant: String,
-}
-
-/// The body is the machine.
-async fn define(State(hosts): State<Hosts>, Query(of): Query<Tenant>, text: String) -> Response {
-    match hosts.define(&of.tenant, &text).await {
-        Ok(()) => Json(json!({})).into_response(),
-        Err(why) => error(&why),
-    }
-}
-
+const WAIT_MS_MAX: u64 = 60_000;
+const DEFAULT_LIMIT: usize = 100;
 /// The number of definitions that are read while the state is locked once.
 const MACHINES_PER_LOCK: usize = 256;
 
-async fn machines(State(hosts): State<Hosts>) -> Response {
-    // Each log has them all.
-    let Some(first) = hosts.iter().next() else {
-        return Json(json!({ "machines": [] })).into_response();
+impl Hosts {
+    /// Returns the routes below `/saga/v1`.
+    pub fn router(self) -> Router {
+        let api = Handlers(self);
+        Router::new()
+            .route(
+                "/saga/v1/machines",
+                api.get(machines).merge(api.post(define)),
+            )
+            .route("/saga/v1/sagas", api.get(list).merge(api.post(start)))
+            .route("/saga/v1/sagas/{id}", api.get(show))
+            .route(
+                "/saga/v1/sagas/{id}/{operation}",
+                api.post(operate).merge(api.get(drawing)),
+            )
+    }
+}
+
+impl From<HostError> for ApiError {
+    fn from(error: HostError) -> Self {
+        let code = match error {
+            HostError::Refused(_) => ErrorCode::Conflict,
+            HostError::Log(_) => ErrorCode::Unavailable,
+            HostError::Archive(_) => ErrorCode::Internal,
+        };
+        Self::new(code, error)
+    }
+}
+
+fn describe(saga: Summary) -> api::Saga {
+    api::Saga {
+        id: saga.id,
+        machine: saga.machine,
+        tenant: saga.tenant,
+        business_key: saga.business_key,
+        status: saga.status.to_string(),
+        compensation_status: saga.compensation_status.map(|status| status.to_string()),
+        is_running: saga.is_running,
+        started_ms: saga.started_ms,
+        ended_ms: saga.ended_ms,
+        states: saga.states,
+        recovers_ms: saga.recovers_ms,
+        tries: saga.tries,
+        stuck: saga.stuck,
+        trouble: saga.trouble,
+        retry: saga.retry.map(|retry| SagaRetry {
+            failures: retry.failures,
+            due_ms: retry.due_ms,
+        }),
+        is_archived: saga.is_archived,
+    }
+}
+
+fn details(saga: SagaView) -> Json<SagaDetails> {
+    let step = |record: RecordView| SagaStep {
+        id: record.id,
+        state: record.state,
+        status: record.status.to_string(),
+        compensation_status: record.compensation_status.map(|status| status.to_string()),
+        started_ms: record.started_ms,
+        ended_ms: record.ended_ms,
+        input: record.input,
+        output: record.output,
+        exception: record.exception.map(|exception| SagaException {
+            class: exception.class.to_string(),
+            ancestors: exception
+                .ancestors
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            message: exception.message,
+            kind: format!("{:?}", exception.kind),
+            code: exception.code.map(|code| format!("{code:?}")),
+        }),
     };
+    Json(SagaDetails {
+        summary: describe(saga.summary),
+        variables: saga.variables,
+        history: saga.history.into_iter().map(step).collect(),
+    })
+}
+
+async fn define(hosts: Hosts, call: Call) -> Reply<Empty> {
+    let TenantQuery { tenant } = call.query()?;
+    let definition = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
+    hosts.define(&tenant, definition).await?;
+    Ok(Json(Empty {}))
+}
+
+async fn machines(hosts: Hosts, call: Call) -> Reply<MachineList> {
+    let query = call.list()?;
     let mut latest: Vec<(Arc<str>, Arc<Machine>)> = Vec::new();
-    loop {
+    // Every log has all definitions.
+    while let Some(first) = hosts.iter().next() {
         let sagas = first.shared().lock();
         let after = latest.last().map(|(tenant, last)| (&**tenant, &*last.name));
-        let page = sagas.latest_machines(after).take(MACHINES_PER_LOCK);
-        let page: Vec<_> = page
+        let chunk = sagas.latest_machines(after).take(MACHINES_PER_LOCK);
+        let chunk: Vec<_> = chunk
             .map(|(tenant, machine)| (Arc::clone(tenant), Arc::clone(machine)))
             .collect();
         drop(sagas);
-        if page.is_empty() {
+        if chunk.is_empty() {
             break;
         }
-        latest.extend(page);
+        latest.extend(chunk);
     }
-    let describe = |(tenant, machine): &(Arc<str>, Arc<Machine>)| {
-        json!({
-            "name": machine.name,
-            "tenant": tenant,
-            "version": machine.version,
-            "states": machine.states.len(),
-        })
-    };
-    let all: Vec<Value> = latest.iter().map(describe).collect();
-    Json(json!({ "machines": all })).into_response()
+    latest.retain(|(tenant, machine)| query.matches(&machine.name) || query.matches(tenant));
+    let page = query.page(latest);
+    let machines = page.items.iter().map(|(tenant, machine)| SagaMachine {
+        name: machine.name.to_string(),
+        tenant: tenant.to_string(),
+        version: machine.version.clone(),
+        states: machine.states.len(),
+    });
+    Ok(Json(MachineList {
+        machines: machines.collect(),
+        more: page.more,
+        total: page.total,
+    }))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Started {
-    id: String,
-    machine: String,
-    #[serde(default)]
-    tenant: String,
-    #[serde(default)]
-    business_key: Option<String>,
-    #[serde(default)]
-    params: Map<String, Value>,
-    /// Answer when it has stopped, or after so long.
-    #[serde(default)]
-    wait_ms: u64,
-}
-
-/// The variable that says in which trace a saga was started: what [`TRACE_HEADER`] says.
-pub const TRACE: &str = "_trace_";
-/// SOFATracer's. Whoever puts the router at an address translates others.
-pub const TRACE_HEADER: &str = "new_rpc_trace_context";
-
-async fn start(
-    State(hosts): State<Hosts>,
-    headers: HeaderMap,
-    Json(mut body): Json<Started>,
-) -> Response {
-    let trace = headers.get(TRACE_HEADER);
-    if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
-        body.params.insert(TRACE.to_owned(), trace.into());
+/// Parses the body like axum's `Json` extractor, whose statuses 415 and 422 are released.
+fn start_request(call: &Call) -> Result<StartSaga, ApiError> {
+    let content_type = call.headers().get(header::CONTENT_TYPE);
+    let content_type = content_type.and_then(|value| value.to_str().ok());
+    let media_type = content_type.and_then(|value| value.split(';').next());
+    let media_type = media_type.unwrap_or_default().trim().to_ascii_lowercase();
+    let subtype = media_type.strip_prefix("application/");
+    if !subtype.is_some_and(|subtype| subtype == "json" || subtype.ends_with("+json")) {
+        let message = "the request needs `Content-Type: application/json`";
+        return Err(ApiError::with_status(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            message,
+        ));
     }
-    if body.id.is_empty() {
-        return failed(StatusCode::BAD_REQUEST, "a saga needs an id");
-    }
-    let timeout = Duration::from_millis(body.wait_ms.min(WAIT_MOST_MS));
-    let start = Start {
-        id: body.id,
-        machine: body.machine,
-        tenant: body.tenant,
-        business_key: body.business_key,
-        params: body.params,
-    };
-    match hosts.start(start, timeout).await {
-        Ok(view) => Json(view).into_response(),
-        Err(why) => error(&why),
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(default)]
-struct Filter {
-    /// Only those that did not end well: they are recovered, or wait for a decision.
-    stuck: bool,
-    /// Only those that are on their way.
-    running: bool,
-    /// Only those with a call that has failed, and that their state's `Retry` makes again.
-    retrying: bool,
-    /// Those that have left, from this node's archive.
-    ended: bool,
-    /// Only those whose id, machine or business key contains this.
-    contains: String,
-    limit: usize,
-}
-
-impl Default for Filter {
-    fn default() -> Self {
-        Self {
-            stuck: false,
-            running: false,
-            retrying: false,
-            ended: false,
-            contains: String::new(),
-            limit: 100,
+    serde_json::from_slice(&call.body).map_err(|error| {
+        if error.is_data() {
+            ApiError::with_status(StatusCode::UNPROCESSABLE_ENTITY, error)
+        } else {
+            ApiError::invalid(error)
         }
-    }
+    })
 }
 
-async fn list(State(hosts): State<Hosts>, Query(filter): Query<Filter>) -> Response {
-    let (ended, limit) = (filter.ended, filter.limit);
-    let filter = std::sync::Arc::new(filter);
-    let is = move |saga: &Saga, sagas: &Sagas| {
-        let has = |text: &str| text.contains(&filter.contains);
-        (!filter.stuck || is_stuck(saga))
-            && (!filter.running || saga.is_running)
-            && (!filter.retrying || saga.retried_calls().next().is_some())
+async fn start(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
+    let mut request = start_request(&call)?;
+    let trace = call.headers().get(TRACE_HEADER);
+    if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
+        request.params.insert(TRACE.to_owned(), trace.into());
+    }
+    if request.id.is_empty() {
+        return Err(ApiError::invalid("a saga needs an id"));
+    }
+    let timeout = Duration::from_millis(request.wait_ms.min(WAIT_MS_MAX));
+    let start = Start {
+        id: request.id,
+        machine: request.machine,
+        tenant: request.tenant,
+        business_key: request.business_key,
+        params: request.params,
+    };
+    Ok(details(hosts.start(start, timeout).await?))
+}
+
+struct Filter {
+    wanted: SagaQuery,
+    query: ListQuery,
+}
+
+impl Filter {
+    fn matches(&self, saga: &Saga, sagas: &Sagas) -> bool {
+        let has = |text: &str| self.query.matches(text);
+        (!self.wanted.stuck || is_stuck(saga))
+            && (!self.wanted.running || saga.is_running)
+            && (!self.wanted.retrying || saga.retried_calls().next().is_some())
             && (has(&saga.id)
                 || has(machine_name(saga, sagas))
                 || saga.business_key.as_deref().is_some_and(has))
-    };
-    let (all, more) = if ended {
-        match hosts.ended(limit, is).await {
-            Ok(found) => found,
-            Err(why) => return error(&why),
+    }
+
+    fn living(&self, hosts: &Hosts) -> Page<Summary> {
+        let (mut items, mut found, limit) = (Vec::new(), 0, self.query.scan_limit());
+        for host in hosts.iter() {
+            host.shared().scan(|saga, sagas| {
+                if found == limit {
+                    return ControlFlow::Break(());
+                }
+                if saga.parent.is_none() && self.matches(saga, sagas) {
+                    if self.query.includes(found) {
+                        items.push(Summary::new(saga, sagas));
+                    }
+                    found += 1;
+                }
+                ControlFlow::Continue(())
+            });
         }
+        Page {
+            items,
+            more: found > self.query.end(),
+            total: (found < limit).then_some(found),
+        }
+    }
+
+    async fn ended(self: Arc<Self>, hosts: &Hosts) -> Result<Page<Summary>, HostError> {
+        let filter = self.clone();
+        let matches = move |saga: &Saga, sagas: &Sagas| filter.matches(saga, sagas);
+        let (found, is_truncated) = hosts.ended(self.query.end().max(1), matches).await?;
+        let mut page = self.query.page_of_prefix(found, is_truncated);
+        if self.query.count && page.total.is_none() {
+            let mut total = 0;
+            for host in hosts.iter() {
+                let (filter, shared) = (self.clone(), host.shared().clone());
+                let count = host.in_archive(move |archive| {
+                    archive.count(&|record| {
+                        let ended = serde_json::from_slice::<Ended>(&record.value);
+                        ended.is_ok_and(|ended| filter.matches(&ended.saga, &shared.lock()))
+                    })
+                });
+                total += count.await?.unwrap_or(0);
+            }
+            page.total = Some(total);
+        }
+        Ok(page)
+    }
+}
+
+async fn list(hosts: Hosts, call: Call) -> Reply<SagaList> {
+    let filter = Filter {
+        wanted: call.query()?,
+        query: call.list()?.limited(DEFAULT_LIMIT, usize::MAX),
+    };
+    let page = if filter.wanted.ended {
+        Arc::new(filter).ended(&hosts).await?
     } else {
-        let mut all = hosts.list(limit.saturating_add(1), is);
-        let more = all.len() > limit;
-        all.truncate(limit);
-        (all, more)
+        filter.living(&hosts)
     };
-    let living: usize = hosts.iter().map(|host| host.shared().lock().len()).sum();
-    Json(json!({ "sagas": all, "more": more, "living": living })).into_response()
+    Ok(Json(SagaList {
+        sagas: page.items.into_iter().map(describe).collect(),
+        more: page.more,
+        total: page.total,
+        living: hosts.iter().map(|host| host.shared().lock().len()).sum(),
+    }))
 }
 
-/// `/drawing`: the machine that a saga runs, state by state.
-async fn drawing(State(hosts): State<Hosts>, Path(asked): Path<Operated>) -> Response {
-    if asked.operation != "drawing" {
-        return failed(StatusCode::NOT_FOUND, "only a drawing can be read");
+/// Returns the [`api::SagaDrawing`] of the definition that a saga runs.
+async fn drawing(hosts: Hosts, call: Call) -> Reply<Value> {
+    if call.path("operation") != "drawing" {
+        return Err(ApiError::not_found("only a drawing can be read"));
     }
-    match hosts.drawing(&asked.id).await {
-        Ok(Some(drawing)) => Json(drawing).into_response(),
-        Ok(None) => failed(
-            StatusCode::NOT_FOUND,
-            format!("there is no saga {}, or its machine is gone", asked.id),
-        ),
-        Err(why) => error(&why),
-    }
+    let id = call.path("id");
+    let missing = || ApiError::not_found(format!("there is no saga {id}, or its machine is gone"));
+    hosts.drawing(id).await?.map(Json).ok_or_else(missing)
 }
 
-/// By name: the server around may have path parameters of its own.
-#[derive(Deserialize)]
-struct One {
-    id: String,
+async fn show(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
+    let id = call.path("id");
+    hosts.find(id).await?.map(details).ok_or_else(|| {
+        ApiError::not_found(format!(
+            "there is no saga {id}, nor is it in this node's archive"
+        ))
+    })
 }
 
-#[derive(Deserialize)]
-struct Operated {
-    id: String,
-    operation: String,
-}
-
-async fn show(State(hosts): State<Hosts>, Path(One { id }): Path<One>) -> Response {
-    match hosts.find(&id).await {
-        Ok(Some(view)) => Json(view).into_response(),
-        Ok(None) => failed(
-            StatusCode::NOT_FOUND,
-            format!("there is no saga {id}, nor is it in this node's archive"),
-        ),
-        Err(why) => error(&why),
-    }
-}
-
-async fn operate(
-    State(hosts): State<Hosts>,
-    Path(Operated { id, operation }): Path<Operated>,
-    body: String,
-) -> Response {
-    let params: Map<String, Value> = match body.is_empty() {
-        true => Map::new(),
-        false => match serde_json::from_str(&body) {
-            Ok(params) => params,
-            Err(why) => return failed(StatusCode::BAD_REQUEST, why),
-        },
-    };
+async fn operate(hosts: Hosts, call: Call) -> Reply<SagaId> {
+    let (id, operation) = (call.path("id").to_owned(), call.path("operation"));
+    let params: Map<String, Value> = call.json_or_default()?;
     tracing::info!(saga = id, operation, "an operator decides");
-    let host = match hosts.with(&id).await {
-        Ok(host) => host,
-        Err(why) => return error(&why),
-    };
-    let done = match operation.as_str() {
-        "forward" => host.forward(id.clone(), params, false).await,
-        "skip" => host.forward(id.clone(), params, true).await,
-        "compensate" => host.compensate(id.clone(), params).await,
-        "forget" => host.forget(id.clone()).await,
-        "reload" => host.reload(&id).await,
+    let host = hosts.with(&id).await?;
+    match operation {
+        "forward" => host.forward(id.clone(), params, false).await?,
+        "skip" => host.forward(id.clone(), params, true).await?,
+        "compensate" => host.compensate(id.clone(), params).await?,
+        "forget" => host.forget(id.clone()).await?,
+        "reload" => host.reload(&id).await?,
         _ => {
-            let known = "forward, skip, compensate, forget or reload";
-            return failed(StatusCode::NOT_FOUND, known);
+            let message = "unknown operation: use forward, skip, compensate, forget or reload";
+            return Err(ApiError::not_found(message));
         }
-    };
-    match done {
-        Ok(()) => Json(json!({ "id": id })).into_response(),
-        Err(why) => error(&why),
     }
+    Ok(Json(SagaId { id }))
 }

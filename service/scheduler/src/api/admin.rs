@@ -1,174 +1,204 @@
-//! Jobs for people, through a node's administration.
+//! The admin API for jobs, runs and executors.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, Query, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use bytes::Bytes;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use diwan_admin::job::{
+    self as api, Executor, ExecutorList, ExecutorReply, Explanation, JobChanged, JobList,
+    JobSchedule, JobScript, JobSpec, JobTime, Killed, KilledAt, RunList, RunLog, RunLogQuery,
+    RunQuery, ScriptList, Trigger, Triggered, WhyQuery,
+};
+use diwan_admin::server::{Call, Handlers, Reply};
+use diwan_admin::{ApiError, Empty, ErrorCode};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::http::Endpoint;
 use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::Timing;
-use crate::state::{Command, Job, Rejection, Run, RunState, Scheduler, Spec};
+use crate::state::{Command, Job, Rejection, Run, Scheduler, ScriptVersion, Spec};
 
-/// Due times that are shown of a job.
-const SHOWN: usize = 5;
+/// The number of upcoming due times in a job's description.
+const DUE_TIMES: usize = 5;
 const NAME_BYTES_MAX: usize = 255;
 const SPEC_BYTES_MAX: usize = 1 << 20;
-const LIMIT_MAX: usize = 1_000;
+const RUNS_DEFAULT: usize = 100;
+const RUNS_MAX: usize = 1_000;
 const CHILDREN_MAX: usize = 100;
-/// How long a trigger waits for its run at most.
+/// The maximum time for which a trigger waits for its run.
 const WAIT_MS_MAX: u64 = 600_000;
-const WAIT_PAUSE: Duration = Duration::from_millis(10);
-/// What is told of a job and cannot be set.
-const KNOWN: [&str; 8] = [
+const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The keys of a job's description that `PUT` ignores.
+const READ_ONLY: [&str; 8] = [
     "name", "id", "version", "next", "open", "runs", "missed", "scripts",
 ];
 
 impl Jobs {
-    /// The routes below `/job/v1/`.
+    /// Returns the routes below `/job/v1/`.
     pub fn operator(self) -> Router {
+        let api = Handlers(self);
+        let job = api.get(read).merge(api.put(put)).merge(api.delete(remove));
         Router::new()
-            .route("/job/v1/jobs", get(list))
-            .route("/job/v1/jobs/{name}", get(read).put(put).delete(remove))
-            .route("/job/v1/jobs/{name}/why", get(why))
-            .route("/job/v1/jobs/{name}/scripts", get(scripts))
-            .route("/job/v1/jobs/{name}/{action}", post(act))
-            .route("/job/v1/runs", get(runs))
-            .route("/job/v1/runs/{id}", get(run))
-            .route("/job/v1/runs/{id}/log", get(log))
-            .route("/job/v1/executors", get(executors))
-            .with_state(self)
+            .route("/job/v1/jobs", api.get(list))
+            .route("/job/v1/jobs/{name}", job)
+            .route("/job/v1/jobs/{name}/why", api.get(why))
+            .route("/job/v1/jobs/{name}/scripts", api.get(scripts))
+            .route("/job/v1/jobs/{name}/{action}", api.post(act))
+            .route("/job/v1/runs", api.get(runs))
+            .route("/job/v1/runs/{id}", api.get(run))
+            .route("/job/v1/runs/{id}/log", api.get(log))
+            .route("/job/v1/executors", api.get(executors))
     }
 }
 
-/// Why a request is refused.
-struct Problem(StatusCode, String);
-
-impl From<ChangeError> for Problem {
+impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
-        let status = match &error {
-            ChangeError::Refused(Rejection::NoJob(_) | Rejection::NoRun(_)) => {
-                StatusCode::NOT_FOUND
-            }
-            ChangeError::Refused(_) => StatusCode::CONFLICT,
-            ChangeError::Invalid(_) | ChangeError::Schedule(_) => StatusCode::BAD_REQUEST,
-            ChangeError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
+        let code = match &error {
+            ChangeError::Refused(Rejection::NoJob(_) | Rejection::NoRun(_)) => ErrorCode::NotFound,
+            ChangeError::Refused(_) => ErrorCode::Conflict,
+            ChangeError::Invalid(_) | ChangeError::Schedule(_) => ErrorCode::InvalidRequest,
+            ChangeError::Log(_) => ErrorCode::Unavailable,
         };
-        Self(status, error.to_string())
+        Self::new(code, error)
     }
 }
 
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        (self.0, Json(json!({ "error": self.1 }))).into_response()
+fn describe_spec(spec: Spec) -> JobSpec {
+    JobSpec {
+        app: spec.app,
+        handler: spec.handler,
+        params: spec.params,
+        schedule: JobSchedule {
+            cron: spec.schedule.cron,
+            zone: spec.schedule.zone,
+            every_ms: spec.schedule.every_ms,
+            delay_ms: spec.schedule.delay_ms,
+            at: spec.schedule.at.map(JobTime::Millis),
+        },
+        misfire: spec.misfire,
+        route: spec.route,
+        block: spec.block,
+        timeout_ms: spec.timeout_ms,
+        retries: spec.retries,
+        retry_ms: spec.retry_ms,
+        on_unknown: spec.on_unknown,
+        children: spec.children,
+        alarm: spec.alarm,
+        script: spec.script.map(|script| JobScript {
+            kind: script.kind,
+            source: script.source,
+        }),
     }
 }
 
-type Answer = Result<Json<Value>, Problem>;
-
-/// Whatever the request says of its type.
-fn read_json<T: DeserializeOwned + Default>(body: &Bytes) -> Result<T, Problem> {
-    let wrong = |error: serde_json::Error| Problem(StatusCode::BAD_REQUEST, error.to_string());
-    match body.is_empty() {
-        true => Ok(T::default()),
-        false => serde_json::from_slice(body).map_err(wrong),
+fn describe_script(version: &ScriptVersion, with_source: bool) -> api::ScriptVersion {
+    api::ScriptVersion {
+        changed: version.changed_ms,
+        kind: version.script.kind.clone(),
+        source: with_source.then(|| version.script.source.clone()),
     }
 }
 
-fn job_json(job: &Job) -> Value {
+fn describe(job: &Job) -> api::Job {
     let spec = job.spec();
-    let mut value = serde_json::to_value(&spec).unwrap_or_default();
     let timing = spec.schedule.timing().unwrap_or(Timing::OnDemand);
-    let mut next: Vec<u64> = job.planned.iter().take(SHOWN).collect();
+    let mut next: Vec<u64> = job.planned.iter().take(DUE_TIMES).collect();
     while !job.is_paused
-        && next.len() < SHOWN
+        && next.len() < DUE_TIMES
         && let Some(due) = timing.next(next.last().copied().unwrap_or(job.decided_until_ms))
     {
         next.push(due);
     }
-    for (name, known) in [
-        ("name", json!(job.name())),
-        ("id", json!(job.id)),
-        ("version", json!(job.version)),
-        ("paused", json!(job.is_paused)),
-        ("next", json!(next)),
-        ("open", json!(job.open)),
-        ("runs", json!(job.runs)),
-        ("missed", json!(job.missed())),
-    ] {
-        value[name] = known;
-    }
-    // Without their text, which is long.
     let scripts = job.scripts();
-    let scripts = scripts.iter();
-    let scripts = scripts.map(|one| json!({ "changed": one.changed_ms, "type": one.script.kind }));
-    let scripts: Vec<Value> = scripts.rev().collect();
-    if !scripts.is_empty() {
-        value["scripts"] = scripts.into();
+    api::Job {
+        spec: describe_spec(Arc::unwrap_or_clone(spec)),
+        name: job.name().to_owned(),
+        id: job.id,
+        version: job.version,
+        paused: job.is_paused,
+        next,
+        open: job.open,
+        runs: job.runs,
+        missed: job.missed(),
+        scripts: scripts
+            .iter()
+            .rev()
+            .map(|one| describe_script(one, false))
+            .collect(),
     }
-    value
 }
 
-// Parts of a path are taken by name: the administration has found others before.
-#[derive(Deserialize)]
-struct Named {
-    name: String,
+pub(super) fn describe_run(run: &Run) -> api::Run {
+    api::Run {
+        id: run.id,
+        job: run.name.clone(),
+        due: run.due_ms,
+        shard: run.shard,
+        shards: run.shards,
+        attempt: run.attempt,
+        executor: run.executor.clone(),
+        state: run.state,
+        code: run.outcome.as_ref().map(|outcome| outcome.code),
+        message: run.outcome.as_ref().map(|outcome| outcome.message.clone()),
+        ended: run.ended_ms,
+    }
 }
 
-#[derive(Deserialize)]
-struct Action {
-    name: String,
-    action: String,
+/// Describes each job while it is serialised. A million descriptions would take gigabytes.
+struct LazyJobs<'a>(Vec<&'a Job>);
+
+impl Serialize for LazyJobs<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|job| describe(job)))
+    }
 }
 
-#[derive(Deserialize)]
-struct Numbered {
-    id: u64,
-}
-
-/// Each is written by itself: as values a million jobs would take gigabytes.
-async fn list(State(jobs): State<Jobs>) -> Result<Response, Problem> {
-    let all = jobs.look(Scheduler::jobs);
-    let write = move || {
-        let mut jobs: Vec<&Job> = all.iter().collect();
-        jobs.sort_unstable_by_key(|job| job.name());
-        let mut text = "{\"jobs\":[".to_owned();
-        for (place, job) in jobs.into_iter().enumerate() {
-            if place > 0 {
-                text.push(',');
-            }
-            text += &job_json(job).to_string();
-        }
-        text + "]}"
+async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
+    let (query, all) = (call.list()?, jobs.look(Scheduler::jobs));
+    let respond = move || {
+        let mut matches: Vec<&Job> = all.iter().filter(|job| query.matches(job.name())).collect();
+        matches.sort_unstable_by_key(|job| job.name());
+        let page = query.page(matches);
+        let list = JobList {
+            jobs: LazyJobs(page.items),
+            more: page.more,
+            total: page.total,
+        };
+        Json(list).into_response()
     };
-    let text = tokio::task::spawn_blocking(write).await;
-    let text =
-        text.map_err(|error| Problem(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
+    tokio::task::spawn_blocking(respond)
+        .await
+        .map_err(ApiError::internal)
 }
 
-async fn read(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>) -> Answer {
-    let job = jobs.look(|all| all.job(&name).cloned());
-    let job = job.ok_or_else(|| ChangeError::from(Rejection::NoJob(name)))?;
-    Ok(Json(job_json(&job)))
+fn find_job(jobs: &Jobs, name: &str) -> Result<Job, ChangeError> {
+    let job = jobs.look(|all| all.job(name).cloned());
+    Ok(job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?)
 }
 
-/// The newest first.
-async fn scripts(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>) -> Answer {
-    let scripts = jobs.look(|all| all.job(&name).map(|job| job.scripts()));
-    let scripts = scripts.ok_or_else(|| ChangeError::from(Rejection::NoJob(name)))?;
-    let scripts: Vec<_> = scripts.iter().rev().map(|one| &**one).collect();
-    Ok(Json(json!({ "scripts": scripts })))
+async fn read(jobs: Jobs, call: Call) -> Reply<api::Job> {
+    Ok(Json(describe(&find_job(&jobs, call.path("name"))?)))
+}
+
+/// Lists the scripts of a job, the newest first.
+async fn scripts(jobs: Jobs, call: Call) -> Reply<ScriptList> {
+    let (query, job) = (call.list()?, find_job(&jobs, call.path("name"))?);
+    let all = job.scripts();
+    let matches = all
+        .iter()
+        .rev()
+        .filter(|one| query.matches(&one.script.source));
+    let page = query.page(matches.map(|one| describe_script(one, true)).collect());
+    Ok(Json(ScriptList {
+        scripts: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }
 
 fn check(name: &str, spec: &Spec, now_ms: u64) -> Result<(), ChangeError> {
@@ -198,74 +228,72 @@ fn check(name: &str, spec: &Spec, now_ms: u64) -> Result<(), ChangeError> {
     }
 }
 
-/// Takes what [`told`] has written, too.
-async fn put(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>, body: Bytes) -> Answer {
-    let invalid = |why: String| Problem(StatusCode::BAD_REQUEST, why);
-    let mut job: Value = read_json(&body)?;
+/// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
+async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
+    let name = call.path("name");
+    let mut job: Value = call.json_or_default()?;
     let mut paused = None;
     if let Value::Object(job) = &mut job {
-        if job.get("name").is_some_and(|other| *other != name) {
-            return Err(invalid(format!("name: it is {name:?} in the path")));
+        if job.get("name").is_some_and(|other| other != name) {
+            return Err(ApiError::invalid(format!(
+                "name: it is {name:?} in the path"
+            )));
         }
-        KNOWN.iter().for_each(|known| drop(job.remove(*known)));
+        job.retain(|key, _| !READ_ONLY.contains(&key.as_str()));
         paused = job.remove("paused");
     }
     let paused = match paused {
         None | Some(Value::Null) => None,
         Some(Value::Bool(paused)) => Some(paused),
-        Some(_) => return Err(invalid("paused: true or false".into())),
+        Some(_) => return Err(ApiError::invalid("paused: true or false")),
     };
-    let spec: Spec = serde_json::from_value(job).map_err(|error| invalid(error.to_string()))?;
-    check(&name, &spec, jobs.host.state().wall_ms())?;
+    let spec: Spec = serde_json::from_value(job).map_err(ApiError::invalid)?;
+    check(name, &spec, jobs.host.state().wall_ms())?;
     let command = Command::Put {
-        name: name.clone(),
+        name: name.to_owned(),
         spec: Box::new(spec),
         paused,
     };
     jobs.change(command).await?;
     jobs.host.read(SUBMIT_TIMEOUT).await;
-    read(State(jobs), Path(Named { name })).await
+    read(jobs, call).await
 }
 
-async fn remove(State(jobs): State<Jobs>, Path(Named { name }): Path<Named>) -> Answer {
-    jobs.change(Command::Remove(name)).await?;
-    Ok(Json(json!({})))
+async fn remove(jobs: Jobs, call: Call) -> Reply<Empty> {
+    jobs.change(Command::Remove(call.path("name").to_owned()))
+        .await?;
+    Ok(Json(Empty {}))
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Details {
-    params: Option<String>,
-    request_id: Option<String>,
-    wait_ms: u64,
-}
-
-/// A run, once it has a result or nobody waits for it any more.
-async fn result_of(jobs: &Jobs, id: u64, wait_ms: u64) -> Value {
-    let until = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
+/// Returns a run once it has a result, or after `wait_ms`.
+async fn wait_for(jobs: &Jobs, id: u64, wait_ms: u64) -> Triggered {
+    if wait_ms == 0 {
+        return Triggered::Id { id };
+    }
+    let deadline = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
     loop {
-        let run = jobs.look(|all| all.run(id).cloned());
-        match run {
-            Some(run) if !run.state.is_open() || Instant::now() > until => return shown(&run),
-            None if Instant::now() > until => return json!({ "id": id }),
-            _ => sleep(WAIT_PAUSE).await,
+        let is_late = Instant::now() > deadline;
+        match jobs.look(|all| all.run(id).cloned()) {
+            Some(run) if !run.state.is_open() || is_late => {
+                return Triggered::Run(describe_run(&run));
+            }
+            None if is_late => return Triggered::Id { id },
+            _ => sleep(WAIT_POLL_INTERVAL).await,
         }
     }
 }
 
-async fn act(
-    State(jobs): State<Jobs>,
-    Path(Action { name, action }): Path<Action>,
-    body: Bytes,
-) -> Answer {
-    let Details {
+async fn act(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
+    let Trigger {
         params,
         request_id,
         wait_ms,
-    } = read_json(&body)?;
-    Ok(Json(match &*action {
-        "pause" => json!({ "done": jobs.change(Command::Pause(name)).await? }),
-        "resume" => json!({ "done": jobs.change(Command::Resume(name)).await? }),
+    } = call.json_or_default()?;
+    let name = call.path("name").to_owned();
+    let changed = |done| Json(JobChanged { done }).into_response();
+    Ok(match call.path("action") {
+        "pause" => changed(jobs.change(Command::Pause(name)).await?),
+        "resume" => changed(jobs.change(Command::Resume(name)).await?),
         "trigger" => {
             let trigger = Command::Trigger {
                 name,
@@ -273,91 +301,41 @@ async fn act(
                 request_id,
             };
             let id = jobs.change(trigger).await?;
-            match wait_ms {
-                0 => json!({ "id": id }),
-                _ => result_of(&jobs, id, wait_ms).await,
-            }
+            Json(wait_for(&jobs, id, wait_ms).await).into_response()
         }
-        "kill" => kill(&jobs, name).await?,
-        _ => {
-            let why = format!("{action:?} is none of pause, resume, trigger and kill");
-            return Err(Problem(StatusCode::BAD_REQUEST, why));
+        "kill" => Json(kill(&jobs, name).await?).into_response(),
+        action => {
+            let message = format!("{action:?} is none of pause, resume, trigger and kill");
+            return Err(ApiError::invalid(message));
         }
-    }))
+    })
 }
 
-#[derive(Deserialize)]
-struct At {
-    /// In milliseconds.
-    time: u64,
-}
-
-async fn why(
-    State(jobs): State<Jobs>,
-    Path(Named { name }): Path<Named>,
-    Query(At { time }): Query<At>,
-) -> Answer {
+async fn why(jobs: Jobs, call: Call) -> Reply<Explanation> {
+    let WhyQuery { time } = call.query()?;
     jobs.host.read(SUBMIT_TIMEOUT).await;
-    Ok(Json(super::why::why(&jobs, &name, time).await?))
+    Ok(Json(super::why::why(&jobs, call.path("name"), time).await?))
 }
 
-async fn kill(jobs: &Jobs, name: String) -> Result<Value, ChangeError> {
+async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeError> {
     jobs.host.read(SUBMIT_TIMEOUT).await;
     let job = jobs.look(|all| all.job(&name).map(|job| job.id));
-    let running: std::collections::BTreeSet<_> = scan_runs(jobs, 0, false)
+    let running: BTreeSet<_> = scan_runs(jobs, 0, false)
         .filter(|run| run.state.is_open() && Some(run.job) == job)
         .filter_map(|run| Some((run.executor.clone()?, run.job)))
         .collect();
-    // First, so that their results are not taken for failures that are tried again.
+    // The log comes first. Otherwise the executors' results would count as failures to retry.
     let killed = jobs.change(Command::Kill(name)).await?;
     let mut executors = Vec::new();
     for (address, job) in running {
-        let answer = match jobs.caller.kill(&address, job).await {
-            Ok(reply) => json!({ "code": reply.code, "message": reply.message }),
-            Err(error) => json!({ "message": error.to_string() }),
+        let (code, message) = match jobs.caller.kill(&address, job).await {
+            Ok(reply) => (Some(reply.code), reply.message),
+            Err(error) => (None, error.to_string()),
         };
-        executors.push(json!({ "address": address, "answer": answer }));
+        let answer = ExecutorReply { code, message };
+        executors.push(KilledAt { address, answer });
     }
-    Ok(json!({ "killed": killed, "executors": executors }))
-}
-
-#[derive(Deserialize)]
-#[serde(default)]
-struct ListQuery {
-    job: Option<String>,
-    state: Option<RunState>,
-    after: u64,
-    /// The newest first, in place of the oldest.
-    newest: bool,
-    limit: usize,
-}
-
-impl Default for ListQuery {
-    fn default() -> Self {
-        Self {
-            job: None,
-            state: None,
-            after: 0,
-            newest: false,
-            limit: 100,
-        }
-    }
-}
-
-pub(super) fn shown(run: &Run) -> Value {
-    json!({
-        "id": run.id,
-        "job": run.name,
-        "due": run.due_ms,
-        "shard": run.shard,
-        "shards": run.shards,
-        "attempt": run.attempt,
-        "executor": run.executor,
-        "state": run.state,
-        "code": run.outcome.as_ref().map(|outcome| outcome.code),
-        "message": run.outcome.as_ref().map(|outcome| &outcome.message),
-        "ended": run.ended_ms,
-    })
+    Ok(Killed { killed, executors })
 }
 
 /// Iterates over the runs after an ID. The state lock is held only while a chunk is copied.
@@ -397,79 +375,91 @@ fn in_chunks<T>(
         .map(|(_, item)| item)
 }
 
-async fn runs(State(jobs): State<Jobs>, Query(wanted): Query<ListQuery>) -> Json<Value> {
-    let limit = wanted.limit.min(LIMIT_MAX);
-    let runs = scan_runs(&jobs, wanted.after, wanted.newest).filter(|run| {
+async fn runs(jobs: Jobs, call: Call) -> Reply<RunList> {
+    let wanted: RunQuery = call.query()?;
+    let query = call.list()?.limited(RUNS_DEFAULT, RUNS_MAX);
+    let mut matches = scan_runs(&jobs, wanted.after, wanted.newest).filter(|run| {
         wanted.job.as_ref().is_none_or(|job| *job == run.name)
             && wanted.state.is_none_or(|state| state == run.state)
+            && query.matches(&run.name)
     });
-    let mut runs: Vec<Value> = runs.take(limit + 1).map(|run| shown(&run)).collect();
-    let is_more = runs.len() > limit;
-    runs.truncate(limit);
-    Json(json!({ "runs": runs, "more": is_more }))
+    let page = query.scan(&mut matches);
+    Ok(Json(RunList {
+        runs: page.items.iter().map(|run| describe_run(run)).collect(),
+        more: page.more,
+        total: page.total,
+    }))
 }
 
-/// A run that is at hand, or in the archive.
-async fn find(jobs: &Jobs, id: u64) -> Result<Run, Problem> {
+/// Finds the run of the request's path in the state or in the archive.
+async fn find_run(jobs: &Jobs, call: &Call) -> Result<Run, ApiError> {
+    let id = call.path("id").parse::<u64>();
+    let id = id.map_err(|error| ApiError::invalid(format!("invalid run ID: {error}")))?;
     if let Some(run) = jobs.look(|all| all.run(id).cloned()) {
         return Ok((*run).clone());
     }
-    let failed = |why: String| Problem(StatusCode::INTERNAL_SERVER_ERROR, why);
-    let kept = match jobs.archive().cloned() {
-        None => None,
-        // It waits for the disk.
-        Some(archive) => tokio::task::spawn_blocking(move || archive.get(&id.to_string()))
-            .await
-            .map_err(|error| failed(error.to_string()))?
-            .map_err(|error| failed(error.to_string()))?,
-    };
-    let missing = || Problem(StatusCode::NOT_FOUND, format!("there is no run {id}"));
-    let kept = kept.ok_or_else(missing)?;
-    serde_json::from_slice(&kept.value).map_err(|error| failed(error.to_string()))
+    let missing = || ApiError::not_found(format!("there is no run {id}"));
+    let archive = jobs.archive().cloned().ok_or_else(missing)?;
+    let record = tokio::task::spawn_blocking(move || archive.get(&id.to_string())).await;
+    let record = record
+        .map_err(ApiError::internal)?
+        .map_err(ApiError::internal)?;
+    serde_json::from_slice(&record.ok_or_else(missing)?.value).map_err(ApiError::internal)
 }
 
-async fn run(State(jobs): State<Jobs>, Path(Numbered { id }): Path<Numbered>) -> Answer {
-    Ok(Json(shown(&find(&jobs, id).await?)))
+async fn run(jobs: Jobs, call: Call) -> Reply<api::Run> {
+    Ok(Json(describe_run(&find_run(&jobs, &call).await?)))
 }
 
-#[derive(Deserialize)]
-struct Position {
-    #[serde(default = "first_line")]
-    from: u64,
+async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
+    let from = call.query::<RunLogQuery>()?.from.unwrap_or(1);
+    let run = find_run(&jobs, &call).await?;
+    let missing = || ApiError::not_found(format!("no executor has run {}", run.id));
+    let executor = run.executor.as_ref().ok_or_else(missing)?;
+    let log = jobs.caller.log(executor, run.id, run.due_ms, from).await;
+    let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;
+    Ok(Json(RunLog {
+        from,
+        to: log.content["toLineNum"].as_i64(),
+        text: log.content["logContent"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned(),
+        state: run.state,
+    }))
 }
 
-fn first_line() -> u64 {
-    1
-}
-
-async fn log(
-    State(jobs): State<Jobs>,
-    Path(Numbered { id }): Path<Numbered>,
-    Query(Position { from }): Query<Position>,
-) -> Answer {
-    let run = find(&jobs, id).await?;
-    let nobody = || Problem(StatusCode::NOT_FOUND, format!("no executor has run {id}"));
-    let executor = run.executor.as_ref().ok_or_else(nobody)?;
-    let log = jobs.caller.log(executor, id, run.due_ms, from).await;
-    let log = log.map_err(|error| Problem(StatusCode::BAD_GATEWAY, error.to_string()))?;
-    let text = log.content["logContent"].as_str().unwrap_or_default();
-    Ok(Json(json!({
-        "from": from,
-        // The next page begins behind it.
-        "to": log.content["toLineNum"],
-        "text": text,
-        "state": run.state,
-    })))
-}
-
-async fn executors(State(jobs): State<Jobs>) -> Json<Value> {
-    let executors: Vec<_> = jobs.look(Scheduler::executors).collect();
-    Json(json!({ "executors": executors }))
+async fn executors(jobs: Jobs, call: Call) -> Reply<ExecutorList> {
+    let query = call.list()?;
+    let all = jobs.look(Scheduler::executors);
+    let matches = all.filter(|one| query.matches(&one.app) || query.matches(&one.address));
+    let matches = matches.map(|one| Executor {
+        app: one.app,
+        address: one.address,
+    });
+    let page = query.page(matches.collect());
+    Ok(Json(ExecutorList {
+        executors: page.items,
+        more: page.more,
+        total: page.total,
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_stored_and_the_documented_definition_have_the_same_json() {
+        let spec: Spec = serde_json::from_str(
+            r#"{"app": "a", "handler": "h", "alarm": "http://a", "children": ["b"],
+                "script": {"type": "GLUE_SHELL", "source": "true"},
+                "schedule": {"cron": "c", "zone": "z", "every_ms": 1, "delay_ms": 2, "at": 3}}"#,
+        )
+        .unwrap();
+        let stored = serde_json::to_value(&spec).unwrap();
+        assert_eq!(serde_json::to_value(describe_spec(spec)).unwrap(), stored);
+    }
 
     #[test]
     fn chunks_cover_each_id_once_in_both_directions() {

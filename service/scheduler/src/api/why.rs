@@ -1,8 +1,8 @@
 //! Why a job ran at a time, or did not.
 
-use serde_json::{Value, json};
+use diwan_admin::job::Explanation;
 
-use super::admin::shown;
+use super::admin::describe_run;
 use super::{ChangeError, Jobs};
 use crate::schedule::Timing;
 use crate::state::{Job, Reason, Rejection, Run, RunState, Why};
@@ -82,7 +82,7 @@ fn of_runs(runs: &[Run]) -> (&'static str, String) {
 /// The verdict, a text, and the runs for this due time.
 /// # Errors
 /// There is no such job.
-pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Value, ChangeError> {
+pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Explanation, ChangeError> {
     let (job, why) = jobs.look(|all| (all.job(name).cloned(), all.why(name, time)));
     let job = job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
     let runs: Vec<Run> = match &why {
@@ -111,8 +111,12 @@ pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Value, Cha
             "it was due, and its run is older than the archive".to_owned(),
         ),
     };
-    let runs: Vec<Value> = runs.iter().map(shown).collect();
-    Ok(
-        json!({ "job": name, "time": time, "verdict": verdict, "text": text, "since": job.since_ms, "runs": runs }),
-    )
+    Ok(Explanation {
+        job: name.to_owned(),
+        time,
+        verdict: verdict.to_owned(),
+        text,
+        since: job.since_ms,
+        runs: runs.iter().map(describe_run).collect(),
+    })
 }

@@ -4,75 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::{Arc, LazyLock};
 
+pub use diwan_admin::job::{Block, Misfire, OnUnknown, Route};
 use serde::{Deserialize, Serialize};
 
 use super::templates::Templates;
 use super::{DueTimes, Gap, OPEN_MAX};
 use crate::schedule::Schedule;
-
-/// What happens to due times that were missed by more than [`super::LATE_MS`]. The first two are XXL-JOB's.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Misfire {
-    /// They are counted.
-    #[default]
-    DoNothing,
-    /// One run stands for all of them.
-    FireOnceNow,
-    /// Each has its run.
-    FireAll,
-}
-
-/// What happens to a run whose result is lost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum OnUnknown {
-    /// Nothing: it may have done its work.
-    #[default]
-    DoNothing,
-    /// It is tried again, once at least.
-    Retry,
-}
-
-/// Which executor of an application gets a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Route {
-    /// The first one by address.
-    #[default]
-    First,
-    /// The last one by address.
-    Last,
-    /// One after the other.
-    Round,
-    /// Any of them.
-    Random,
-    /// Always the same one for a job, as long as it is there.
-    ConsistentHash,
-    /// The one that had the fewest runs of this job.
-    LeastFrequentlyUsed,
-    /// The one that has had no run of this job for the longest time.
-    LeastRecentlyUsed,
-    /// The first one that answers.
-    Failover,
-    /// The first one that does not run this job already.
-    Busyover,
-    /// All of them, each with its number.
-    ShardingBroadcast,
-}
-
-/// What an executor does with a run of a job that it runs already.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Block {
-    /// It waits.
-    #[default]
-    SerialExecution,
-    /// It is refused.
-    DiscardLater,
-    /// It ends the other one.
-    CoverEarly,
-}
 
 /// A program that an executor runs in place of a handler of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -2,36 +2,10 @@
 
 use std::sync::Arc;
 
+pub use diwan_admin::job::RunState;
 use serde::{Deserialize, Serialize};
 
 use super::Spec;
-
-/// How far a run is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum RunState {
-    /// It is to be sent to an executor.
-    Decided,
-    /// An executor has it, or may have it.
-    Running,
-    /// Its executor says so.
-    Succeeded,
-    /// Its executor says so, or nobody took it.
-    Failed,
-    /// Somebody asked for it.
-    Killed,
-    /// Its executor was busy with another run of the job, which says that such runs are left out.
-    Skipped,
-    /// The executor has gone. A result that comes late still counts.
-    Unknown,
-}
-
-impl RunState {
-    /// Whether there will be a result.
-    pub fn is_open(self) -> bool {
-        matches!(self, Self::Decided | Self::Running)
-    }
-}
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

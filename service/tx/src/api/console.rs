@@ -444,6 +444,10 @@ async fn decide(
     }
     match console.handle.operate(operate).await {
         Ok(status) => succeeded(status),
-        Err((code, why)) => failed(code, code.as_str(), why),
+        Err(error) => {
+            let status = StatusCode::from_u16(error.status);
+            let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            failed(status, status.as_str(), error.message)
+        }
     }
 }
