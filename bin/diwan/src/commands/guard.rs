@@ -9,13 +9,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diwan_admin::quota::{
+    GuardedResource, NamespaceRules, RecordedCalls, RecordedResource, StartRecording, local_rules,
+};
 use diwan_guard::{Rules, Step, Timeline};
-use hyper::Method;
-use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::operator::{self, Node, cell, encoded, list};
-use crate::table::table;
+use super::quota;
+use crate::operator::{Api, CLEAR_SCREEN, Cell, Node, columns, millis, read_file};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -28,8 +29,6 @@ Examples:
   diwan guard replay --rules new.json calls.jsonl  what these rules would have done to the same calls
 
 docs/guard.md describes rules and timelines. Exit codes: 0 done, 1 refused or not answered, 2 command line.";
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(crate) struct GuardArguments {
@@ -105,149 +104,105 @@ enum RulesAction {
 }
 
 pub(crate) fn run(arguments: GuardArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let node = arguments.node;
+    let api = quota::api(&arguments.node);
     match arguments.action {
         Action::Replay { files, rules } => return replay(&files, rules.as_ref()),
-        Action::Rules(RulesAction::Check { files, lenient }) => {
-            return check(&files, lenient, node.json);
-        }
-        Action::Rules(action) => rules(&node, action)?,
-        Action::Top { once } => loop {
-            // A screen of its own each time.
-            let clear = if once { "" } else { "\x1b[H\x1b[2J" };
-            let show = |all: &Value| format!("{clear}{}", top(all, |_| true));
-            get(&node, "/quota/v1/guarded", show)?;
-            if once {
-                break;
-            }
+        Action::Rules(action) => return rules(api, action),
+        Action::Top { once: true } => api.get(&["guarded"]).print(top)?,
+        Action::Top { once: false } => loop {
+            let request = api.get(&["guarded"]);
+            request.print(|all| format!("{CLEAR_SCREEN}{}", top(all)))?;
             std::thread::sleep(Duration::from_secs(1));
         },
-        Action::Record { resource, seconds } => record(&node, &resource, seconds)?,
+        Action::Record { resource, seconds } => record(api, resource, seconds)?,
         Action::Explain { resource } => {
-            get(&node, "/quota/v1/guarded", |all| {
-                let is_it = |one: &Value| one["resource"] == *resource;
-                let reasons = list(all).iter().filter(|one| is_it(one));
-                let reasons = reasons.map(|one| {
-                    let why = match (one["why"].as_str(), one["refused"].as_u64()) {
-                        (Some(why), _) => why.to_owned(),
-                        (None, None | Some(0)) => "no call was refused in the last second".to_owned(),
-                        // Sentinel's own programs do not say.
-                        (None, Some(refused)) => format!("{refused} calls were refused in the last second; it does not say by which rule"),
-                    };
-                    format!("{} {}: {why}\n", cell(&one["app"]), cell(&one["program"]))
-                });
-                let reasons: String = reasons.collect();
-                match reasons.is_empty() {
-                    true => format!("no program has had calls of {resource} in the last second\n"),
-                    false => reasons,
-                }
-            })?;
+            api.get(&["guarded"]).print(|all| explain(all, &resource))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn get(
-    node: &Node,
-    path: &str,
-    text: impl FnOnce(&Value) -> String,
-) -> Result<Value, Box<dyn Error>> {
-    operator::ask(node, TIMEOUT, Method::GET, path, String::new(), text)
+/// Decodes the reports of processes. One invalid report must not hide the others.
+fn resources(reports: Vec<Value>) -> impl Iterator<Item = GuardedResource> {
+    reports.into_iter().flat_map(serde_json::from_value)
 }
 
-fn top(all: &Value, is_shown: impl Fn(&Value) -> bool) -> String {
-    let mut shown: Vec<&Value> = list(all).iter().filter(|one| is_shown(one)).collect();
-    let number = |one: &Value, key: &str| one[key].as_u64().unwrap_or(0);
-    shown.sort_by_key(|one| std::cmp::Reverse((number(one, "refused"), number(one, "pass"))));
-    let rows = shown.into_iter().map(|one| {
-        let keys = [
-            "app", "program", "resource", "pass", "refused", "waiting", "errors", "threads",
-            "shadowed",
-        ];
-        let mut row = operator::cells(one, &keys);
-        row.push(
-            one["p99_us"]
-                .as_f64()
-                .map_or("-".into(), |us| format!("{:.1}", us / 1e3)),
-        );
-        let breakers = list(&one["breakers"]).iter().map(cell);
-        row.push(breakers.collect::<Vec<_>>().join(" "));
-        row
-    });
-    let heading = [
-        "application",
-        "program",
-        "resource",
-        "passed",
-        "refused",
-        "waiting",
-        "errors",
-        "running",
-        "shadow",
-        "p99 ms",
-        "breakers",
-    ];
-    table(&heading, &rows.collect::<Vec<_>>())
+fn top(reports: Vec<Value>) -> String {
+    let mut all: Vec<_> = resources(reports).collect();
+    all.sort_by_key(|one| std::cmp::Reverse((one.refused, one.pass)));
+    columns!(for one in all;
+        "application" => one.app, "program" => one.program, "resource" => one.resource,
+        "passed" => one.pass, "refused" => one.refused, "waiting" => one.waiting,
+        "errors" => one.errors, "running" => one.threads, "shadow" => one.shadowed,
+        "p99 ms" => millis(one.p99_us),
+        "breakers" => one.breakers.iter().map(Cell::cell).collect::<Vec<_>>().join(" "))
 }
 
-fn rules(node: &Node, action: RulesAction) -> Result<(), Box<dyn Error>> {
-    let path = |app: &str| format!("/quota/v1/rules/{}", encoded(app));
-    let revision = |answer: &Value| format!("revision {}\n", answer["revision"]);
+fn explain(reports: Vec<Value>, resource: &str) -> String {
+    let mut text = String::new();
+    for one in resources(reports).filter(|one| one.resource == resource) {
+        let reason = one.why.unwrap_or_else(|| match one.refused {
+            0 => "no call was refused in the last second".to_owned(),
+            // Sentinel for Java does not report the rule.
+            calls => format!(
+                "{calls} calls were refused in the last second; it does not say by which rule"
+            ),
+        });
+        text += &format!("{} {}: {reason}\n", one.app, one.program);
+    }
+    if text.is_empty() {
+        return format!("no program has had calls of {resource} in the last second\n");
+    }
+    text
+}
+
+fn rules(api: Api<'_>, action: RulesAction) -> Result<ExitCode, Box<dyn Error>> {
     match action {
-        RulesAction::List => get(node, "/quota/v1/rules", |all| {
-            let all = all.as_object().into_iter().flatten();
-            let rows = all.filter(|(_, one)| !one["rules"]["local"].is_null());
-            let rows = rows.map(|(app, one)| vec![app.clone(), cell(&one["revision"])]);
-            table(&["application", "revision"], &rows.collect::<Vec<_>>())
-        })?,
-        RulesAction::Get { app } => get(node, &path(&app), |one| {
-            format!("{:#}\n", one["rules"]["local"][0])
-        })?,
-        RulesAction::History { app } => get(node, &path(&app), |one| {
-            let earlier = list(&one["earlier"]).iter();
-            let earlier =
-                earlier.map(|one| format!("revision {}: {}\n", one[0], one[1]["local"][0]));
-            earlier.collect()
-        })?,
+        RulesAction::List => api.get(&["rules"]).print(
+            |mut all: BTreeMap<String, NamespaceRules>| {
+                all.retain(|_, one| one.rules.contains_key("local"));
+                columns!(for (app, one) in all; "application" => app, "revision" => one.revision)
+            },
+        ),
+        RulesAction::Get { app } => {
+            let request = api.get(&["rules", &app]);
+            request.print(|one: NamespaceRules| format!("{:#}\n", local_rules(&one.rules)))
+        }
+        RulesAction::History { app } => api.get(&["rules", &app]).print(|one: NamespaceRules| {
+            let line = |(number, rules)| format!("revision {number}: {}\n", local_rules(&rules));
+            one.earlier.into_iter().map(line).collect()
+        }),
         RulesAction::Put { app, file, lenient } => {
-            let text = read(&file)?;
-            let place = |error| format!("{}: {error}", file.display());
-            let (_, skipped) = Rules::parse_lenient(&text).map_err(place)?;
-            for error in skipped {
-                match lenient {
-                    true => eprintln!("{}", place(error)),
-                    false => return Err(place(error).into()),
+            let text = read_file(&file)?;
+            let in_file = |error| format!("{}: {error}", file.display());
+            for error in Rules::parse_lenient(&text).map_err(in_file)?.1 {
+                if !lenient {
+                    return Err(in_file(error).into());
                 }
+                eprintln!("{}", in_file(error));
             }
             let body = format!("{{\"local\": {text}}}");
-            operator::ask(node, TIMEOUT, Method::PUT, &path(&app), body, revision)?
+            api.put(&["rules", &app]).body(body).print(quota::revision)
         }
-        RulesAction::Rollback { app, revision: to } => {
-            let body = serde_json::json!({ "revision": to }).to_string();
-            let path = format!("{}/rollback", path(&app));
-            operator::ask(node, TIMEOUT, Method::POST, &path, body, revision)?
-        }
-        RulesAction::Check { .. } => Value::Null,
-    };
-    Ok(())
+        RulesAction::Rollback { app, revision } => quota::rollback(api, &app, revision),
+        RulesAction::Check { files, lenient } => return check(&files, lenient, api.node.json),
+    }?;
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a timeline for each program.
-fn record(node: &Node, resource: &str, seconds: u64) -> Result<(), Box<dyn Error>> {
-    let wanted = serde_json::json!({ "resource": resource, "seconds": seconds }).to_string();
-    let path = "/quota/v1/recordings";
-    operator::fetch(node, TIMEOUT, Method::POST, path, wanted)?;
-    let path = format!("{path}?resource={}", encoded(resource));
+/// Prints a timeline for each process.
+fn record(api: Api<'_>, resource: String, seconds: u64) -> Result<(), Box<dyn Error>> {
+    let start = StartRecording { resource, seconds };
+    let recording: RecordedResource = api.post(&["recordings"]).json(&start).fetch()?;
     let mut programs: BTreeMap<(String, String), (Vec<Step>, u64)> = BTreeMap::new();
-    // Programs report once a second, and learn by the answer what is wanted.
+    // Processes report once a second, and learn of the recording from the response.
     for second in 1..=seconds + 3 {
         std::thread::sleep(Duration::from_secs(1));
-        let new = operator::fetch(node, TIMEOUT, Method::GET, &path, String::new())?;
-        for one in list(&new) {
-            let known = programs.entry((cell(&one["app"]), cell(&one["program"])));
-            let (calls, missed) = known.or_default();
-            calls.extend(Vec::<Step>::deserialize(&one["calls"])?);
-            *missed += one["missed"].as_u64().unwrap_or(0);
+        let new: Vec<RecordedCalls> = api.get(&["recordings"]).query(&recording).fetch()?;
+        for one in new {
+            let (calls, missed) = programs.entry((one.app, one.program)).or_default();
+            calls.extend(serde_json::from_value::<Vec<Step>>(one.calls.into())?);
+            *missed += one.missed;
         }
         let count: usize = programs.values().map(|(calls, _)| calls.len()).sum();
         eprint!("\r{second} s: {count} calls of {} programs", programs.len());
@@ -260,13 +215,12 @@ fn record(node: &Node, resource: &str, seconds: u64) -> Result<(), Box<dyn Error
         calls.sort_by_key(|call| call.at);
         let epoch_ms = calls.first().map_or(0, |call| call.at);
         calls.iter_mut().for_each(|call| call.at -= epoch_ms);
-        let path = format!("/quota/v1/rules/{}", encoded(&app));
-        // A program may have its rules from elsewhere.
-        let rules = operator::fetch(node, TIMEOUT, Method::GET, &path, String::new());
+        // A process may get its rules from another source.
+        let rules = api.get(&["rules", &app]).fetch::<NamespaceRules>();
         let timeline = Timeline {
-            name: format!("{resource} {app} {program}"),
+            name: format!("{} {app} {program}", recording.resource),
             epoch_ms,
-            rules: rules.map_or(Value::Null, |one| one["rules"]["local"][0].clone()),
+            rules: rules.map_or(Value::Null, |one| local_rules(&one.rules).clone()),
             script: calls,
             expect: None,
         };
@@ -275,17 +229,13 @@ fn record(node: &Node, resource: &str, seconds: u64) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-fn read(file: &PathBuf) -> Result<String, String> {
-    std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
-}
-
 fn replay(files: &[PathBuf], rules: Option<&PathBuf>) -> Result<ExitCode, Box<dyn Error>> {
     let rules = match rules {
         None => None,
         Some(file) => {
-            let text = read(file)?;
+            let text = read_file(file)?;
             Rules::parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-            Some(serde_json::from_str::<serde_json::Value>(&text)?)
+            Some(serde_json::from_str::<Value>(&text)?)
         }
     };
     for file in files {
@@ -311,7 +261,7 @@ fn replay(files: &[PathBuf], rules: Option<&PathBuf>) -> Result<ExitCode, Box<dy
 fn check(files: &[PathBuf], lenient: bool, json: bool) -> Result<ExitCode, Box<dyn Error>> {
     let mut code = ExitCode::SUCCESS;
     for file in files {
-        let (count, wrong) = match Rules::parse_lenient(&read(file)?) {
+        let (count, wrong) = match Rules::parse_lenient(&read_file(file)?) {
             Ok((rules, skipped)) => (Some(rules.count()), skipped),
             Err(error) => (None, vec![error]),
         };

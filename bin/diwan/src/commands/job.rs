@@ -1,18 +1,23 @@
-//! `diwan job`: scheduled jobs, through a node's administration.
+//! `diwan job`: manages scheduled jobs and their runs.
 
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diwan_admin::ListQuery;
+use diwan_admin::job::{
+    ExecutorList, Explanation, Job, JobList, JobSchedule, JobScript, JobSpec, JobTime, Killed, Run,
+    RunList, RunLog, RunLogQuery, RunQuery, ScriptList, Trigger, Triggered, WhyQuery,
+};
 use diwan_scheduler::{Cron, Schedule};
-use hyper::Method;
 use jiff::Timestamp;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, encoded, list};
-use crate::table::table;
+use crate::operator::{Api, Cell as _, Node, columns, read_file, time};
 
 const HELP: &str = "\
 Examples:
@@ -190,41 +195,38 @@ struct NewJob {
     script_type: Option<String>,
 }
 
-type Error = Box<dyn std::error::Error>;
-
 impl NewJob {
-    fn json(&self) -> Result<Value, Error> {
-        let script = match (&self.script, &self.script_type) {
-            (Some(file), Some(kind)) => {
-                let source = std::fs::read_to_string(file);
-                let source = source.map_err(|error| format!("{}: {error}", file.display()))?;
-                Some(json!({ "type": kind, "source": source }))
-            }
-            _ => None,
-        };
-        Ok(json!({
-            "app": self.app,
-            "handler": self.handler,
-            "params": self.params,
-            "schedule": {
-                "cron": self.cron,
-                "zone": self.zone,
-                "every_ms": self.every,
-                "delay_ms": self.delay,
-                "at": self.at,
+    fn spec(&self) -> Result<JobSpec, Box<dyn Error>> {
+        let source = self.script.as_deref().map(read_file).transpose()?;
+        let script = self.script_type.clone().zip(source);
+        Ok(JobSpec {
+            app: self.app.clone(),
+            handler: self.handler.clone(),
+            params: self.params.clone(),
+            schedule: JobSchedule {
+                cron: self.cron.clone(),
+                zone: self.zone.clone(),
+                every_ms: self.every,
+                delay_ms: self.delay,
+                at: self.at.clone().map(JobTime::Text),
             },
-            "misfire": self.misfire,
-            "route": self.route,
-            "block": self.block,
-            "timeout_ms": self.timeout,
-            "retries": self.retries,
-            "retry_ms": self.retry_after,
-            "on_unknown": self.on_unknown,
-            "children": self.children,
-            "alarm": self.alarm,
-            "script": script,
-        }))
+            misfire: keyword(&self.misfire)?,
+            route: keyword(&self.route)?,
+            block: keyword(&self.block)?,
+            timeout_ms: self.timeout,
+            retries: self.retries,
+            retry_ms: self.retry_after,
+            on_unknown: keyword(&self.on_unknown)?,
+            children: self.children.clone(),
+            alarm: self.alarm.clone(),
+            script: script.map(|(kind, source)| JobScript { kind, source }),
+        })
     }
+}
+
+/// Parses the name of an enum's variant, such as `FIRE_ALL`.
+fn keyword<T: DeserializeOwned>(name: &str) -> serde_json::Result<T> {
+    serde_json::from_value(name.into())
 }
 
 impl Operate for JobArguments {
@@ -232,155 +234,108 @@ impl Operate for JobArguments {
         "Schedule jobs for the executors of XXL-JOB, run them, see what came of them";
     const HELP: &'static str = HELP;
 
-    fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        run(self)
+    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+        let api = self.node.api("/job/v1", self.timeout_ms);
+        let act = |name, action| api.post(&["jobs", name, action]);
+        match &self.command {
+            JobCommand::List => api.get(&["jobs"]).print(jobs),
+            JobCommand::Add(job) => {
+                let request = api.put(&["jobs", &job.name]).json(&job.spec()?);
+                request.print(|job: Job| match job.next.first() {
+                    Some(next) => format!("done, due next at {}\n", time(*next)),
+                    None => "done\n".to_owned(),
+                })
+            }
+            JobCommand::Delete { name } => api.delete(&["jobs", name]).confirm("done"),
+            JobCommand::Pause { name } => act(name, "pause").confirm("done"),
+            JobCommand::Resume { name } => act(name, "resume").confirm("done"),
+            JobCommand::Put { file } => put_all(api, read(file)?),
+            JobCommand::Import(arguments) => put_all(api, import(arguments)?),
+            JobCommand::Show { name, scripts } if *scripts => {
+                api.get(&["jobs", name, "scripts"]).print(script_list)
+            }
+            JobCommand::Show { name, .. } => {
+                let request = api.get(&["jobs", name]);
+                request.print(|job: Value| format!("{job:#}\n"))
+            }
+            JobCommand::Why { name, time } => api
+                .get(&["jobs", name, "why"])
+                .query(&WhyQuery { time: *time })
+                .print(|why: Explanation| format!("{}: {}\n", why.verdict, why.text)),
+            JobCommand::Trigger { name, params, request_id, wait } => {
+                let trigger = Trigger { params: params.clone(), request_id: request_id.clone(), wait_ms: *wait };
+                act(name, "trigger").json(&trigger).print(|run| match run {
+                    Triggered::Id { id } => format!("run {id}\n"),
+                    Triggered::Run(run) => runs(&[run]),
+                })
+            }
+            JobCommand::Kill { name } => {
+                act(name, "kill").print(|result: Killed| format!("{} killed\n", result.killed))
+            }
+            JobCommand::Runs { name, state, after, limit } => {
+                let state = state.as_deref().map(keyword).transpose()?;
+                let wanted = RunQuery { job: name.clone(), state, after: *after, newest: false };
+                api.get(&["runs"])
+                    .query(&wanted)
+                    .query(&ListQuery::new("", Some(*limit)))
+                    .print(|list: RunList| runs(&list.runs))
+            }
+            JobCommand::Log { run, follow } => log(api, &run.to_string(), *follow),
+            JobCommand::Executors => api.get(&["executors"]).print(|list: ExecutorList| {
+                columns!(for one in list.executors; "app" => one.app, "address" => one.address)
+            }),
+            JobCommand::Next { expression, zone, after, count } => next(expression, zone, after.unwrap_or_else(Timestamp::now), *count),
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run(arguments: &JobArguments) -> Result<ExitCode, Error> {
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let ask = |method, path: &str, body: Option<Value>, text: &dyn Fn(&Value) -> String| {
-        let path = format!("/job/v1/{path}");
-        let body = body.map_or_else(String::new, |body| body.to_string());
-        operator::ask(&arguments.node, timeout, method, &path, body, text)
-    };
-    let path = |name: &str, action: &str| format!("jobs/{}{action}", encoded(name));
-    let done = |_: &Value| "done\n".to_owned();
-    let put = |job: &Value| {
+/// Stores the jobs of a file. They are sent unchanged, so that the node reports unknown keys.
+fn put_all(api: Api<'_>, jobs: Vec<Value>) -> Result<(), Box<dyn Error>> {
+    for job in jobs {
         let name = job["name"].as_str().ok_or("a job has no name")?;
-        let next = |answer: &Value| match list(&answer["next"]).first() {
-            Some(next) => format!("{name}: due next at {}\n", time(next)),
+        let request = api.put(&["jobs", name]).json(&job);
+        let result = request.print(|job: Job| match job.next.first() {
+            Some(next) => format!("{name}: due next at {}\n", time(*next)),
             None => format!("{name}: done\n"),
-        };
-        ask(Method::PUT, &path(name, ""), Some(job.clone()), &next)
-            .map_err(|error| format!("{name}: {error}"))?;
-        Ok::<_, Error>(())
-    };
-    match &arguments.command {
-        JobCommand::List => drop(ask(Method::GET, "jobs", None, &jobs)?),
-        JobCommand::Add(job) => {
-            let next = |job: &Value| match list(&job["next"]).first() {
-                Some(next) => format!("done, due next at {}\n", time(next)),
-                None => "done\n".to_owned(),
-            };
-            ask(Method::PUT, &path(&job.name, ""), Some(job.json()?), &next)?;
-        }
-        JobCommand::Delete { name } => drop(ask(Method::DELETE, &path(name, ""), None, &done)?),
-        JobCommand::Pause { name } => {
-            ask(Method::POST, &path(name, "/pause"), None, &done)?;
-        }
-        JobCommand::Resume { name } => {
-            ask(Method::POST, &path(name, "/resume"), None, &done)?;
-        }
-        JobCommand::Put { file } => {
-            for job in read(file)? {
-                put(&job)?;
-            }
-        }
-        JobCommand::Import(arguments) => {
-            for job in import(arguments)? {
-                put(&job)?;
-            }
-        }
-        JobCommand::Show { name, scripts } => {
-            let what = if *scripts { "/scripts" } else { "" };
-            ask(Method::GET, &path(name, what), None, &|job| match scripts {
-                true => list(&job["scripts"]).iter().map(script).collect(),
-                false => format!("{job:#}\n"),
-            })?;
-        }
-        JobCommand::Why { name, time } => {
-            let path = path(name, &format!("/why?time={time}"));
-            ask(Method::GET, &path, None, &|why| {
-                let why = operator::cells(why, &["verdict", "text"]);
-                format!("{}\n", why.join(": "))
-            })?;
-        }
-        JobCommand::Trigger {
-            name,
-            params,
-            request_id,
-            wait,
-        } => {
-            let details = json!({ "params": params, "request_id": request_id, "wait_ms": wait });
-            ask(
-                Method::POST,
-                &path(name, "/trigger"),
-                Some(details),
-                &|run| match &run["state"] {
-                    Value::Null => format!("run {}\n", cell(&run["id"])),
-                    _ => runs(&json!({ "runs": [run] })),
-                },
-            )?;
-        }
-        JobCommand::Kill { name } => {
-            ask(Method::POST, &path(name, "/kill"), None, &|answer| {
-                format!("{} killed\n", cell(&answer["killed"]))
-            })?;
-        }
-        JobCommand::Runs {
-            name,
-            state,
-            after,
-            limit,
-        } => {
-            let mut path = format!("runs?after={after}&limit={limit}");
-            for (key, value) in [("job", name), ("state", state)] {
-                if let Some(value) = value {
-                    path += &format!("&{key}={}", encoded(value));
-                }
-            }
-            ask(Method::GET, &path, None, &runs)?;
-        }
-        JobCommand::Log { run, follow } => {
-            let mut from = 1;
-            loop {
-                let path = format!("runs/{run}/log?from={from}");
-                let page = ask(Method::GET, &path, None, &|page| cell(&page["text"]))?;
-                let has_text = page["text"].as_str().is_some_and(|text| !text.is_empty());
-                let to = page["to"].as_u64().filter(|to| has_text && *to >= from);
-                match to {
-                    Some(to) => from = to + 1,
-                    None if !follow || !is_open(&page["state"]) => break,
-                    None => std::thread::sleep(Duration::from_millis(500)),
-                }
-            }
-        }
-        JobCommand::Executors => {
-            ask(Method::GET, "executors", None, &|answer| {
-                let rows = list(&answer["executors"]).iter();
-                let rows = rows.map(|one| operator::cells(one, &["app", "address"]));
-                table(&["app", "address"], &rows.collect::<Vec<_>>())
-            })?;
-        }
-        JobCommand::Next {
-            expression,
-            zone,
-            after,
-            count,
-        } => {
-            // So that it is checked as a job's schedule is.
-            let schedule = Schedule {
-                cron: Some(expression.clone()),
-                zone: Some(zone.clone()),
-                ..Schedule::default()
-            };
-            schedule.timing()?;
-            let (cron, zone) = (expression.parse::<Cron>()?, jiff::tz::TimeZone::get(zone)?);
-            let mut after = after.unwrap_or_else(Timestamp::now);
-            for _ in 0..*count {
-                let Some(next) = cron.next(after, &zone) else {
-                    break;
-                };
-                println!("{next}");
-                after = next;
-            }
-        }
+        });
+        result.map_err(|error| format!("{name}: {error}"))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
-/// A time as people write it.
+fn log(api: Api<'_>, run: &str, follow: bool) -> Result<(), Box<dyn Error>> {
+    let mut from = 1;
+    loop {
+        let query = RunLogQuery { from: Some(from) };
+        let request = api.get(&["runs", run, "log"]).query(&query);
+        let page = request.print_and_return(|page: &RunLog| page.text.clone())?;
+        let to = page.to.and_then(|to| u64::try_from(to).ok());
+        match to.filter(|to| !page.text.is_empty() && *to >= from) {
+            Some(to) => from = to + 1,
+            None if !follow || !page.state.is_open() => return Ok(()),
+            None => std::thread::sleep(Duration::from_millis(500)),
+        }
+    }
+}
+
+fn next(cron: &str, zone: &str, after: Timestamp, count: usize) -> Result<(), Box<dyn Error>> {
+    // This reports errors in the same way as a job's schedule.
+    let schedule = Schedule {
+        cron: Some(cron.to_owned()),
+        zone: Some(zone.to_owned()),
+        ..Schedule::default()
+    };
+    schedule.timing()?;
+    let (cron, zone) = (cron.parse::<Cron>()?, jiff::tz::TimeZone::get(zone)?);
+    let times = std::iter::successors(Some(after), |after| cron.next(*after, &zone));
+    for time in times.skip(1).take(count) {
+        println!("{time}");
+    }
+    Ok(())
+}
+
+/// Parses RFC 3339 or milliseconds since 1970.
 fn moment(text: &str) -> Result<u64, String> {
     if let Ok(millis) = text.parse() {
         return Ok(millis);
@@ -389,94 +344,53 @@ fn moment(text: &str) -> Result<u64, String> {
     u64::try_from(time.as_millisecond()).map_err(|error| error.to_string())
 }
 
-/// The jobs in a file.
-fn read(file: &Path) -> Result<Vec<Value>, Error> {
-    let text = match file.to_str() {
-        Some("-") => std::io::read_to_string(std::io::stdin()),
-        _ => std::fs::read_to_string(file),
-    };
-    let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
-    let text = text.map_err(|error| wrong(&error))?;
-    let text = text.trim_start_matches('\u{feff}');
-    let jobs: Value = serde_json::from_str(text).map_err(|error| wrong(&error))?;
+/// Reads one job, an array of jobs, or the output of `diwan job list --json`.
+fn read(file: &Path) -> Result<Vec<Value>, Box<dyn Error>> {
+    let jobs = serde_json::from_str(read_file(file)?.trim_start_matches('\u{feff}'));
+    let mut jobs: Value = jobs.map_err(|error| format!("{}: {error}", file.display()))?;
+    if let Some(list) = jobs.get_mut("jobs").filter(|list| list.is_array()) {
+        jobs = list.take();
+    }
     Ok(match jobs {
         Value::Array(jobs) => jobs,
-        Value::Object(mut jobs) if jobs.get("jobs").is_some_and(Value::is_array) => {
-            list(&jobs["jobs"].take()).to_vec()
-        }
         job => vec![job],
     })
 }
 
-fn is_open(state: &Value) -> bool {
-    state == "DECIDED" || state == "RUNNING"
-}
-
-fn time(millis: &Value) -> String {
-    let time = millis
-        .as_i64()
-        .and_then(|millis| Timestamp::from_millisecond(millis).ok());
-    time.map_or_else(|| "-".to_owned(), |time| time.to_string())
-}
-
-fn script(version: &Value) -> String {
-    let (changed, kind) = (time(&version["changed"]), cell(&version["type"]));
-    format!(
-        "# {changed} {kind}\n{}\n",
-        cell(&version["source"]).trim_end()
-    )
-}
-
-fn jobs(answer: &Value) -> String {
-    let rows = list(&answer["jobs"]).iter().map(|job| {
-        let schedule = &job["schedule"];
-        let kinds = ["cron", "every_ms", "delay_ms", "at"];
-        let kind = kinds.iter().find(|kind| !schedule[**kind].is_null());
-        let schedule = match kind {
-            Some(&"cron") => format!(
-                "{} {}",
-                cell(&schedule["cron"]),
-                match &schedule["zone"] {
-                    Value::String(zone) => zone,
-                    _ => "UTC",
-                }
-            ),
-            Some(&"at") => format!("at {}", time(&schedule["at"])),
-            Some(kind) => format!("{kind} {}", schedule[*kind]),
-            None => "-".to_owned(),
-        };
-        let next = match job["paused"].as_bool() {
-            Some(true) => "paused".to_owned(),
-            _ => time(&job["next"][0]),
-        };
-        let mut row = operator::cells(job, &["name", "id", "app", "handler"]);
-        row.extend([schedule, next]);
-        row.extend(operator::cells(job, &["runs", "open", "missed"]));
-        row
+fn script_list(list: ScriptList) -> String {
+    let scripts = list.scripts.iter().map(|script| {
+        let (changed, source) = (time(script.changed), script.source.cell());
+        format!("# {changed} {}\n{}\n", script.kind, source.trim_end())
     });
-    let heading = [
-        "name", "id", "app", "handler", "schedule", "next", "runs", "open", "missed",
-    ];
-    table(&heading, &rows.collect::<Vec<_>>())
+    scripts.collect()
 }
 
-fn runs(answer: &Value) -> String {
-    let rows = list(&answer["runs"]).iter().map(|run| {
-        let mut row = operator::cells(run, &["id", "job"]);
-        row.push(time(&run["due"]));
-        row.extend(operator::cells(
-            run,
-            &["attempt", "executor", "state", "message"],
-        ));
-        // A message may have many lines.
-        row.iter()
-            .map(|cell| cell.split('\n').next().unwrap_or_default().to_owned())
-            .collect()
-    });
-    let heading = [
-        "id", "job", "due", "attempt", "executor", "state", "message",
-    ];
-    table(&heading, &rows.collect::<Vec<_>>())
+fn schedule(schedule: &JobSchedule) -> Option<String> {
+    if let Some(cron) = &schedule.cron {
+        let zone = schedule.zone.as_deref().unwrap_or("UTC");
+        return Some(format!("{cron} {zone}"));
+    }
+    match (schedule.every_ms, schedule.delay_ms, &schedule.at) {
+        (Some(ms), ..) => Some(format!("every_ms {ms}")),
+        (_, Some(ms), _) => Some(format!("delay_ms {ms}")),
+        (.., Some(JobTime::Millis(at))) => Some(format!("at {}", time(*at))),
+        _ => None,
+    }
+}
+
+fn jobs(list: JobList) -> String {
+    columns!(for job in list.jobs;
+        "name" => job.name, "id" => job.id, "app" => job.spec.app, "handler" => job.spec.handler,
+        "schedule" => schedule(&job.spec.schedule),
+        "next" => if job.paused { Some("paused".into()) } else { job.next.first().copied().map(time) },
+        "runs" => job.runs, "open" => job.open, "missed" => job.missed)
+}
+
+fn runs(runs: &[Run]) -> String {
+    columns!(for run in runs;
+        "id" => run.id, "job" => run.job, "due" => time(run.due), "attempt" => run.attempt,
+        "executor" => run.executor, "state" => json!(run.state),
+        "message" => run.message.as_ref().and_then(|message| message.split('\n').next()))
 }
 
 #[derive(Args)]

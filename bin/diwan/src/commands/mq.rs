@@ -1,16 +1,19 @@
-//! `diwan mq`: topics, groups and messages, through a node's administration.
+//! `diwan mq`: manages topics, consumer groups and messages.
 
+use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hyper::Method;
+use diwan_admin::mq::{
+    ConsumerGroupDetails, ConsumerGroupList, DeadLetterList, DeadLettersRemoved, HalfMessageList,
+    HalfMessageQuery, Message, NewOffsets, PutTopic, ResetOffsets, SendMessage, SentMessage, Tail,
+    TailQuery, TopicList,
+};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Api, Cell as _, Node, columns, time};
 
 const HELP: &str = "\
 Examples:
@@ -150,197 +153,156 @@ enum DlqCommand {
     Drop { group: String },
 }
 
-type Error = Box<dyn std::error::Error>;
-
 impl Operate for MqArguments {
     const ABOUT: &'static str = "Look after topics, groups of consumers and messages";
     const HELP: &'static str = HELP;
 
-    fn run(&self) -> Result<ExitCode, Error> {
-        run(self)
+    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+        let api = self.node.api("/mq/v1", self.timeout_ms);
+        let millis = |time: &Option<Timestamp>| {
+            time.map(|it| u64::try_from(it.as_millisecond()))
+                .transpose()
+        };
+        match &self.command {
+            MqCommand::Topics => api.get(&["topics"]).print(|list: TopicList| {
+                columns!(for one in list.topics;
+                    "name" => one.name, "queues" => one.queues, "type" => one.kind,
+                    "perm" => one.perm, "messages" => one.messages)
+            }),
+            MqCommand::Topic { command } => match command {
+                TopicCommand::Create(topic) | TopicCommand::Set(topic) => {
+                    let settings = PutTopic {
+                        queues: topic.queues,
+                        perm: topic.perm,
+                        kind: topic.r#type.and_then(value_name),
+                        durability: topic.durability.and_then(value_name),
+                    };
+                    let request = api.put(&["topics", &topic.topic]).json(&settings);
+                    request.confirm("done")
+                }
+                TopicCommand::Delete { topic } => api.delete(&["topics", topic]).confirm("done"),
+            },
+            MqCommand::Groups => api.get(&["groups"]).print(|list: ConsumerGroupList| {
+                columns!(for one in list.groups;
+                    "name" => one.name, "members" => one.members, "lag" => one.lag,
+                    "unacknowledged" => one.unacknowledged, "ordered" => one.ordered)
+            }),
+            MqCommand::Lag { group } => api.get(&["groups", group]).print(lag),
+            MqCommand::Send {
+                topic,
+                body,
+                tag,
+                key,
+                delay,
+            } => {
+                let message = SendMessage {
+                    body: body.clone(),
+                    tag: tag.clone(),
+                    key: key.clone(),
+                    delay_ms: *delay,
+                };
+                let request = api.post(&["topics", topic, "messages"]).json(&message);
+                request.print(|sent: SentMessage| sent.id.cell() + "\n")
+            }
+            MqCommand::Tail {
+                topic,
+                tag,
+                key,
+                from,
+                once,
+            } => {
+                let query = TailQuery {
+                    tag: tag.clone(),
+                    key: key.clone(),
+                    from_ms: millis(from)?,
+                    ..TailQuery::default()
+                };
+                tail(api, topic, query, *once)
+            }
+            MqCommand::Show { id } => api.get(&["messages", id]).print(show),
+            MqCommand::Dlq { command } => {
+                let remove = |group, action| {
+                    let request = api.post(&["groups", group, "dead", action]);
+                    request.print(|it: DeadLettersRemoved| format!("{} messages\n", it.messages))
+                };
+                match command {
+                    DlqCommand::List { group } => api.get(&["groups", group, "dead"]).print(dead),
+                    DlqCommand::Resend { group } => remove(group, "resend"),
+                    DlqCommand::Drop { group } => remove(group, "drop"),
+                }
+            }
+            MqCommand::Reset { group, topic, from } => {
+                let (topic, from_ms) = (topic.clone(), millis(from)?);
+                let request = api.post(&["groups", group, "reset"]);
+                request
+                    .json(&ResetOffsets { topic, from_ms })
+                    .print(offsets)
+            }
+            MqCommand::Transactions { stuck } => {
+                let query = HalfMessageQuery { stuck: *stuck };
+                api.get(&["transactions"]).query(&query).print(transactions)
+            }
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run(arguments: &MqArguments) -> Result<ExitCode, Error> {
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let ask = |method, path: &str, body: Option<Value>, text: &dyn Fn(&Value) -> String| {
-        let path = format!("/mq/v1/{path}");
-        let body = body.map_or_else(String::new, |body| body.to_string());
-        operator::ask(&arguments.node, timeout, method, &path, body, text)
-    };
-    let done = |_: &Value| "done\n".to_owned();
-    let rows = |rows: &Value, columns: &[&str]| {
-        let rows = list(rows).iter().map(|row| cells(row, columns));
-        table(columns, &rows.collect::<Vec<_>>())
-    };
-    match &arguments.command {
-        MqCommand::Topics => {
-            let columns = ["name", "queues", "type", "perm", "messages"];
-            ask(Method::GET, "topics", None, &|answer| {
-                rows(&answer["topics"], &columns)
-            })?;
-        }
-        MqCommand::Topic { command } => match command {
-            TopicCommand::Create(topic) | TopicCommand::Set(topic) => {
-                let kind = topic.r#type.and_then(|kind| kind.to_possible_value());
-                let kind = kind.map(|kind| kind.get_name().to_owned());
-                let durability = topic.durability.and_then(|one| one.to_possible_value());
-                let durability = durability.map(|one| one.get_name().to_owned());
-                let body = json!({
-                    "queues": topic.queues, "type": kind, "perm": topic.perm, "durability": durability,
-                });
-                let path = format!("topics/{}", encoded(&topic.topic));
-                ask(Method::PUT, &path, Some(body), &done)?;
+fn value_name(value: impl ValueEnum) -> Option<String> {
+    Some(value.to_possible_value()?.get_name().to_owned())
+}
+
+fn tail(api: Api<'_>, topic: &str, mut query: TailQuery, once: bool) -> Result<(), Box<dyn Error>> {
+    loop {
+        let request = api.get(&["topics", topic, "messages"]).query(&query);
+        let page = request.print_and_return(|it: &Tail| it.messages.iter().map(line).collect())?;
+        if page.messages.is_empty() {
+            if once {
+                return Ok(());
             }
-            TopicCommand::Delete { topic } => {
-                ask(
-                    Method::DELETE,
-                    &format!("topics/{}", encoded(topic)),
-                    None,
-                    &done,
-                )?;
-            }
-        },
-        MqCommand::Groups => {
-            let columns = ["name", "members", "lag", "unacknowledged", "ordered"];
-            ask(Method::GET, "groups", None, &|answer| {
-                rows(&answer["groups"], &columns)
-            })?;
+            std::thread::sleep(Duration::from_millis(300));
         }
-        MqCommand::Lag { group } => {
-            let columns = [
-                "topic",
-                "broker",
-                "queue",
-                "offset",
-                "next",
-                "lag",
-                "unacknowledged",
-                "owner",
-            ];
-            let path = format!("groups/{}", encoded(group));
-            ask(Method::GET, &path, None, &|answer| {
-                rows(&answer["queues"], &columns)
-            })?;
-        }
-        MqCommand::Send {
-            topic,
-            body,
-            tag,
-            key,
-            delay,
-        } => {
-            let message = json!({"body": body, "tag": tag, "key": key, "delay_ms": delay});
-            let path = format!("topics/{}/messages", encoded(topic));
-            ask(Method::POST, &path, Some(message), &|answer| {
-                format!("{}\n", cell(&answer["id"]))
-            })?;
-        }
-        MqCommand::Tail {
-            topic,
-            tag,
-            key,
-            from,
-            once,
-        } => {
-            let mut path = format!("topics/{}/messages?", encoded(topic));
-            for (name, value) in [("tag", tag), ("key", key)] {
-                if let Some(value) = value {
-                    path += &format!("{name}={}&", encoded(value));
-                }
-            }
-            let mut since = match from {
-                Some(from) => format!("from_ms={}", from.as_millisecond()),
-                None => String::new(),
-            };
-            loop {
-                let answer = ask(Method::GET, &format!("{path}{since}"), None, &messages)?;
-                let is_empty = list(&answer["messages"]).is_empty();
-                if is_empty && *once {
-                    break;
-                }
-                since = format!("after={}", cell(&answer["after"]));
-                if is_empty {
-                    std::thread::sleep(Duration::from_millis(300));
-                }
-            }
-        }
-        MqCommand::Show { id } => {
-            ask(
-                Method::GET,
-                &format!("messages/{}", encoded(id)),
-                None,
-                &|answer| {
-                    if let Some(what) = answer["waits_for"].as_str() {
-                        return format!("{}waits for {what}\n", message(answer));
-                    }
-                    let groups = rows(
-                        &answer["groups"],
-                        &["group", "state", "attempts", "reconsumed"],
-                    );
-                    format!("{}{groups}", message(answer))
-                },
-            )?;
-        }
-        MqCommand::Dlq { command } => {
-            let (method, group, action) = match command {
-                DlqCommand::List { group } => (Method::GET, group, ""),
-                DlqCommand::Resend { group } => (Method::POST, group, "/resend"),
-                DlqCommand::Drop { group } => (Method::POST, group, "/drop"),
-            };
-            let path = format!("groups/{}/dead{action}", encoded(group));
-            ask(method, &path, None, &|answer| match action {
-                "" => {
-                    let shown = answer["messages"].as_array().map_or(0, Vec::len) as u64;
-                    match answer["count"].as_u64().filter(|all| *all > shown) {
-                        Some(all) => format!("{}and {} more\n", messages(answer), all - shown),
-                        None => messages(answer),
-                    }
-                }
-                _ => format!("{} messages\n", cell(&answer["messages"])),
-            })?;
-        }
-        MqCommand::Reset { group, topic, from } => {
-            let from_ms = from.map(|from| from.as_millisecond());
-            let body = json!({"topic": topic, "from_ms": from_ms});
-            let path = format!("groups/{}/reset", encoded(group));
-            ask(Method::POST, &path, Some(body), &|answer| {
-                rows(&answer["offsets"], &["broker", "queue", "offset"])
-            })?;
-        }
-        MqCommand::Transactions { stuck } => {
-            let path = format!("transactions?stuck={stuck}");
-            ask(Method::GET, &path, None, &|answer| {
-                let rows = list(&answer["transactions"]).iter().map(|one| {
-                    let [id, topic, asked] = ["id", "topic", "asked"].map(|name| cell(&one[name]));
-                    vec![id, topic, time(&one["since_ms"]), asked]
-                });
-                table(
-                    &["id", "topic", "since", "asked"],
-                    &rows.collect::<Vec<_>>(),
-                )
-            })?;
-        }
+        (query.from_ms, query.after) = (None, Some(page.after));
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn time(ms: &Value) -> String {
-    let time = ms
-        .as_i64()
-        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| "-".to_owned(), |time| time.to_string())
-}
-
-fn messages(answer: &Value) -> String {
-    list(&answer["messages"]).iter().map(message).collect()
-}
-
-fn message(one: &Value) -> String {
-    let properties = &one["properties"];
-    let [id, topic, queue, offset] =
-        ["id", "topic", "queue", "offset"].map(|name| cell(&one[name]));
-    let [tag, keys] = ["TAGS", "KEYS"].map(|name| cell(&properties[name]));
-    let (at, body) = (time(&one["stored_ms"]), cell(&one["body"]));
+fn line(message: &Message) -> String {
+    let (id, topic, queue, body) = (&message.id, &message.topic, message.queue, &message.body);
+    let [tag, keys] = ["TAGS", "KEYS"].map(|name| message.properties.get(name).cell());
+    let (at, offset) = (time(message.stored_ms), message.offset.cell());
     format!("{at} {id} {topic}/{queue}:{offset} tag {tag} keys {keys}: {body}\n")
+}
+
+fn show(message: Message) -> String {
+    if let Some(reason) = &message.waits_for {
+        return format!("{}waits for {reason}\n", line(&message));
+    }
+    let groups = columns!(for one in message.groups.iter().flatten();
+        "group" => one.group, "state" => one.state, "attempts" => one.attempts,
+        "reconsumed" => one.reconsumed);
+    line(&message) + &groups
+}
+
+fn dead(list: DeadLetterList) -> String {
+    let lines: String = list.messages.iter().map(line).collect();
+    match list.count.saturating_sub(list.messages.len()) {
+        0 => lines,
+        others => format!("{lines}and {others} more\n"),
+    }
+}
+
+fn lag(group: ConsumerGroupDetails) -> String {
+    columns!(for one in group.queues;
+        "topic" => one.topic, "broker" => one.broker, "queue" => one.queue,
+        "offset" => one.offset, "next" => one.next, "lag" => one.lag,
+        "unacknowledged" => one.unacknowledged, "owner" => one.owner)
+}
+
+fn offsets(list: NewOffsets) -> String {
+    columns!(for one in list.offsets;
+        "broker" => one.broker, "queue" => one.queue, "offset" => one.offset)
+}
+
+fn transactions(list: HalfMessageList) -> String {
+    columns!(for one in list.transactions;
+        "id" => one.id, "topic" => one.topic, "since" => time(one.since_ms), "asked" => one.asked)
 }

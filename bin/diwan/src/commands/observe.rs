@@ -1,16 +1,14 @@
-//! `diwan observe`: how a node's store of traces does.
+//! `diwan observe`: shows the status of the trace stores.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::Value;
+use diwan_admin::observe::ObserveStatus;
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, printable};
-use crate::table::table;
+use crate::operator::{Node, columns};
 
 const HELP: &str = "\
 Examples:
@@ -40,74 +38,40 @@ impl Operate for ObserveArguments {
 
     fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
         let ObserveCommand::Status = self.command;
-        let path = "/observe/v1/status";
-        operator::ask(
-            &self.node,
-            Duration::from_secs(10),
-            Method::GET,
-            path,
-            String::new(),
-            status,
-        )?;
+        let api = self.node.api("/observe/v1", 10_000);
+        api.get(&["status"]).print(status)?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn pairs(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
-}
-
-/// `busy 3, disk 0`
-fn reasons(dropped: &Value) -> String {
-    let reasons = pairs(dropped).map(|(reason, spans)| format!("{reason} {spans}"));
+/// Formats counts as `busy 3, disk 0`.
+fn reasons(dropped: &BTreeMap<String, u64>) -> String {
+    let reasons = dropped
+        .iter()
+        .map(|(name, spans)| format!("{name} {spans}"));
     reasons.collect::<Vec<_>>().join(", ")
 }
 
-fn status(status: &Value) -> String {
-    let kept = &status["kept"];
+fn status(status: ObserveStatus) -> String {
+    let (nodes, kept, stored) = (status.nodes, status.kept, status.stored);
+    let (dropped, shortened, damaged) =
+        (reasons(&status.dropped), status.shortened, status.damaged);
     let mut text = format!(
-        "{} nodes keep {} spans in {} bytes, {} files\nsince their start: {} stored; dropped: {}; {} texts shortened, {} damaged places\n\n",
-        status["nodes"],
-        kept["spans"],
-        kept["bytes"],
-        kept["segments"],
-        status["stored"],
-        reasons(&status["dropped"]),
-        status["shortened"],
-        status["damaged"],
+        "{nodes} nodes keep {} spans in {} bytes, {} files\nsince their start: {stored} stored; \
+         dropped: {dropped}; {shortened} texts shortened, {damaged} damaged places\n\n",
+        kept.spans, kept.bytes, kept.segments,
     );
-    let received = pairs(&status["received"]).map(|(name, counts)| {
-        vec![
-            name.clone(),
-            cell(&counts["requests"]),
-            cell(&counts["malformed"]),
-        ]
-    });
-    text += &table(
-        &["received by", "requests", "malformed"],
-        &received.collect::<Vec<_>>(),
-    );
-    let mut services: Vec<(&String, &Value)> = pairs(&status["services"]).collect();
-    services.sort_by_key(|(_, kept)| std::cmp::Reverse(kept["bytes"].as_u64()));
-    let services = services
-        .into_iter()
-        .map(|(name, kept)| vec![printable(name), cell(&kept["spans"]), cell(&kept["bytes"])]);
+    text += &columns!(for (name, counts) in status.received;
+        "received by" => name, "requests" => counts.requests, "malformed" => counts.malformed);
+    let mut services = Vec::from_iter(status.services);
+    services.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
     text.push('\n');
-    text += &table(
-        &["service", "spans", "bytes"],
-        &services.collect::<Vec<_>>(),
-    );
-    let programs = pairs(&status["programs"]).map(|(name, spans)| {
-        vec![
-            printable(name),
-            cell(&spans["sent"]),
-            reasons(&spans["dropped"]),
-        ]
-    });
-    let programs: Vec<Vec<String>> = programs.collect();
-    if !programs.is_empty() {
+    text += &columns!(for (name, size) in services;
+        "service" => name, "spans" => size.spans, "bytes" => size.bytes);
+    if !status.programs.is_empty() {
         text.push('\n');
-        text += &table(&["program", "spans sent", "not kept"], &programs);
+        text += &columns!(for (name, spans) in status.programs;
+            "program" => name, "spans sent" => spans.sent, "not kept" => reasons(&spans.dropped));
     }
     text
 }

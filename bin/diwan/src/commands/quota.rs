@@ -1,19 +1,16 @@
-//! `diwan quota`: limits that applications share, through a node's administration.
+//! `diwan quota`: manages the limits that applications share.
 
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
+use diwan_admin::Revision;
+use diwan_admin::quota::{QuotaStatus, RollbackRules, SentinelApplication};
 use serde_json::{Value, json};
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, encoded, list};
-use crate::table::table;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::operator::{Api, Cell as _, Node, columns, read_file};
 
 const HELP: &str = "\
 Examples:
@@ -61,106 +58,74 @@ impl Operate for QuotaArguments {
     const HELP: &'static str = HELP;
 
     fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
-        run(self)
-    }
-}
-
-fn run(arguments: &QuotaArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let node = &arguments.node;
-    let get = |path: &str, text: &dyn Fn(&Value) -> String| {
-        operator::ask(node, TIMEOUT, Method::GET, path, String::new(), text)
-    };
-    let revision = |answer: &Value| format!("revision {}\n", answer["revision"]);
-    match &arguments.command {
-        QuotaCommand::Apply { file, namespace } => {
-            let text = std::fs::read_to_string(file)
-                .map_err(|error| format!("{}: {error}", file.display()))?;
-            let rules: Value = serde_json::from_str(&text)
-                .map_err(|error| format!("{}: {error}", file.display()))?;
-            let rules = match rules {
-                Value::Array(flow) => json!({ "flow": flow }),
-                rules => rules,
-            };
-            let path = format!("/quota/v1/rules/{}", encoded(namespace));
-            operator::ask(
-                node,
-                TIMEOUT,
-                Method::PUT,
-                &path,
-                rules.to_string(),
+        let api = api(&self.node);
+        match &self.command {
+            QuotaCommand::Apply { file, namespace } => {
+                let rules = serde_json::from_str(&read_file(file)?);
+                let rules = match rules.map_err(|error| format!("{}: {error}", file.display()))? {
+                    Value::Array(flow) => json!({ "flow": flow }),
+                    rules => rules,
+                };
+                api.put(&["rules", namespace]).json(&rules).print(revision)
+            }
+            QuotaCommand::Status => api.get(&["status"]).print(status),
+            QuotaCommand::Get { namespace } => {
+                let request = api.get(&["rules", namespace]);
+                request.print(|rules: Value| format!("{rules:#}\n"))
+            }
+            QuotaCommand::Rollback {
+                namespace,
                 revision,
-            )?;
-        }
-        QuotaCommand::Status => drop(get("/quota/v1/status", &status)?),
-        QuotaCommand::Get { namespace } => {
-            let path = format!("/quota/v1/rules/{}", encoded(namespace));
-            get(&path, &|rules| format!("{rules:#}\n"))?;
-        }
-        QuotaCommand::Rollback {
-            namespace,
-            revision: to,
-        } => {
-            let path = format!("/quota/v1/rules/{}/rollback", encoded(namespace));
-            let body = json!({ "revision": to }).to_string();
-            operator::ask(node, TIMEOUT, Method::POST, &path, body, revision)?;
-        }
-        QuotaCommand::Applications => {
-            get("/quota/v1/applications", &|all| {
-                let rows = list(all).iter();
-                let rows = rows.map(|one| operator::cells(one, &["app", "ip", "port", "version"]));
-                table(
-                    &["application", "address", "port", "Sentinel"],
-                    &rows.collect::<Vec<_>>(),
-                )
-            })?;
-        }
+            } => rollback(api, namespace, *revision),
+            QuotaCommand::Applications => api.get(&["applications"]).print(applications),
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-fn status(status: &Value) -> String {
+pub(super) fn api(node: &Node) -> Api<'_> {
+    node.api("/quota/v1", 10_000)
+}
+
+pub(super) fn revision(change: Revision) -> String {
+    format!("revision {}\n", change.revision)
+}
+
+pub(super) fn rollback(api: Api<'_>, name: &str, to: Option<u64>) -> Result<(), Box<dyn Error>> {
+    let request = api.post(&["rules", name, "rollback"]);
+    request
+        .json(&RollbackRules { revision: to })
+        .print(revision)
+}
+
+fn applications(all: Vec<SentinelApplication>) -> String {
+    columns!(for one in all;
+        "application" => one.app, "address" => one.ip, "port" => one.port,
+        "Sentinel" => one.version)
+}
+
+fn status(status: QuotaStatus) -> String {
     let mut text = format!(
         "leader {}, tokens at {}, granted {}, refused {}, undecided {}\n",
-        cell(&status["leader"]),
-        cell(&status["tokens"]),
-        status["granted"],
-        status["blocked"],
-        status["undecided"]
+        status.leader.cell(),
+        status.tokens,
+        status.granted,
+        status.blocked,
+        status.undecided
     );
-    let limits = status["limits"].as_object().into_iter().flatten();
-    let rows = limits.flat_map(|(namespace, limits)| {
-        let resources = limits["resources"].as_object().into_iter().flatten();
-        let rules = resources.flat_map(|(_, rules)| list(rules));
-        rules.map(move |rule| {
-            let mut row = vec![namespace.clone(), cell(&limits["clients"])];
-            row.extend(operator::cells(rule, &["resourceName", "flowId"]));
-            let each = if rule["perClient"] == true {
-                " each"
-            } else {
-                ""
-            };
-            row.push(cell(&rule["limit"]) + each);
-            row.extend(operator::cells(rule, &["passQps", "blockQps"]));
-            row
-        })
+    let rows = status.limits.iter().flat_map(|(namespace, limits)| {
+        let rules = limits.resources.values().flatten();
+        rules.map(move |rule| (namespace, limits.clients, rule))
     });
-    let heading = [
-        "application",
-        "clients",
-        "resource",
-        "rule",
-        "limit",
-        "granted/s",
-        "refused/s",
-    ];
-    text.push_str(&table(&heading, &rows.collect::<Vec<_>>()));
-    for node in list(&status["leases"]) {
-        for lease in list(&node["leases"]) {
-            let (node, rule) = (cell(&node["node"]), &lease["flowId"]);
-            text.push_str(&format!(
-                "{node} may give out {} more of rule {rule} without asking\n",
-                lease["tokens"]
-            ));
+    text += &columns!(for (namespace, clients, rule) in rows;
+        "application" => namespace, "clients" => clients, "resource" => rule.resource_name,
+        "rule" => rule.flow_id,
+        "limit" => rule.limit.cell() + if rule.per_client == Some(true) { " each" } else { "" },
+        "granted/s" => rule.pass_qps, "refused/s" => rule.block_qps);
+    for node in status.leases {
+        for lease in node.leases {
+            let (node, tokens, rule) = (&node.node, lease.tokens, lease.flow_id);
+            text += &format!("{node} may give out {tokens} more of rule {rule} without asking\n");
         }
     }
     text

@@ -1,17 +1,19 @@
-//! `diwan registry`: what an operator sees of the service registry and does with it, through a node's administration.
+//! `diwan registry`: inspects and controls the service registry.
 
-use std::fmt::Write as _;
+use std::error::Error;
 use std::net::IpAddr;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hyper::Method;
-use serde_json::{Value, json};
+use diwan_admin::ListQuery;
+use diwan_admin::registry::{
+    AddKey, ByNode, ClientQuery, DiffQuery, DifferenceList, GuardRelease, InstanceList, KeyQuery,
+    NodeLists, NodeResult, OfflineList, PushSwitch, PushView, RegistryKeyList, RegistryNodes,
+    ServiceList, ServiceQuery, ServiceView, SubscriberView, SwitchPosition, SwitchQuery,
+};
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Cell, Node, columns, with_more};
 
 const HELP: &str = "\
 Examples:
@@ -110,358 +112,219 @@ impl Operate for RegistryArguments {
     const ABOUT: &'static str = "Look into the service registry: services, instances, pushes, nodes; stop pushes, take clients out";
     const HELP: &'static str = HELP;
 
-    fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        run(self)
+    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+        use RegistryCommand as Command;
+        let api = self.node.api("/registry/v1", self.timeout_ms);
+        let of = |service: &String| ServiceQuery {
+            service: service.clone(),
+        };
+        let get = |route, service| api.get(&[route]).query(&of(service));
+        let set = |push| api.post(&["switch"]).query(&SwitchQuery { push });
+        let client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
+        match &self.command {
+            Command::Services { contains, limit } => {
+                let query = ListQuery::new(contains, Some(*limit));
+                api.get(&["services"]).query(&query).print(services)
+            }
+            Command::Instances { service } => get("instances", service).print(instances),
+            Command::Subscribers { service } => get("subscribers", service).print(subscribers),
+            Command::PushHistory { service } => get("push-history", service).print(push_history),
+            Command::Nodes => api.get(&["nodes"]).print(nodes),
+            Command::Diff { one, other } => {
+                let (one, other) = (one.clone(), other.clone());
+                let request = api.get(&["diff"]).query(&DiffQuery { one, other });
+                let differs = !request.print_and_return(diff)?.slots.is_empty();
+                return Ok(ExitCode::from(u8::from(differs)));
+            }
+            Command::Switch { position } => match position {
+                Position::Open => set(SwitchPosition::Open).print(switch),
+                Position::Close => set(SwitchPosition::Close).print(switch),
+                Position::Status => api.get(&["switch"]).print(switch),
+            },
+            Command::Offline { ip: None } => api.get(&["offline"]).print(offline),
+            Command::Offline { ip: Some(ip) } => client("offline", *ip).print(offline),
+            Command::Online { ip } => client("online", *ip).print(offline),
+            Command::Keys(Keys::List) => api.get(&["keys"]).print(keys),
+            Command::Keys(Keys::Add { key }) => {
+                let secret = std::io::read_to_string(std::io::stdin())?.trim().to_owned();
+                let (done, key) = (format!("{key} is known"), key.clone());
+                let request = api.post(&["keys"]).json(&AddKey { key, secret });
+                request.confirm(&done)
+            }
+            Command::Keys(Keys::Remove { key }) => {
+                let request = api.delete(&["keys"]).query(&KeyQuery { key: key.clone() });
+                request.confirm(&format!("{key} is not known any more"))
+            }
+            Command::Guard(Guard::List) => api.get(&["guard"]).print(guarded),
+            Command::Guard(Guard::Release { service }) => {
+                let request = api.post(&["guard", "release"]).query(&of(service));
+                request.print(released)
+            }
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run(arguments: &RegistryArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let (method, path) = request(&arguments.command);
-    let path = format!("/registry/v1/{path}");
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let text = |answer: &Value| text(&arguments.command, answer);
-    let body = match &arguments.command {
-        RegistryCommand::Keys(Keys::Add { key }) => {
-            let secret = std::io::read_to_string(std::io::stdin())?;
-            json!({ "key": key, "secret": secret.trim() }).to_string()
-        }
-        _ => String::new(),
-    };
-    let answer = operator::ask(&arguments.node, timeout, method, &path, body, text)?;
-    let differ = matches!(arguments.command, RegistryCommand::Diff { .. })
-        && !list(&answer["slots"]).is_empty();
-    Ok(match differ {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
-    })
-}
-
-fn request(command: &RegistryCommand) -> (Method, String) {
-    let get = |path: String| (Method::GET, path);
-    let of = |what: &str, service: &str| format!("{what}?service={}", encoded(service));
-    match command {
-        RegistryCommand::Services { contains, limit } => get(format!(
-            "services?limit={limit}&contains={}",
-            encoded(contains)
-        )),
-        RegistryCommand::Instances { service } => get(of("instances", service)),
-        RegistryCommand::Subscribers { service } => get(of("subscribers", service)),
-        RegistryCommand::PushHistory { service } => get(of("push-history", service)),
-        RegistryCommand::Nodes => get("nodes".into()),
-        RegistryCommand::Diff { one, other } => get(format!(
-            "diff?one={}&other={}",
-            encoded(one),
-            encoded(other)
-        )),
-        RegistryCommand::Switch { position } => match position {
-            Position::Open => (Method::POST, "switch?push=open".into()),
-            Position::Close => (Method::POST, "switch?push=close".into()),
-            Position::Status => get("switch".into()),
-        },
-        RegistryCommand::Offline { ip: None } => get("offline".into()),
-        RegistryCommand::Offline { ip: Some(ip) } => (Method::POST, format!("offline?ip={ip}")),
-        RegistryCommand::Online { ip } => (Method::POST, format!("online?ip={ip}")),
-        RegistryCommand::Keys(Keys::List) => get("keys".into()),
-        RegistryCommand::Keys(Keys::Add { .. }) => (Method::POST, "keys".into()),
-        RegistryCommand::Keys(Keys::Remove { key }) => {
-            (Method::DELETE, format!("keys?key={}", encoded(key)))
-        }
-        RegistryCommand::Guard(Guard::List) => get("guard".into()),
-        RegistryCommand::Guard(Guard::Release { service }) => {
-            (Method::POST, of("guard/release", service))
-        }
-    }
-}
-
-fn text(command: &RegistryCommand, answer: &Value) -> String {
-    match command {
-        RegistryCommand::Services { .. } => services(answer),
-        RegistryCommand::Instances { .. } => instances(answer),
-        RegistryCommand::Subscribers { .. } => subscribers(answer),
-        RegistryCommand::PushHistory { .. } => push_history(answer),
-        RegistryCommand::Nodes => nodes(answer),
-        RegistryCommand::Diff { .. } => diff(answer),
-        RegistryCommand::Switch { .. } => switch(answer),
-        RegistryCommand::Offline { .. } | RegistryCommand::Online { .. } => offline(answer),
-        RegistryCommand::Keys(Keys::List) => keys(answer),
-        RegistryCommand::Keys(Keys::Add { key }) => format!("{key} is known\n"),
-        RegistryCommand::Keys(Keys::Remove { key }) => format!("{key} is not known any more\n"),
-        RegistryCommand::Guard(Guard::List) => guarded(answer),
-        RegistryCommand::Guard(Guard::Release { .. }) => released(answer),
-    }
-}
-
-/// The default tenant is on nearly every service: it is left out.
-fn short(service: &Value) -> String {
-    let name = cell(service);
+/// Leaves out the default tenant, which nearly every service has.
+fn short(name: &str) -> String {
     let mut parts = name.splitn(3, "#@#");
     match (parts.next(), parts.next(), parts.next()) {
         (Some(data_id), Some("DEFAULT_INSTANCE_ID"), Some(group)) => format!("{data_id} {group}"),
-        _ => name,
+        _ => name.to_owned(),
     }
 }
 
-fn services(answer: &Value) -> String {
-    let columns = [
-        "instances",
-        "subscribers",
-        "watchers",
-        "held",
-        "slot",
-        "version",
-    ];
-    let rows: Vec<Vec<String>> = list(&answer["services"])
-        .iter()
-        .map(|one| {
-            let mut row = vec![short(&one["service"])];
-            row.extend(cells(one, &columns));
-            row
-        })
-        .collect();
-    if rows.is_empty() {
+fn services(list: ServiceList) -> String {
+    if list.services.is_empty() {
         return "no services\n".into();
     }
-    let heading = [
-        "SERVICE",
-        "INSTANCES",
-        "SUBSCRIBERS HERE",
-        "WATCHERS HERE",
-        "HELD",
-        "SLOT",
-        "VERSION",
-    ];
-    let mut out = table(&heading, &rows);
-    if answer["more"] == true {
-        out += "there are more: --limit or --contains\n";
-    }
-    out
+    let table = columns!(for one in list.services;
+        "SERVICE" => short(&one.service), "INSTANCES" => one.instances,
+        "SUBSCRIBERS HERE" => one.subscribers, "WATCHERS HERE" => one.watchers,
+        "HELD" => one.held, "SLOT" => one.slot, "VERSION" => one.version);
+    with_more(table, list.more)
 }
 
-fn instances(answer: &Value) -> String {
-    let columns = ["node", "address", "cell", "state", "version", "regist_id"];
-    let rows: Vec<Vec<String>> = list(&answer["instances"])
+fn instances(list: InstanceList) -> String {
+    if list.instances.is_empty() {
+        return format!("{} has no instances\n", short(&list.service));
+    }
+    columns!(for one in list.instances;
+        "DATA" => one.data.iter().map(Cell::cell).collect::<Vec<_>>().join(" "),
+        "NODE" => one.node, "CLIENT" => one.address, "CELL" => one.cell, "STATE" => one.state,
+        "VERSION" => one.version, "REGISTRATION" => one.regist_id)
+}
+
+/// Returns the results of the nodes that responded, and a line for each of the others.
+fn split<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
+    let (mut results, mut failures) = (Vec::new(), String::new());
+    for (node, result) in nodes {
+        match result {
+            NodeResult::Ok(result) => results.push((node.as_str(), result)),
+            NodeResult::Failed { error } => {
+                failures += &format!("{node} did not answer: {error}\n")
+            }
+        }
+    }
+    (results, failures)
+}
+
+/// Like [`split`], with one row for each entry of a node's list.
+fn flatten<T>(nodes: &ByNode<Vec<T>>) -> (Vec<(&str, &T)>, String) {
+    let (lists, failures) = split(nodes);
+    let rows = lists
+        .into_iter()
+        .flat_map(|(node, list)| list.iter().map(move |one| (node, one)));
+    (rows.collect(), failures)
+}
+
+fn subscribers(list: NodeLists<SubscriberView>) -> String {
+    let (rows, failures) = flatten(&list.nodes);
+    if rows.is_empty() {
+        let service = short(&list.service.cell());
+        return format!("{service} has no subscribers\n{failures}");
+    }
+    let table = columns!(for (node, one) in rows;
+        "NODE" => node, "CLIENT" => one.address, "CELL" => one.cell, "SCOPE" => one.scope,
+        "NEWEST" => one.state, "REGISTRATION" => one.regist_id);
+    table + &failures
+}
+
+fn push_history(list: NodeLists<PushView>) -> String {
+    let (rows, failures) = flatten(&list.nodes);
+    if rows.is_empty() {
+        let service = short(&list.service.cell());
+        return format!("nothing of {service} was pushed lately\n{failures}");
+    }
+    let table = columns!(for (node, one) in rows;
+        "NODE" => node, "VERSION" => one.version, "AT (UTC)" => time_of_day(one.unix_ms),
+        "RECEIVERS" => one.receivers, "ACKNOWLEDGED" => one.acknowledged,
+        "ALL AFTER MS" => one.acknowledged_ms);
+    table + &failures
+}
+
+fn time_of_day(unix_ms: u64) -> String {
+    let time = jiff::Timestamp::from_millisecond(unix_ms as i64).unwrap_or_default();
+    time.strftime("%T%.3f").to_string()
+}
+
+fn nodes(list: RegistryNodes) -> String {
+    let (nodes, failures) = split(&list.nodes);
+    let mut text = columns!(for (name, counts) in nodes.iter().map(|(name, it)| (name, it.counts));
+        "NODE" => name, "SERVING" => counts.serving, "CLIENTS" => counts.connections,
+        "PUBLISHERS" => counts.publishers, "SUBSCRIBERS" => counts.subscribers,
+        "SERVICES" => counts.services, "INSTANCES" => counts.instances, "HELD" => counts.held,
+        "SLOW" => counts.slow_clients, "PUSHES" => counts.pushes, "RETRIES" => counts.retries);
+    let peers = nodes
         .iter()
-        .map(|one| {
-            let data: Vec<String> = list(&one["data"]).iter().map(cell).collect();
-            let mut row = vec![data.join(" ")];
-            row.extend(cells(one, &columns));
-            row
-        })
-        .collect();
+        .flat_map(|(name, node)| node.nodes.iter().map(move |peer| (name, peer)));
+    if peers.clone().next().is_some() {
+        text.push('\n');
+        text += &columns!(for (name, peer) in peers;
+            "NODE" => name, "SEES" => peer.node, "SERVING" => peer.serving,
+            "SYNCED" => peer.synced, "BEHIND" => peer.behind, "CLOCK AHEAD MS" => peer.ahead_ms);
+    }
+    text + &failures
+}
+
+fn diff(list: &DifferenceList) -> String {
+    let slots = list.slots.len();
+    if slots == 0 {
+        return "no difference\n".into();
+    }
+    let summary = format!("{slots} of 256 slots differ");
+    if list.differences.is_empty() {
+        return format!("{summary} in what is not shown to clients, or did a moment ago\n");
+    }
+    let table = columns!(for one in &list.differences;
+        "SERVICE" => short(&one.service), "REGISTRATION" => one.regist_id,
+        "DIFFERENCE" => one.difference);
+    format!("{table}\n{summary}; what changes just now differs for a moment\n")
+}
+
+fn switch(switch: PushSwitch) -> String {
+    let open_to: Vec<String> = switch.open_to.iter().flatten().map(Cell::cell).collect();
+    if switch.push == "open" {
+        "open: pushes go out\n".into()
+    } else if open_to.is_empty() {
+        "closed: nothing is pushed\n".into()
+    } else {
+        format!("closed: pushes go to {} only\n", open_to.join(", "))
+    }
+}
+
+fn offline(list: OfflineList) -> String {
+    if list.offline.is_empty() {
+        return "no clients are offline\n".into();
+    }
+    format!("offline: {}\n", list.offline.join(", "))
+}
+
+fn keys(list: RegistryKeyList) -> String {
+    if list.keys.is_empty() {
+        return "no access keys in the log\n".into();
+    }
+    list.keys.join("\n") + "\n"
+}
+
+fn guarded(list: NodeLists<ServiceView>) -> String {
+    let (rows, failures) = flatten(&list.nodes);
     if rows.is_empty() {
-        return format!("{} has no instances\n", short(&answer["service"]));
+        return format!("nothing is held back\n{failures}");
     }
-    let heading = [
-        "DATA",
-        "NODE",
-        "CLIENT",
-        "CELL",
-        "STATE",
-        "VERSION",
-        "REGISTRATION",
-    ];
-    table(&heading, &rows)
+    let table = columns!(for (node, one) in rows;
+        "NODE" => node, "SERVICE" => short(&one.service), "HELD" => one.held,
+        "INSTANCES" => one.instances, "LETS GO IN MS" => one.guard_ms);
+    table + &failures
 }
 
-/// What each node says, as rows that begin with its name; and what went wrong.
-fn by_node(nodes: &Value, row: impl Fn(&Value) -> Vec<String>) -> (Vec<Vec<String>>, String) {
-    let (mut rows, mut troubles) = (Vec::new(), String::new());
-    for (node, said) in nodes.as_object().into_iter().flatten() {
-        if let Some(why) = said["error"].as_str() {
-            let _ = writeln!(troubles, "{node} did not answer: {why}");
-        }
-        for one in list(said) {
-            let mut cells = vec![node.clone()];
-            cells.extend(row(one));
-            rows.push(cells);
-        }
-    }
-    (rows, troubles)
-}
-
-fn subscribers(answer: &Value) -> String {
-    let columns = ["address", "cell", "scope", "state", "regist_id"];
-    let (rows, troubles) = by_node(&answer["nodes"], |one| cells(one, &columns));
-    if rows.is_empty() {
-        return format!(
-            "{} has no subscribers\n{troubles}",
-            short(&answer["service"])
-        );
-    }
-    let heading = ["NODE", "CLIENT", "CELL", "SCOPE", "NEWEST", "REGISTRATION"];
-    table(&heading, &rows) + &troubles
-}
-
-fn push_history(answer: &Value) -> String {
-    let (rows, troubles) = by_node(&answer["nodes"], |one| {
-        let mut row = cells(one, &["version"]);
-        row.push(clock(one["unix_ms"].as_u64().unwrap_or(0)));
-        row.extend(cells(
-            one,
-            &["receivers", "acknowledged", "acknowledged_ms"],
-        ));
-        row
+fn released(release: GuardRelease) -> String {
+    let lines = release.released.iter().map(|(node, result)| match result {
+        NodeResult::Ok(true) => format!("{node}: let go\n"),
+        NodeResult::Ok(false) => format!("{node}: held nothing\n"),
+        NodeResult::Failed { error } => format!("{node}: {error}\n"),
     });
-    if rows.is_empty() {
-        return format!(
-            "nothing of {} was pushed lately\n{troubles}",
-            short(&answer["service"])
-        );
-    }
-    let heading = [
-        "NODE",
-        "VERSION",
-        "AT (UTC)",
-        "RECEIVERS",
-        "ACKNOWLEDGED",
-        "ALL AFTER MS",
-    ];
-    table(&heading, &rows) + &troubles
-}
-
-/// The time of day.
-fn clock(unix_ms: u64) -> String {
-    let (seconds, millis) = (unix_ms / 1_000 % 86_400, unix_ms % 1_000);
-    let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
-    format!("{hours:02}:{minutes:02}:{:02}.{millis:03}", seconds % 60)
-}
-
-fn nodes(answer: &Value) -> String {
-    let columns = [
-        "serving",
-        "connections",
-        "publishers",
-        "subscribers",
-        "services",
-        "instances",
-        "held",
-        "slow_clients",
-        "pushes",
-        "retries",
-    ];
-    let mut rows = Vec::new();
-    let mut ways = Vec::new();
-    let mut troubles = String::new();
-    for (node, said) in answer["nodes"].as_object().into_iter().flatten() {
-        if let Some(why) = said["error"].as_str() {
-            let _ = writeln!(troubles, "{node} did not answer: {why}");
-            continue;
-        }
-        let mut row = vec![node.clone()];
-        row.extend(cells(said, &columns));
-        rows.push(row);
-        for other in list(&said["nodes"]) {
-            let mut row = vec![node.clone()];
-            row.extend(cells(
-                other,
-                &["node", "serving", "synced", "behind", "ahead_ms"],
-            ));
-            ways.push(row);
-        }
-    }
-    let heading = [
-        "NODE",
-        "SERVING",
-        "CLIENTS",
-        "PUBLISHERS",
-        "SUBSCRIBERS",
-        "SERVICES",
-        "INSTANCES",
-        "HELD",
-        "SLOW",
-        "PUSHES",
-        "RETRIES",
-    ];
-    let mut out = table(&heading, &rows);
-    if !ways.is_empty() {
-        let heading = [
-            "NODE",
-            "SEES",
-            "SERVING",
-            "SYNCED",
-            "BEHIND",
-            "CLOCK AHEAD MS",
-        ];
-        out.push('\n');
-        out += &table(&heading, &ways);
-    }
-    out + &troubles
-}
-
-fn diff(answer: &Value) -> String {
-    let rows: Vec<Vec<String>> = list(&answer["differences"])
-        .iter()
-        .map(|one| {
-            vec![
-                short(&one["service"]),
-                cell(&one["regist_id"]),
-                cell(&one["difference"]),
-            ]
-        })
-        .collect();
-    match (list(&answer["slots"]).len(), rows.is_empty()) {
-        (0, _) => "no difference\n".into(),
-        (slots, true) => format!(
-            "{slots} of 256 slots differ in what is not shown to clients, or did a moment ago\n"
-        ),
-        (slots, false) => {
-            table(&["SERVICE", "REGISTRATION", "DIFFERENCE"], &rows)
-                + &format!(
-                    "\n{slots} of 256 slots differ; what changes just now differs for a moment\n"
-                )
-        }
-    }
-}
-
-fn switch(answer: &Value) -> String {
-    let open_to: Vec<String> = list(&answer["open_to"]).iter().map(cell).collect();
-    match (answer["push"] == "open", open_to.is_empty()) {
-        (true, _) => "open: pushes go out\n".into(),
-        (false, true) => "closed: nothing is pushed\n".into(),
-        (false, false) => format!("closed: pushes go to {} only\n", open_to.join(", ")),
-    }
-}
-
-fn offline(answer: &Value) -> String {
-    let ips: Vec<String> = list(&answer["offline"]).iter().map(cell).collect();
-    match ips.is_empty() {
-        true => "no clients are offline\n".into(),
-        false => format!("offline: {}\n", ips.join(", ")),
-    }
-}
-
-fn keys(answer: &Value) -> String {
-    let keys = list(&answer["keys"]);
-    match keys.is_empty() {
-        true => "no access keys in the log\n".into(),
-        false => keys.iter().map(|key| cell(key) + "\n").collect(),
-    }
-}
-
-fn guarded(answer: &Value) -> String {
-    let (rows, troubles) = by_node(&answer["nodes"], |one| {
-        let mut row = vec![short(&one["service"])];
-        row.extend(cells(one, &["held", "instances", "guard_ms"]));
-        row
-    });
-    if rows.is_empty() {
-        return format!("nothing is held back\n{troubles}");
-    }
-    let heading = ["NODE", "SERVICE", "HELD", "INSTANCES", "LETS GO IN MS"];
-    table(&heading, &rows) + &troubles
-}
-
-fn released(answer: &Value) -> String {
-    let mut out = String::new();
-    for (node, said) in answer["released"].as_object().into_iter().flatten() {
-        let says = match (said.as_bool(), said["error"].as_str()) {
-            (Some(true), _) => "let go",
-            (Some(false), _) => "held nothing",
-            (None, why) => why.unwrap_or("did not answer"),
-        };
-        let _ = writeln!(out, "{node}: {says}");
-    }
-    out
+    lines.collect()
 }
 
 #[cfg(test)]
@@ -469,29 +332,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_services_fit_into_urls() {
-        let command = RegistryCommand::Instances {
-            service: "com.x.S:1.0@DEFAULT#@#T#@#SOFA".into(),
-        };
-        let path = "instances?service=com.x.S%3A1.0%40DEFAULT%23%40%23T%23%40%23SOFA";
-        assert_eq!(request(&command), (Method::GET, path.to_owned()));
-    }
-
-    #[test]
-    fn answers_are_tables() {
-        let answer = json!({ "service": "s#@#DEFAULT_INSTANCE_ID#@#g", "nodes": {
-            "n1": [{ "version": 7, "unix_ms": 86_399_123, "receivers": 3, "acknowledged": 3, "acknowledged_ms": 12 }],
-            "n2": { "error": "no answer" },
-        }});
+    fn a_node_that_does_not_respond_is_reported_below_the_table() {
+        let response = r#"{"service": "s", "nodes": {"n2": {"error": "timeout"},
+            "n1": [{"version": 7, "unix_ms": 86399123, "receivers": 3, "acknowledged": 3}]}}"#;
         assert_eq!(
-            push_history(&answer),
+            push_history(serde_json::from_str(response).unwrap()),
             "NODE  VERSION  AT (UTC)      RECEIVERS  ACKNOWLEDGED  ALL AFTER MS\n\
-             n1          7  23:59:59.123          3             3            12\n\
-             n2 did not answer: no answer\n"
+             n1          7  23:59:59.123          3             3             -\n\
+             n2 did not answer: timeout\n"
         );
-        let closed = json!({ "push": "closed", "open_to": ["10.0.0.1"] });
-        assert_eq!(switch(&closed), "closed: pushes go to 10.0.0.1 only\n");
-        let same = json!({ "slots": [], "differences": [] });
-        assert_eq!(diff(&same), "no difference\n");
     }
 }

@@ -1,21 +1,19 @@
-//! `diwan trace`: finds the traces that a node keeps, and draws them.
+//! `diwan trace`: finds and draws traces.
 
 use std::collections::VecDeque;
 use std::error::Error;
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use diwan::trace::{Followed, Follower};
-use hyper::Method;
-use serde_json::Value;
+use diwan_admin::observe::{Trace, TraceQuery, TraceSummary};
+use serde_json::{Value, json};
 
-use crate::operator::{self, Node, cell, encoded, list, printable};
+use crate::operator::{Api, Cell as _, Node, Request, printable};
 use crate::table::table;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often `tail` looks.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Traces that `tail` remembers to have printed.
@@ -94,89 +92,76 @@ struct SpanFilter {
 }
 
 impl SpanFilter {
-    fn path(&self) -> String {
-        let mut path = format!("/observe/v1/traces?limit={}", self.limit);
-        let error = self.error.then(|| "true".to_owned());
-        // `--slow 200ms`: no condition is a number with a unit.
-        let is_duration = |word: &&String| {
-            self.slow.is_some()
-                && word.starts_with(|first: char| first.is_ascii_digit())
-                && !word.contains(['=', '<', '>'])
+    /// Builds the request for traces that were received within `received`, or at any time.
+    fn request<'a>(&self, api: Api<'a>, received: Option<Duration>) -> Request<'a> {
+        // In `--slow 200ms`, clap takes the duration for a condition.
+        let (durations, conditions): (Vec<_>, _) =
+            self.conditions.iter().cloned().partition(|word| {
+                self.slow.is_some()
+                    && word.starts_with(|first: char| first.is_ascii_digit())
+                    && !word.contains(['=', '<', '>'])
+            });
+        let query = TraceQuery {
+            service: self.service.clone(),
+            operation: self.operation.clone(),
+            error: self.error.then_some(true),
+            slow: durations.first().or(self.slow.as_ref()).cloned(),
+            since: self.since.clone(),
+            came: received.map(|within| format!("{}ms", within.as_millis())),
+            conditions,
+            ..TraceQuery::default()
         };
-        let slow = self
-            .conditions
-            .iter()
-            .find(is_duration)
-            .or(self.slow.as_ref())
-            .cloned();
-        for (key, value) in [
-            ("service", &self.service),
-            ("operation", &self.operation),
-            ("error", &error),
-            ("slow", &slow),
-            ("since", &self.since),
-        ] {
-            if let Some(value) = value {
-                let _ = write!(path, "&{key}={}", encoded(value));
-            }
-        }
-        for condition in self.conditions.iter().filter(|word| !is_duration(word)) {
-            let _ = write!(path, "&where={}", encoded(condition));
-        }
-        path
+        // Released nodes reject the other parameters of a `ListQuery` on this route.
+        let limit = json!({ "limit": self.limit });
+        api.get(&["traces"]).query(&query).query(&limit)
     }
 }
 
 pub(crate) fn run(arguments: TraceArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let node = &arguments.node;
-    let get = |path: &str, text: &dyn Fn(&Value) -> String| {
-        operator::ask(node, TIMEOUT, Method::GET, path, String::new(), text)
-    };
+    let api = arguments.node.api("/observe/v1", 60_000);
     match arguments.command {
-        TraceCommand::Find(wanted) => drop(get(&wanted.path(), &|found| lines(list(found)))?),
+        TraceCommand::Find(filter) => filter.request(api, None).print(lines),
         TraceCommand::Show { id, attributes } => {
-            let path = format!("/observe/v1/traces/{}", encoded(&id));
-            get(&path, &|trace| draw(trace, attributes))?;
+            let request = api.get(&["traces", &id]);
+            request.print(|trace| draw(&trace, attributes))
         }
-        TraceCommand::Tail(wanted) => tail(node, &wanted)?,
+        TraceCommand::Tail(filter) => tail(api, &filter),
         TraceCommand::Follow {
             directory,
             to,
             once,
-        } => follow(&directory, &to, once)?,
-    }
+        } => follow(&directory, &to, once),
+    }?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn tail(node: &Node, wanted: &SpanFilter) -> Result<(), Box<dyn Error>> {
-    let find = |path: &str| operator::fetch(node, TIMEOUT, Method::GET, path, String::new());
-    let (path, mut asked) = (wanted.path(), Instant::now());
-    let mut found = find(&path)?;
+fn tail(api: Api<'_>, filter: &SpanFilter) -> Result<(), Box<dyn Error>> {
+    let mut polled = Instant::now();
+    let mut found: Vec<Value> = filter.request(api, None).fetch()?;
     let mut seen: VecDeque<String> = VecDeque::new();
     loop {
-        for trace in list(&found).iter().rev() {
-            let id = cell(&trace["trace"]);
-            if seen.contains(&id) {
+        for json in found.drain(..).rev() {
+            let trace: TraceSummary = serde_json::from_value(json.clone())?;
+            if seen.contains(&trace.trace) {
                 continue;
+            }
+            if api.node.json {
+                println!("{json}");
+            } else {
+                println!("{}", row(&trace).join("  "));
             }
             seen.truncate(SEEN_MAX);
-            seen.push_front(id);
-            match node.json {
-                true => println!("{trace}"),
-                false => println!("{}", row(trace).join("  ")),
-            }
+            seen.push_front(trace.trace);
         }
         std::thread::sleep(PAUSE);
-        // By when they came: a slow call has begun before many others. Some were being written at the last look.
-        let (now, within_ms) = (Instant::now(), (asked.elapsed() + PAUSE).as_millis());
-        match find(&format!("{path}&came={within_ms}ms")) {
-            Ok(new) => (found, asked) = (new, now),
-            Err(error) => {
-                eprintln!("{error}; trying again");
-                continue;
-            }
+        // Select by arrival, because a slow call starts long before it is reported. The windows
+        // overlap, because some spans were still being written during the last poll.
+        let (now, window) = (Instant::now(), polled.elapsed() + PAUSE);
+        match filter.request(api, Some(window)).fetch() {
+            Ok(new) => (found, polled) = (new, now),
+            Err(error) => eprintln!("{error}; trying again"),
         }
-        if list(&found).len() >= wanted.limit as usize {
+        if found.len() >= filter.limit.max(1) as usize {
             eprintln!("more may have come than these: --limit shows more at a time");
         }
     }
@@ -205,97 +190,59 @@ fn follow(directory: &Path, to: &str, once: bool) -> Result<(), Box<dyn Error>> 
     }
 }
 
-fn row(trace: &Value) -> Vec<String> {
-    let began = trace["start_ns"].as_i64().unwrap_or(0);
-    let began = jiff::Timestamp::from_microsecond(began / 1_000).unwrap_or_default();
+fn row(trace: &TraceSummary) -> Vec<String> {
+    let began = jiff::Timestamp::from_nanosecond(trace.start_ns.into()).unwrap_or_default();
     vec![
-        cell(&trace["trace"]),
+        trace.trace.clone(),
         format!("{began:.3}"),
-        duration(&trace["duration_ns"]),
-        cell(&trace["spans"]),
-        cell(&trace["errors"]),
-        printable(&cell(&trace["service"])),
-        printable(&cell(&trace["operation"])),
+        duration(trace.duration_ns),
+        trace.spans.cell(),
+        trace.errors.cell(),
+        printable(&trace.service),
+        printable(&trace.operation),
     ]
 }
 
-fn lines(traces: &[Value]) -> String {
-    let rows: Vec<Vec<String>> = traces.iter().map(row).collect();
-    table(
-        &[
-            "trace",
-            "began",
-            "took",
-            "spans",
-            "errors",
-            "service",
-            "operation",
-        ],
-        &rows,
-    )
+fn lines(traces: Vec<TraceSummary>) -> String {
+    let heading = Vec::from_iter("trace began took spans errors service operation".split(' '));
+    table(&heading, &traces.iter().map(row).collect::<Vec<_>>())
 }
 
-fn duration(ns: &Value) -> String {
-    match ns.as_u64().unwrap_or(0) {
-        ns if ns < 1_000_000 => format!("{} us", ns / 1_000),
-        ns if ns < 10_000_000_000 => format!("{:.1} ms", ns as f64 / 1e6),
-        ns => format!("{:.1} s", ns as f64 / 1e9),
+fn duration(ns: u64) -> String {
+    match ns {
+        ..1_000_000 => format!("{} us", ns / 1_000),
+        1_000_000..10_000_000_000 => format!("{:.1} ms", ns as f64 / 1e6),
+        _ => format!("{:.1} s", ns as f64 / 1e9),
     }
 }
 
-/// A line for each span: when and how long on a line of time, and below which other one.
-fn draw(trace: &Value, with_attributes: bool) -> String {
-    let spans = list(&trace["spans"]);
-    let began = trace["start_ns"].as_u64().unwrap_or(0);
-    let whole = trace["duration_ns"].as_u64().unwrap_or(0).max(1);
-    let mut text = format!(
-        "{}: {} spans, {} errors, {}\n",
-        cell(&trace["trace"]),
-        spans.len(),
-        trace["errors"],
-        duration(&trace["duration_ns"])
-    );
-    // Rounded down, so that what began last is still seen.
-    let column = |ns: u64| {
-        (u128::from(ns) * u128::from(COLUMNS) / u128::from(whole)).min(u128::from(COLUMNS)) as usize
-    };
-    for span in spans {
-        let from = span["start_ns"].as_u64().unwrap_or(0).saturating_sub(began);
-        let to = from.saturating_add(span["duration_ns"].as_u64().unwrap_or(0));
-        let start = column(from).min(COLUMNS as usize - 1);
-        let length = column(to).saturating_sub(start).max(1);
-        let bar = format!("{}{}", " ".repeat(start), "█".repeat(length));
-        // What is very deep stands no further to the right.
-        let depth = span["depth"].as_u64().unwrap_or(0).min(40) as usize;
-        let _ = writeln!(
-            text,
-            "{bar:<width$}│{:>10} {}{}{}{} {}{}",
-            duration(&span["duration_ns"]),
-            "  ".repeat(depth),
-            if span["orphan"] == true {
-                "(parent missing) "
-            } else {
-                ""
-            },
-            if span["error"] == true { "ERROR " } else { "" },
-            printable(&cell(&span["service"])),
-            printable(&cell(&span["name"])),
-            match span["message"].as_str() {
-                Some(message) => format!(": {}", printable(message)),
-                None => String::new(),
-            },
-            width = COLUMNS as usize,
+/// Draws a waterfall: one line per span, with a bar on the time axis and indented by depth.
+fn draw(trace: &Trace, with_attributes: bool) -> String {
+    const WIDTH: usize = COLUMNS as usize;
+    let (spans, errors, took) = (trace.spans.len(), trace.errors, duration(trace.duration_ns));
+    let mut text = format!("{}: {spans} spans, {errors} errors, {took}\n", trace.trace);
+    // Rounding down keeps the last span visible.
+    let whole = u128::from(trace.duration_ns.max(1));
+    let column = |ns: u64| (u128::from(ns) * u128::from(COLUMNS) / whole).min(COLUMNS.into());
+    for span in &trace.spans {
+        let from = span.start_ns.saturating_sub(trace.start_ns);
+        let start = (column(from) as usize).min(WIDTH - 1);
+        let end = column(from.saturating_add(span.duration_ns)) as usize;
+        let bar = " ".repeat(start) + &"█".repeat(end.saturating_sub(start).max(1));
+        let (took, indent) = (
+            duration(span.duration_ns),
+            "  ".repeat(span.depth.min(40) as usize),
         );
-        if with_attributes {
-            for (key, value) in span["attributes"].as_object().into_iter().flatten() {
-                let indent = " ".repeat(COLUMNS as usize + 14 + 2 * depth);
-                let _ = writeln!(
-                    text,
-                    "{indent}{} = {}",
-                    printable(key),
-                    printable(&cell(value))
-                );
-            }
+        let orphan = if span.orphan { "(parent missing) " } else { "" };
+        let error = if span.error { "ERROR " } else { "" };
+        let mut label = format!("{orphan}{error}{} {}", span.service, span.name);
+        if let Some(message) = &span.message {
+            label += &format!(": {message}");
+        }
+        text += &format!("{bar:<WIDTH$}│{took:>10} {indent}{}\n", printable(&label));
+        for (key, value) in span.attributes.iter().filter(|_| with_attributes) {
+            let attribute = printable(&format!("{key} = {}", value.cell()));
+            text += &format!("{}{indent}{attribute}\n", " ".repeat(WIDTH + 14));
         }
     }
     text
@@ -303,33 +250,20 @@ fn draw(trace: &Value, with_attributes: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
-    use super::draw;
-
     #[test]
     fn a_trace_is_a_waterfall() {
-        let span = |depth, service, start: u64, took: u64, error| json!({ "depth": depth, "service": service, "name": "pay\u{1b}", "start_ns": start, "duration_ns": took, "error": error });
-        let spans = [
-            span(0, "shop", 0, 32_000_000, false),
-            span(1, "bank", 16_000_000, 8_000_000, true),
-        ];
-        let trace = json!({ "trace": "ab", "start_ns": 0, "duration_ns": 32_000_000, "errors": 1, "spans": spans });
-        let drawn = draw(&trace, false);
-        let lines: Vec<&str> = drawn.lines().collect();
-        assert_eq!(lines[0], "ab: 2 spans, 1 errors, 32.0 ms");
+        let trace = r#"{"trace": "ab", "duration_ns": 32000000, "errors": 1, "spans": [
+            {"service": "shop", "name": "pay\u001b", "duration_ns": 32000000},
+            {"depth": 1, "service": "bank", "name": "debit", "start_ns": 16000000,
+             "duration_ns": 8000000, "error": true}]}"#;
+        let expected = "\
+ab: 2 spans, 1 errors, 32.0 ms
+████████████████████████████████│   32.0 ms shop pay\u{fffd}
+                ████████        │    8.0 ms   ERROR bank debit
+";
         assert_eq!(
-            lines[1],
-            format!("{}│   32.0 ms shop pay\u{fffd}", "█".repeat(32))
-        );
-        assert_eq!(
-            lines[2],
-            format!(
-                "{}{}{}│    8.0 ms   ERROR bank pay\u{fffd}",
-                " ".repeat(16),
-                "█".repeat(8),
-                " ".repeat(8)
-            )
+            super::draw(&serde_json::from_str(trace).unwrap(), false),
+            expected
         );
     }
 }

@@ -1,15 +1,17 @@
-//! `diwan tx`: what an operator sees of distributed transactions and decides about them, through a node's administration.
+//! `diwan tx`: lists distributed transactions and applies decisions to them.
 
+use std::error::Error;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::Value;
+use diwan_admin::ListQuery;
+use diwan_admin::tx::{
+    Branches, DecisionQuery, DecisionResult, LockList, Transaction, TransactionList,
+    TransactionQuery,
+};
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, cells, encoded, list, span};
-use crate::table::table;
+use crate::operator::{Cell as _, Node, columns, duration, with_more};
 
 const HELP: &str = "\
 Examples:
@@ -109,146 +111,97 @@ impl Operate for TxArguments {
         "Look into distributed transactions, and decide what nobody finishes";
     const HELP: &'static str = HELP;
 
-    fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        run(self)
+    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+        let api = self.node.api("/tx/v1", self.timeout_ms);
+        let decide = |xid: &str, decision: &str, part: DecisionQuery| {
+            let request = api.post(&["transactions", xid, decision]).query(&part);
+            request.print(|result: DecisionResult| result.status.cell() + "\n")
+        };
+        let branch = |branch| DecisionQuery {
+            branch,
+            ..DecisionQuery::default()
+        };
+        match &self.command {
+            TxCommand::List {
+                ended,
+                stuck,
+                status,
+                contains,
+                limit,
+            } => {
+                let (ended, stuck, status) = (*ended, *stuck, status.clone());
+                api.get(&["transactions"])
+                    .query(&TransactionQuery {
+                        ended,
+                        stuck,
+                        status,
+                    })
+                    .query(&ListQuery::new(contains, Some(*limit)))
+                    .print(transactions)
+            }
+            TxCommand::Show { xid } => api.get(&["transactions", xid]).print(show),
+            TxCommand::Retry(of) => decide(&of.xid, "retry", branch(of.branch)),
+            TxCommand::Commit { xid } => decide(xid, "commit", branch(None)),
+            TxCommand::Rollback { xid } => decide(xid, "rollback", branch(None)),
+            TxCommand::Stop(of) => decide(&of.xid, "stop", branch(of.branch)),
+            TxCommand::Forget(of) => decide(&of.xid, "forget", branch(of.branch)),
+            TxCommand::Unlock { xid, resource, row } => {
+                let mut part = branch(None);
+                (part.resource, part.row) = (resource.clone(), row.clone());
+                decide(xid, "unlock", part)
+            }
+            TxCommand::Locks { contains, limit } => {
+                let query = ListQuery::new(contains, Some(*limit));
+                api.get(&["locks"]).query(&query).print(locks)
+            }
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run(arguments: &TxArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let (method, path) = request(&arguments.command);
-    let path = format!("/tx/v1/{path}");
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let text = |answer: &Value| text(&arguments.command, answer);
-    operator::ask(&arguments.node, timeout, method, &path, String::new(), text)?;
-    Ok(ExitCode::SUCCESS)
-}
-
-fn request(command: &TxCommand) -> (Method, String) {
-    let one = |xid: &str| format!("transactions/{}", encoded(xid));
-    let decide = |xid: &str, decision: &str| (Method::POST, format!("{}/{decision}", one(xid)));
-    let about = |of: &Whole, decision: &str| match of.branch {
-        None => decide(&of.xid, decision),
-        Some(branch) => decide(&of.xid, &format!("{decision}?branch={branch}")),
-    };
-    match command {
-        TxCommand::List {
-            ended,
-            stuck,
-            status,
-            contains,
-            limit,
-        } => (
-            Method::GET,
-            format!(
-                "transactions?ended={ended}&stuck={stuck}&limit={limit}&status={}&contains={}",
-                encoded(status),
-                encoded(contains)
-            ),
-        ),
-        TxCommand::Show { xid } => (Method::GET, one(xid)),
-        TxCommand::Retry(of) => about(of, "retry"),
-        TxCommand::Commit { xid } => decide(xid, "commit"),
-        TxCommand::Rollback { xid } => decide(xid, "rollback"),
-        TxCommand::Stop(of) => about(of, "stop"),
-        TxCommand::Forget(of) => about(of, "forget"),
-        TxCommand::Unlock { xid, resource, row } => {
-            let (resource, row) = (encoded(resource), encoded(row));
-            decide(xid, &format!("unlock?resource={resource}&row={row}"))
-        }
-        TxCommand::Locks { contains, limit } => (
-            Method::GET,
-            format!("locks?limit={limit}&contains={}", encoded(contains)),
-        ),
-    }
-}
-
-fn text(command: &TxCommand, answer: &Value) -> String {
-    match command {
-        TxCommand::List { .. } => transactions(answer),
-        TxCommand::Show { .. } => show(answer),
-        TxCommand::Locks { .. } => locks(answer),
-        TxCommand::Retry(_)
-        | TxCommand::Commit { .. }
-        | TxCommand::Rollback { .. }
-        | TxCommand::Stop(_)
-        | TxCommand::Forget(_)
-        | TxCommand::Unlock { .. } => format!("{}\n", cell(&answer["status"])),
-    }
-}
-
-fn transactions(answer: &Value) -> String {
-    let columns = ["xid", "name", "application", "status"];
-    let rows: Vec<Vec<String>> = list(&answer["transactions"])
-        .iter()
-        .map(|one| {
-            let mut row = cells(one, &columns);
-            row.push(span(&one["age_ms"]));
-            row.extend(cells(one, &["branches", "tries", "trouble"]));
-            row
-        })
-        .collect();
-    if rows.is_empty() {
+fn transactions(list: TransactionList) -> String {
+    if list.transactions.is_empty() {
         return "no transactions\n".into();
     }
-    let heading = [
-        "XID",
-        "NAME",
-        "APPLICATION",
-        "STATUS",
-        "AGE",
-        "BRANCHES",
-        "TRIES",
-        "TROUBLE",
-    ];
-    let mut out = table(&heading, &rows);
-    if answer["more"] == true {
-        out += "there are more: --limit, --status or --contains\n";
-    }
-    out
+    let table = columns!(for one in list.transactions;
+        "XID" => one.xid, "NAME" => one.name, "APPLICATION" => one.application,
+        "STATUS" => one.status, "AGE" => duration(one.age_ms), "BRANCHES" => one.branches.count(),
+        "TRIES" => one.tries, "TROUBLE" => one.trouble);
+    with_more(table, list.more)
 }
 
-fn show(answer: &Value) -> String {
-    let mut out = String::new();
-    for (what, key) in [
-        ("xid", "xid"),
-        ("name", "name"),
-        ("application", "application"),
-        ("group", "group"),
-        ("status", "status"),
-        ("tries", "tries"),
-        ("trouble", "trouble"),
-    ] {
-        out += &format!("{what:12} {}\n", cell(&answer[key]));
-    }
-    let age = match answer["ended_ms"].is_null() {
-        true => "age",
-        false => "lasted",
-    };
-    out += &format!("{age:12} {}\n", span(&answer["age_ms"]));
-    let columns = [
-        "id", "type", "status", "resource", "client", "lock_key", "data",
+fn show(transaction: Transaction) -> String {
+    let has_ended = transaction.ended_ms.is_some();
+    let age = if has_ended { "lasted" } else { "age" };
+    let fields = [
+        ("xid", transaction.xid),
+        ("name", transaction.name),
+        ("application", transaction.application),
+        ("group", transaction.group),
+        ("status", transaction.status),
+        ("tries", transaction.tries.cell()),
+        ("trouble", transaction.trouble),
+        (age, duration(transaction.age_ms)),
     ];
-    let branches = list(&answer["branches"]);
-    let rows: Vec<Vec<String>> = branches.iter().map(|one| cells(one, &columns)).collect();
-    if !rows.is_empty() {
-        let heading = [
-            "BRANCH", "TYPE", "STATUS", "RESOURCE", "CLIENT", "ROWS", "DATA",
-        ];
-        out += &table(&heading, &rows);
+    let mut text = fields
+        .map(|(name, value)| format!("{name:12} {value}\n"))
+        .concat();
+    if let Branches::List(branches) = transaction.branches
+        && !branches.is_empty()
+    {
+        text += &columns!(for one in branches;
+            "BRANCH" => one.id, "TYPE" => one.kind, "STATUS" => one.status,
+            "RESOURCE" => one.resource, "CLIENT" => one.client, "ROWS" => one.lock_key,
+            "DATA" => one.data);
     }
-    out
+    text
 }
 
-fn locks(answer: &Value) -> String {
-    let columns = ["resource", "row", "xid", "branch"];
-    let locks = list(&answer["locks"]);
-    let rows: Vec<Vec<String>> = locks.iter().map(|one| cells(one, &columns)).collect();
-    if rows.is_empty() {
+fn locks(list: LockList) -> String {
+    if list.locks.is_empty() {
         return "no locks\n".into();
     }
-    let mut out = table(&["RESOURCE", "ROW", "XID", "BRANCH"], &rows);
-    if answer["more"] == true {
-        out += "there are more: --limit or --contains\n";
-    }
-    out
+    let table = columns!(for one in list.locks;
+        "RESOURCE" => one.resource, "ROW" => one.row, "XID" => one.xid, "BRANCH" => one.branch);
+    with_more(table, list.more)
 }

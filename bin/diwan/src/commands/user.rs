@@ -1,16 +1,14 @@
-//! `diwan user`: who may log in at the console, and what they may do there.
+//! `diwan user`: manages the users of the console and the access keys of the queue.
 
+use std::error::Error;
 use std::io::BufRead as _;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hyper::Method;
+use diwan_admin::users::{NewSecret, PutMessageKey, PutUser, UserList, UserRole};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
-use serde_json::{Value, json};
 
-use crate::operator::{self, Node, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Node, columns};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -26,9 +24,6 @@ The console takes users of other machines at `console.listen`. Where configurati
 `diwan config users grant`.
 
 Exit codes: 0 done, 1 not done, 2 command line.";
-
-const USERS: &str = "/config/v1/users";
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(crate) struct UserArguments {
@@ -74,16 +69,6 @@ enum Role {
     Admin,
 }
 
-impl Role {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Admin => "admin",
-        }
-    }
-}
-
 /// The password on standard input. A terminal is asked for one line, and does not show it.
 pub(crate) fn password() -> std::io::Result<String> {
     let input = std::io::stdin();
@@ -112,65 +97,57 @@ pub(crate) fn password() -> std::io::Result<String> {
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// None if there is no such user; null if the user has grants only.
-fn present_role(node: &Node, name: &str) -> Result<Option<Value>, Box<dyn std::error::Error>> {
-    let all = operator::fetch(node, TIMEOUT, Method::GET, USERS, String::new())?;
-    let user = list(&all["users"]).iter().find(|user| user["name"] == name);
-    Ok(user.map(|user| user["role"].clone()))
-}
-
-pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let path = |name: &str| format!("{USERS}/{}", encoded(name));
-    let (method, path, body) = match &arguments.command {
+pub(crate) fn run(arguments: &UserArguments) -> Result<ExitCode, Box<dyn Error>> {
+    let api = arguments.node.api("/config/v1", 30_000);
+    match &arguments.command {
         UserCommand::Add {
             name,
             role,
             namespaces,
         } => {
-            let password = password()?;
+            let password = Some(password()?);
             let role = match role {
-                Some(role) => role.name().into(),
-                None => present_role(&arguments.node, name)?.unwrap_or(Role::Viewer.name().into()),
+                Some(Role::Viewer) => Some(UserRole::Viewer),
+                Some(Role::Operator) => Some(UserRole::Operator),
+                Some(Role::Admin) => Some(UserRole::Admin),
+                None => {
+                    let all = api.get(&["users"]).fetch::<UserList>()?.users;
+                    let existing = all.iter().find(|user| user.name == *name);
+                    existing.map_or(Some(UserRole::Viewer), |user| user.role)
+                }
             };
-            let mut user = json!({ "password": password, "role": role });
-            match namespaces.as_deref() {
-                None => {}
-                Some([all]) if all == "*" => user["namespaces"] = json!([]),
-                Some(namespaces) => user["namespaces"] = json!(namespaces),
-            }
-            (Method::PUT, path(name), user.to_string())
+            let namespaces = match namespaces.as_deref() {
+                Some([all]) if all == "*" => Some(Vec::new()),
+                _ => namespaces.clone(),
+            };
+            let user = PutUser {
+                password,
+                admin: false,
+                role,
+                namespaces,
+            };
+            api.put(&["users", name]).json(&user).confirm("done")
         }
-        UserCommand::Remove { name } => (Method::DELETE, path(name), String::new()),
-        UserCommand::Key { name, may } => {
-            let path = format!("/config/v1/message-keys/{}", encoded(name));
-            match may.is_empty() {
-                true => (Method::DELETE, path, String::new()),
-                false => (Method::PUT, path, json!({ "may": may }).to_string()),
-            }
+        UserCommand::Remove { name } => api.delete(&["users", name]).confirm("done"),
+        UserCommand::Key { name, may } if may.is_empty() => {
+            api.delete(&["message-keys", name]).confirm("done")
         }
-        UserCommand::List => (Method::GET, USERS.to_owned(), String::new()),
-    };
-    operator::ask(&arguments.node, TIMEOUT, method, &path, body, |answer| {
-        if !matches!(arguments.command, UserCommand::List) {
-            let secret = answer["secret"].as_str().unwrap_or("done");
-            return format!("{secret}\n");
-        }
-        let rows = |what: &str, columns: &[&str]| {
-            let rows = list(&answer[what]).iter();
-            rows.map(|row| cells(row, columns)).collect::<Vec<_>>()
-        };
-        let users = list(&answer["users"]).iter().map(|user| {
-            let namespaces = list(&user["namespaces"]).iter().filter_map(Value::as_str);
-            let mut row = cells(user, &["name", "role"]);
-            row.push(namespaces.collect::<Vec<_>>().join(","));
-            row
-        });
-        let mut text = table(&["USER", "ROLE", "LIMITED TO"], &users.collect::<Vec<_>>());
-        let keys = rows("message_keys", &["name", "may"]);
-        if !keys.is_empty() {
-            text += &format!("\n{}", table(&["ACCESS KEY", "MAY"], &keys));
-        }
-        text
-    })?;
+        UserCommand::Key { name, may } => api
+            .put(&["message-keys", name])
+            .json(&PutMessageKey { may: may.clone() })
+            .print(|key: NewSecret| key.secret + "\n"),
+        UserCommand::List => api.get(&["users"]).print(users),
+    }?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn users(list: UserList) -> String {
+    let mut text = columns!(for user in list.users;
+        "USER" => user.name, "ROLE" => user.role.map(UserRole::name),
+        "LIMITED TO" => user.namespaces.join(","));
+    if !list.message_keys.is_empty() {
+        text.push('\n');
+        text += &columns!(for key in list.message_keys; "ACCESS KEY" => key.name, "MAY" => key.may);
+    }
+    text
 }

@@ -1,5 +1,7 @@
 //! What the commands share that ask a node: where it is, how its answer is printed, and the cells of its tables.
 
+mod client;
+mod columns;
 pub(crate) mod http;
 
 use std::io::IsTerminal as _;
@@ -10,6 +12,12 @@ use clap::Args;
 use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::Value;
+
+pub(crate) use self::client::{Api, Request};
+pub(crate) use self::columns::{Cell, columns, duration, millis, time, with_more};
+
+/// Moves the cursor to the top and clears the terminal.
+pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Which node is asked, and how its answer is printed.
 #[derive(Args)]
@@ -37,17 +45,36 @@ pub(crate) fn ask(
     text: impl FnOnce(&Value) -> String,
 ) -> Result<Value, Box<dyn std::error::Error>> {
     let answer = fetch(node, timeout, method, path, body)?;
-    match node.json {
-        true => println!("{}", serde_json::to_string_pretty(&answer)?),
-        false if std::io::stdout().is_terminal() => {
-            let is_harmful = |char: char| steers(char) && !matches!(char, '\n' | '\t');
-            let text = text(&answer).replace("\r\n", "\n");
-            print!("{}", text.replace(is_harmful, "\u{fffd}"));
-        }
-        // A configuration's value goes into a file as it is.
-        false => print!("{}", text(&answer)),
+    if node.json {
+        println!("{answer:#}");
+    } else {
+        print_text(&text(&answer));
     }
     Ok(answer)
+}
+
+/// Prints text that may come from clients. Control characters never reach a terminal.
+fn print_text(text: &str) {
+    if std::io::stdout().is_terminal() {
+        let is_harmful = |char: char| steers(char) && !matches!(char, '\n' | '\t');
+        print!(
+            "{}",
+            text.replace("\r\n", "\n").replace(is_harmful, "\u{fffd}")
+        );
+    } else {
+        // A configuration that is redirected to a file must stay unchanged.
+        print!("{text}");
+    }
+}
+
+/// Reads a text file, or standard input if the name is `-`.
+pub(crate) fn read_file(file: &std::path::Path) -> std::io::Result<String> {
+    let text = if file.as_os_str() == "-" {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(file)
+    };
+    text.map_err(|error| std::io::Error::new(error.kind(), format!("{}: {error}", file.display())))
 }
 
 /// Asks a node, and prints nothing.
@@ -100,13 +127,4 @@ fn steers(char: char) -> bool {
 
 pub(crate) fn cells(value: &Value, columns: &[&str]) -> Vec<String> {
     columns.iter().map(|column| cell(&value[*column])).collect()
-}
-
-/// `12.3 s` or `4 min`.
-pub(crate) fn span(ms: &Value) -> String {
-    match ms.as_f64() {
-        Some(ms) if ms < 120_000.0 => format!("{:.1} s", ms / 1e3),
-        Some(ms) => format!("{:.0} min", ms / 60e3),
-        None => "-".to_owned(),
-    }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use diwan_clock::unix_ns;
 use diwan_admin::ApiError;
 use diwan_admin::observe::{
     ObserveStatus, ReceivedRequests, ServiceCalls, ServiceSize, Span, SpanCounts, SpanEvent,
     StoreSize, Trace, TraceSummary,
 };
 use diwan_admin::server::{Call, Handlers, with_total};
+use diwan_clock::unix_ns;
 use diwan_otlp::{from_hex, to_hex};
 use serde_json::Value;
 

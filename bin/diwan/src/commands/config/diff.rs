@@ -1,18 +1,19 @@
 //! `diwan config diff`
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use hyper::Method;
-use serde_json::{Value, json};
+use diwan_admin::config::ConfigItem;
+use serde::Serialize;
+use serde_json::json;
 use similar::{Algorithm, DiffTag};
 
-use super::{Error, listing, path, read, releases};
-use crate::operator::{Node, cell, fetch, list};
+use super::{namespace_items, path, read};
+use crate::operator::{Api, Cell as _};
 
 #[derive(Args)]
 #[group(skip)]
@@ -36,6 +37,7 @@ pub(crate) struct DiffArguments {
 }
 
 /// Two texts of the same name, one of which may be missing.
+#[derive(Serialize)]
 struct Pair {
     name: String,
     old: Option<String>,
@@ -44,14 +46,10 @@ struct Pair {
 
 impl DiffArguments {
     /// Ends with 1 if there is a difference.
-    pub(super) fn run(&self, node: &Node, timeout: Duration) -> Result<ExitCode, Error> {
-        let ask = |path: &str| {
-            let path = format!("/config/v1/{path}");
-            fetch(node, timeout, Method::GET, &path, String::new())
-        };
+    pub(super) fn run(&self, api: Api<'_>) -> Result<ExitCode, Box<dyn Error>> {
         let pairs = match (&self.name, &*self.namespaces, &*self.files) {
-            (Some(name), ..) => vec![self.two_releases(name, &ask(&path(name))?)?],
-            (_, [one, other], _) => two_namespaces(one, other, &ask)?,
+            (Some(name), ..) => vec![self.two_releases(name, &api.get(&path(name)).fetch()?)?],
+            (_, [one, other], _) => two_namespaces(api, one, other)?,
             (.., [one, other]) => vec![Pair {
                 name: format!("{} {}", one.display(), other.display()),
                 old: Some(read(one)?),
@@ -60,12 +58,8 @@ impl DiffArguments {
             _ => return Err("diff: a configuration, --namespaces or --files".into()),
         };
         let differing: Vec<&Pair> = pairs.iter().filter(|pair| pair.old != pair.new).collect();
-        if node.json {
-            let all = differing
-                .iter()
-                .map(|pair| json!({ "name": pair.name, "old": pair.old, "new": pair.new }));
-            let all = json!({ "differences": all.collect::<Vec<_>>() });
-            println!("{}", serde_json::to_string_pretty(&all)?);
+        if api.node.json {
+            println!("{:#}", json!({ "differences": differing }));
         } else {
             for pair in &differing {
                 if !self.namespaces.is_empty() {
@@ -75,22 +69,15 @@ impl DiffArguments {
                 print!("{}", difference(&text(&pair.old), &text(&pair.new)));
             }
         }
-        Ok(match differing.is_empty() {
-            true => ExitCode::SUCCESS,
-            false => ExitCode::FAILURE,
-        })
+        Ok(ExitCode::from(u8::from(!differing.is_empty())))
     }
 
-    fn two_releases(&self, name: &str, item: &Value) -> Result<Pair, String> {
-        let releases = releases(item);
-        let content = |number: u64| {
-            let release = releases.get(&number);
-            let missing = || format!("release {number} is not among the last ones");
-            release
-                .map(|release| cell(&release["content"]))
-                .ok_or_else(missing)
+    fn two_releases(&self, name: &str, item: &ConfigItem) -> Result<Pair, String> {
+        let content = |number: u64| match item.releases().get(&number) {
+            Some(release) => Ok(release.content.cell()),
+            None => Err(format!("release {number} is not among the last ones")),
         };
-        let to = self.to.or_else(|| item["live"]["number"].as_u64());
+        let to = self.to.or(item.live.as_ref().map(|live| live.number));
         Ok(Pair {
             name: name.to_owned(),
             old: self.from.map(content).transpose()?,
@@ -99,43 +86,28 @@ impl DiffArguments {
     }
 }
 
-/// What differs by name within two namespaces.
-fn two_namespaces(
-    one: &str,
-    other: &str,
-    ask: &dyn Fn(&str) -> Result<Value, Error>,
-) -> Result<Vec<Pair>, Error> {
-    let md5s = |namespace: &str| -> Result<BTreeSet<(String, String)>, Error> {
-        let items = ask(&listing(namespace))?;
-        let live = list(&items["items"])
-            .iter()
-            .filter(|item| !item["live"].is_null());
-        let named = live.filter_map(|item| {
-            let name = cell(&item["name"]);
-            let name = name.strip_prefix(&format!("{namespace}/"))?.to_owned();
-            Some((name, cell(&item["live"]["md5"])))
-        });
-        Ok(named.collect())
+/// Returns the items whose live content differs between two namespaces.
+fn two_namespaces(api: Api<'_>, one: &str, other: &str) -> Result<Vec<Pair>, Box<dyn Error>> {
+    let md5s = |namespace| -> Result<BTreeMap<String, String>, Box<dyn Error>> {
+        let items = namespace_items(api, namespace)?.into_iter();
+        let md5 = |it: ConfigItem| Some((format!("{}/{}", it.group, it.data_id), it.live?.md5));
+        Ok(items.filter_map(md5).collect())
     };
-    let (old, new) = (md5s(one)?, md5s(other)?);
-    let names: BTreeSet<&String> = old
-        .symmetric_difference(&new)
-        .map(|(name, _)| name)
-        .collect();
-    let mut pairs = Vec::new();
-    for name in names {
-        let content = |all: &BTreeSet<(String, String)>, namespace: &str| {
-            if !all.iter().any(|(known, _)| known == name) {
-                return Ok(None);
-            }
-            let item = ask(&path(&format!("{namespace}/{name}")))?;
-            Ok::<_, Error>(Some(cell(&item["live"]["content"])))
+    let (old, new, mut pairs) = (md5s(one)?, md5s(other)?, Vec::new());
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let content = |namespace| {
+            let request = api.get(&path(&format!("{namespace}/{name}")));
+            request
+                .fetch()
+                .map(|it: ConfigItem| it.into_content().cell())
         };
-        pairs.push(Pair {
-            name: name.clone(),
-            old: content(&old, one)?,
-            new: content(&new, other)?,
-        });
+        if old.get(name) != new.get(name) {
+            pairs.push(Pair {
+                name: name.clone(),
+                old: old.get(name).map(|_| content(one)).transpose()?,
+                new: new.get(name).map(|_| content(other)).transpose()?,
+            });
+        }
     }
     Ok(pairs)
 }

@@ -1,23 +1,24 @@
-//! `diwan config`: configurations, through a node's administration.
+//! `diwan config`: publishes, rolls out and compares configurations.
 
 mod diff;
-pub(super) mod users;
+mod users;
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::error::Error;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diwan_admin::config::{
+    self, ConfigItem, ConfigItemList, PublishRequest, ReleaseAction, ReleaseMetadata, WatcherList,
+    WatcherQuery,
+};
+use diwan_admin::{ListQuery, Revision};
 use diwan_config::api::export_format;
-use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::commands::Operate;
-use crate::operator::{self, Node, cell, encoded, list, span};
-use crate::table::table;
+use crate::operator::{Api, Cell as _, Node, columns, duration};
 
 const HELP: &str = "\
 Examples:
@@ -65,13 +66,14 @@ struct Audience {
 }
 
 impl Audience {
-    fn json(&self) -> Result<Option<Value>, String> {
-        Ok(match (&self.percent, &*self.ips, &self.label) {
-            (Some(percent), _, _) => Some(json!({ "percent": percent })),
-            (_, [_, ..], _) => Some(json!({ "ips": self.ips })),
+    fn parse(&self) -> Result<Option<config::Audience>, Box<dyn Error>> {
+        Ok(match (self.percent, &*self.ips, &self.label) {
+            (Some(percent), _, _) => Some(config::Audience::Percent(percent)),
+            (_, [_, ..], _) => Some(config::Audience::Ips(self.ips.clone())),
             (_, _, Some(label)) => {
                 let (name, value) = label.split_once('=').ok_or("--label: NAME=VALUE")?;
-                Some(json!({ "label": { "name": name, "value": value } }))
+                let (name, value) = (name.to_owned(), value.to_owned());
+                Some(config::Audience::Label { name, value })
             }
             _ => None,
         })
@@ -179,196 +181,152 @@ enum Existing {
     Overwrite,
 }
 
-type Error = Box<dyn std::error::Error>;
-
 impl Operate for ConfigArguments {
     const ABOUT: &'static str = "Publish configurations, roll them out, see who has which value";
     const HELP: &'static str = HELP;
 
-    fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        run(self)
+    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+        let api = self.node.api("/config/v1", self.timeout_ms);
+        let done = |change: Revision| format!("done, change {}\n", change.revision);
+        let below = |name, last| [&path(name)[..], &[last]].concat();
+        let act = |name, action, body| api.post(&below(name, action)).json(&body).print(done);
+        let author = std::env::var("USER").unwrap_or_default();
+        let mut body = ReleaseAction::default();
+        match &self.command {
+            ConfigCommand::Users(command) => command.run(api),
+            ConfigCommand::AccessKey(command) => command.run(api),
+            ConfigCommand::Get { name } => {
+                let request = api.get(&path(name));
+                request.print(|item: ConfigItem| item.into_content().cell())
+            }
+            ConfigCommand::Put {
+                name,
+                audience,
+                dry_run: true,
+                ..
+            } => {
+                let audience = audience.parse()?.unwrap_or(config::Audience::Percent(100));
+                let audience = json!(audience).to_string();
+                let request = api.get(&below(name, "watchers"));
+                request.query(&WatcherQuery { audience }).print(watchers)
+            }
+            ConfigCommand::Put {
+                name,
+                file,
+                r#type,
+                description,
+                expect,
+                audience,
+                ..
+            } => {
+                let extension = name.rsplit_once('.').map_or("text", |(_, last)| last);
+                let release = PublishRequest {
+                    audience: audience.parse()?,
+                    content: read(file)?,
+                    about: ReleaseMetadata {
+                        kind: r#type.as_deref().unwrap_or(extension).to_owned(),
+                        description: description.clone(),
+                        author,
+                        ..ReleaseMetadata::default()
+                    },
+                    expected_md5: expect.clone(),
+                };
+                api.put(&path(name)).json(&release).print(done)
+            }
+            ConfigCommand::Rm { name } => api.delete(&path(name)).print(done),
+            ConfigCommand::List { contains } => {
+                let query = ListQuery::new(contains, None);
+                api.get(&["items"]).query(&query).print(items)
+            }
+            ConfigCommand::History { name } => api.get(&path(name)).print(history),
+            ConfigCommand::Diff(arguments) => return arguments.run(api),
+            ConfigCommand::Rollback { name, to } => {
+                (body.number, body.author) = (*to, author);
+                act(name, "rollback", body)
+            }
+            ConfigCommand::Rollout {
+                name,
+                audience,
+                all,
+                gray,
+            } => {
+                (body.audience, body.gray) = (audience.parse()?, gray.clone());
+                if body.audience.is_some() == *all {
+                    return Err("rollout: one of --percent, --ips, --label and --all".into());
+                }
+                act(name, if *all { "promote" } else { "rollout" }, body)
+            }
+            ConfigCommand::Halt { name, gray } => {
+                body.gray.clone_from(gray);
+                act(name, "halt", body)
+            }
+            ConfigCommand::Watchers { name } => api.get(&below(name, "watchers")).print(watchers),
+            ConfigCommand::Import {
+                file,
+                namespace,
+                existing,
+            } => import(api, file, namespace, *existing),
+            ConfigCommand::Export { file, namespace } => export(api, file, namespace),
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run(arguments: &ConfigArguments) -> Result<ExitCode, Error> {
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let ask = |method, path: &str, body: Option<Value>, text: &dyn Fn(&Value) -> String| {
-        let path = format!("/config/v1/{path}");
-        let body = body.map_or_else(String::new, |body| body.to_string());
-        operator::ask(&arguments.node, timeout, method, &path, body, text)
-    };
-    let fetch = |method, path: &str, body: Option<Value>| {
-        let path = format!("/config/v1/{path}");
-        let body = body.map_or_else(String::new, |body| body.to_string());
-        operator::fetch(&arguments.node, timeout, method, &path, body)
-    };
-    let done = |answer: &Value| format!("done, change {}\n", cell(&answer["revision"]));
-    let author = std::env::var("USER").unwrap_or_default();
-    match &arguments.command {
-        ConfigCommand::Users(command) => {
-            let (method, path, body) = command.request()?;
-            ask(method, &path, body, &|answer| command.text(answer))?;
-        }
-        ConfigCommand::AccessKey(command) => {
-            let (method, path, body) = command.request();
-            ask(method, &path, body, &users::KeyCommand::text)?;
-        }
-        ConfigCommand::Get { name } => {
-            ask(Method::GET, &path(name), None, &|answer| {
-                cell(&answer["live"]["content"])
-            })?;
-        }
-        ConfigCommand::Put {
-            name,
-            file,
-            r#type,
-            description,
-            expect,
-            audience,
-            dry_run,
-        } => {
-            let audience = audience.json()?;
-            if *dry_run {
-                let audience = audience
-                    .unwrap_or_else(|| json!({ "percent": 100 }))
-                    .to_string();
-                let path = format!("{}/watchers?audience={}", path(name), encoded(&audience));
-                ask(Method::GET, &path, None, &|answer| watchers(answer, true))?;
-                return Ok(ExitCode::SUCCESS);
-            }
-            let ending = name.rsplit_once('.').map_or("text", |(_, ending)| ending);
-            let value = json!({
-                "content": read(file)?,
-                "type": r#type.as_deref().unwrap_or(ending),
-                "description": description,
-                "author": author,
-                "expected_md5": expect,
-                "audience": audience,
-            });
-            ask(Method::PUT, &path(name), Some(value), &done)?;
-        }
-        ConfigCommand::Rm { name } => drop(ask(Method::DELETE, &path(name), None, &done)?),
-        ConfigCommand::List { contains } => {
-            let path = format!("items?contains={}", encoded(contains));
-            ask(Method::GET, &path, None, &items)?;
-        }
-        ConfigCommand::History { name } => {
-            ask(Method::GET, &path(name), None, &|answer| {
-                let now = diwan_clock::unix_ms();
-                let columns = ["type", "bytes", "md5", "author", "description"];
-                let rows = releases(answer).into_iter().rev().map(|(number, one)| {
-                    let age = now.saturating_sub(one["at_ms"].as_u64().unwrap_or(now));
-                    let head = [number.to_string(), span(&age.into())];
-                    let rest = columns.map(|column| cell(about(one, column)));
-                    head.into_iter().chain(rest).collect()
-                });
-                let heading = [&["release", "age"], &columns[..]].concat();
-                table(&heading, &rows.collect::<Vec<_>>())
-            })?;
-        }
-        ConfigCommand::Diff(wanted) => return wanted.run(&arguments.node, timeout),
-        ConfigCommand::Rollback { name, to } => {
-            let details = json!({ "number": to, "author": author });
-            ask(
-                Method::POST,
-                &format!("{}/rollback", path(name)),
-                Some(details),
-                &done,
-            )?;
-        }
-        ConfigCommand::Rollout {
-            name,
-            audience,
-            all,
-            gray,
-        } => {
-            let (action, details) = match (audience.json()?, all) {
-                (None, true) => ("promote", json!({ "gray": gray })),
-                (Some(audience), false) => {
-                    ("rollout", json!({ "audience": audience, "gray": gray }))
-                }
-                _ => return Err("rollout: one of --percent, --ips, --label and --all".into()),
-            };
-            ask(
-                Method::POST,
-                &format!("{}/{action}", path(name)),
-                Some(details),
-                &done,
-            )?;
-        }
-        ConfigCommand::Halt { name, gray } => {
-            ask(
-                Method::POST,
-                &format!("{}/halt", path(name)),
-                Some(json!({ "gray": gray })),
-                &done,
-            )?;
-        }
-        ConfigCommand::Watchers { name } => {
-            let path = format!("{}/watchers", path(name));
-            ask(Method::GET, &path, None, &|answer| watchers(answer, false))?;
-        }
-        ConfigCommand::Import {
-            file,
-            namespace,
-            existing,
-        } => {
-            let bytes =
-                std::fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
-            let entries = export_format::read(&bytes, export_format::BYTES_MAX)
-                .map_err(|why| format!("{}: {why}", file.display()))?;
-            let items = fetch(Method::GET, &listing(namespace), None)?;
-            let stored: Vec<String> = list(&items["items"])
-                .iter()
-                .map(|item| cell(&item["name"]))
-                .collect();
-            let names = entries
-                .iter()
-                .map(|entry| format!("{namespace}/{}/{}", entry.group, entry.data_id));
-            let known: Vec<String> = names.filter(|name| stored.contains(name)).collect();
-            if *existing == Existing::Abort && !known.is_empty() {
-                return Err(format!(
-                    "nothing is published, for these are there: {}; see --existing",
-                    known.join(", ")
-                )
-                .into());
-            }
-            let mut published = 0;
-            for entry in entries {
-                let name = format!("{namespace}/{}/{}", entry.group, entry.data_id);
-                if *existing == Existing::Skip && known.contains(&name) {
-                    continue;
-                }
-                fetch(Method::PUT, &path(&name), Some(entry.value))?;
-                published += 1;
-            }
-            match arguments.node.json {
-                true => println!("{}", json!({ "published": published, "existing": known })),
-                false => println!("{published} published, {} were there", known.len()),
-            }
-        }
-        ConfigCommand::Export { file, namespace } => {
-            let items = fetch(Method::GET, &listing(namespace), None)?;
-            let mut whole = Vec::new();
-            for item in list(&items["items"])
-                .iter()
-                .filter(|item| !item["live"].is_null())
-            {
-                whole.push(fetch(Method::GET, &path(&cell(&item["name"])), None)?);
-            }
-            let archive = export_format::write(&whole).map_err(|error| error.to_string())?;
-            std::fs::write(file, archive)
-                .map_err(|error| format!("{}: {error}", file.display()))?;
-            match arguments.node.json {
-                true => println!("{}", json!({ "written": whole.len() })),
-                false => println!("{} written", whole.len()),
-            }
-        }
+fn import(api: Api<'_>, file: &Path, into: &str, policy: Existing) -> Result<(), Box<dyn Error>> {
+    let in_file = |error: &dyn Error| format!("{}: {error}", file.display());
+    let bytes = std::fs::read(file).map_err(|error| in_file(&error))?;
+    let entries = export_format::read(&bytes, export_format::BYTES_MAX);
+    let entries = entries.map_err(|error| in_file(&error))?;
+    let name = |entry: &export_format::Entry| format!("{into}/{}/{}", entry.group, entry.data_id);
+    let stored = namespace_items(api, into)?;
+    let mut existing: Vec<String> = entries.iter().map(name).collect();
+    existing.retain(|name| stored.iter().any(|item| item.name == *name));
+    if policy == Existing::Abort && !existing.is_empty() {
+        let names = existing.join(", ");
+        let message = format!("nothing is published, for these are there: {names}; see --existing");
+        return Err(message.into());
     }
-    Ok(ExitCode::SUCCESS)
+    let mut published = 0;
+    for entry in entries {
+        let name = name(&entry);
+        if policy == Existing::Skip && existing.contains(&name) {
+            continue;
+        }
+        let release = PublishRequest {
+            content: entry.content,
+            about: entry.about,
+            ..PublishRequest::default()
+        };
+        api.put(&path(&name)).json(&release).fetch::<Revision>()?;
+        published += 1;
+    }
+    if api.node.json {
+        let report = json!({ "published": published, "existing": existing });
+        println!("{report}");
+    } else {
+        println!("{published} published, {} were there", existing.len());
+    }
+    Ok(())
 }
 
-fn read(file: &Path) -> Result<String, Error> {
+fn export(api: Api<'_>, file: &Path, namespace: &str) -> Result<(), Box<dyn Error>> {
+    let mut items = namespace_items(api, namespace)?;
+    items.retain(|item| item.live.is_some());
+    for item in &mut items {
+        *item = api.get(&path(&item.name)).fetch()?;
+    }
+    let written = items.len();
+    std::fs::write(file, export_format::write(items)?)
+        .map_err(|error| format!("{}: {error}", file.display()))?;
+    if api.node.json {
+        println!("{}", json!({ "written": written }));
+    } else {
+        println!("{written} written");
+    }
+    Ok(())
+}
+
+fn read(file: &Path) -> Result<String, Box<dyn Error>> {
     let mut bytes = Vec::new();
     match file.to_str() {
         Some("-") => drop(std::io::stdin().read_to_end(&mut bytes)?),
@@ -385,83 +343,49 @@ fn read(file: &Path) -> Result<String, Error> {
     Ok(text?)
 }
 
-fn path(name: &str) -> String {
-    let parts: Vec<&str> = name.splitn(3, '/').collect();
-    let (namespace, group, data_id) = match parts[..] {
-        [namespace, group, data_id] => (namespace, group, data_id),
-        [group, data_id] => ("public", group, data_id),
-        _ => ("public", "DEFAULT_GROUP", name),
-    };
-    format!(
-        "items/{}/{}/{}",
-        encoded(namespace),
-        encoded(group),
-        encoded(data_id)
-    )
-}
-
-/// Everything in a namespace.
-fn listing(namespace: &str) -> String {
-    format!(
-        "items?limit=1000000&contains={}",
-        encoded(&format!("{namespace}/"))
-    )
-}
-
-/// All releases of an item, by number.
-fn releases(item: &Value) -> BTreeMap<u64, &Value> {
-    let grays = item["grays"].as_object().into_iter().flatten();
-    let grays = grays.map(|(_, gray)| &gray["release"]);
-    let all = list(&item["earlier"])
-        .iter()
-        .chain([&item["live"]])
-        .chain(grays);
-    all.filter_map(|one| Some((one["number"].as_u64()?, one)))
-        .collect()
-}
-
-/// What is said of a release stands beside its content.
-fn about<'a>(release: &'a Value, column: &str) -> &'a Value {
-    match &release[column] {
-        Value::Null => &release["about"][column],
-        value => value,
+/// Returns the path of `DATA-ID`, `GROUP/DATA-ID` or `NAMESPACE/GROUP/DATA-ID`.
+fn path(name: &str) -> [&str; 4] {
+    match name.splitn(3, '/').collect::<Vec<_>>()[..] {
+        [namespace, group, data_id] => ["items", namespace, group, data_id],
+        [group, data_id] => ["items", "public", group, data_id],
+        _ => ["items", "public", "DEFAULT_GROUP", name],
     }
 }
 
-fn items(answer: &Value) -> String {
-    let rows = list(&answer["items"]).iter().map(|item| {
-        let live = &item["live"];
-        let grays = item["grays"].as_object().into_iter().flatten();
-        let grays: Vec<&str> = grays.map(|(name, _)| name.as_str()).collect();
-        vec![
-            cell(&item["name"]),
-            cell(&live["number"]),
-            cell(about(live, "type")),
-            cell(&live["bytes"]),
-            cell(&live["md5"]),
-            grays.join(" "),
-        ]
-    });
-    table(
-        &["name", "release", "type", "bytes", "md5", "for some"],
-        &rows.collect::<Vec<_>>(),
-    )
+/// Lists the items of a namespace, without their content.
+fn namespace_items(api: Api<'_>, namespace: &str) -> Result<Vec<ConfigItem>, Box<dyn Error>> {
+    let query = ListQuery::new(&format!("{namespace}/"), Some(1_000_000));
+    let mut list: ConfigItemList = api.get(&["items"]).query(&query).fetch()?;
+    // The filter also matches a group or a namespace that ends with this name.
+    list.items
+        .retain(|item| item.name.starts_with(&query.contains));
+    Ok(list.items)
 }
 
-fn watchers(answer: &Value, only_those_who_get_it: bool) -> String {
-    let watchers = list(&answer["watchers"]).iter();
-    let rows = watchers
-        .filter(|one| !only_those_who_get_it || one["gets_it"] == true)
-        .map(|one| {
-            ["node", "ip", "application", "release", "is_current"]
-                .map(|column| cell(&one[column]))
-                .to_vec()
-        });
-    let heading = ["node", "client", "application", "release", "has its value"];
-    let mut text = table(&heading, &rows.collect::<Vec<_>>());
-    for one in list(&answer["silent"]) {
-        let (node, why) = (cell(&one["node"]), cell(&one["error"]));
-        let _ = writeln!(text, "{node} does not answer, and may have others: {why}");
+fn items(list: ConfigItemList) -> String {
+    columns!(for (item, live) in list.items.iter().map(|item| (item, item.live.as_ref()));
+        "name" => item.name, "release" => live.map(|it| it.number),
+        "type" => live.map(|it| &it.about.kind), "bytes" => live.map(|it| it.bytes),
+        "md5" => live.map(|it| &it.md5),
+        "for some" => Vec::from_iter(item.grays.keys().cloned()).join(" "))
+}
+
+fn history(item: ConfigItem) -> String {
+    let now_ms = diwan_clock::unix_ms();
+    columns!(for one in item.releases().into_values().rev();
+        "release" => one.number, "age" => duration(now_ms.saturating_sub(one.at_ms)),
+        "type" => one.about.kind, "bytes" => one.bytes, "md5" => one.md5,
+        "author" => one.about.author, "description" => one.about.description)
+}
+
+/// Formats the watchers, except those outside the audience of the query.
+fn watchers(list: WatcherList) -> String {
+    let mut text = columns!(for one in list.watchers.iter().filter(|it| it.gets_it != Some(false));
+        "node" => one.node, "client" => one.ip, "application" => one.application,
+        "release" => one.release, "has its value" => one.is_current);
+    for one in list.silent {
+        let (node, error) = (one.node, one.error);
+        text += &format!("{node} does not answer, and may have others: {error}\n");
     }
     text
 }

@@ -1,12 +1,12 @@
-//! `diwan config users` and `diwan config access-key`: who may read and change configurations.
+//! `diwan config users` and `diwan config access-key`.
+
+use std::error::Error;
 
 use clap::Subcommand;
-use hyper::Method;
-use serde_json::{Value, json};
+use diwan_admin::users::{NewSecret, PutGrant, PutUser, User, UserList};
 
 use crate::commands::user::password;
-use crate::operator::{cell, encoded, list};
-use crate::table::table;
+use crate::operator::{Api, columns};
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
@@ -46,78 +46,60 @@ pub(super) enum KeyCommand {
     Rm { application: String },
 }
 
-type Request = (Method, String, Option<Value>);
-
 impl UserCommand {
-    pub(super) fn request(&self) -> Result<Request, Box<dyn std::error::Error>> {
-        let path = |name: &str| format!("users/{}", encoded(name));
-        let grant = |name: &str, of: &str| {
-            let (namespace, group) = of
-                .split_once('/')
-                .ok_or("NAMESPACE/GROUP, such as public/*")?;
-            let (namespace, group) = (encoded(namespace), encoded(group));
-            Ok::<_, String>(format!("{}/grants/{namespace}/{group}", path(name)))
-        };
-        Ok(match self {
-            Self::List => (Method::GET, "users".to_owned(), None),
-            Self::Add { name, superuser } => {
-                let user = json!({ "password": password()?, "admin": superuser });
-                (Method::PUT, path(name), Some(user))
+    pub(super) fn run(&self, api: Api<'_>) -> Result<(), Box<dyn Error>> {
+        let request = match self {
+            Self::List => {
+                return api.get(&["users"]).print(|list: UserList| {
+                    columns!(for user in list.users; "user" => user.name, "may" => rights(&user))
+                });
             }
-            Self::Rm { name } => (Method::DELETE, path(name), None),
-            Self::Grant { name, of, write } => (
-                Method::PUT,
-                grant(name, of)?,
-                Some(json!({ "write": write })),
-            ),
-            Self::Revoke { name, of } => (Method::DELETE, grant(name, of)?, None),
-        })
-    }
-
-    pub(super) fn text(&self, answer: &Value) -> String {
-        if !matches!(self, Self::List) {
-            return "done\n".to_owned();
-        }
-        let rows = list(&answer["users"]).iter().map(|user| {
-            let grants = list(&user["grants"]).iter().map(|grant| {
-                let namespace = match &*cell(&grant["namespace"]) {
-                    "" => "public".to_owned(),
-                    namespace => namespace.to_owned(),
-                };
-                let writes = if grant["writes"] == true {
-                    " (write)"
-                } else {
-                    ""
-                };
-                format!("{namespace}/{}{writes}", cell(&grant["group"]))
-            });
-            let may = match user["admin"] == true {
-                true => "everything".to_owned(),
-                false => grants.collect::<Vec<_>>().join(", "),
-            };
-            vec![cell(&user["name"]), may]
-        });
-        table(&["user", "may"], &rows.collect::<Vec<_>>())
+            Self::Add { name, superuser } => api.put(&["users", name]).json(&PutUser {
+                password: Some(password()?),
+                admin: *superuser,
+                ..PutUser::default()
+            }),
+            Self::Rm { name } => api.delete(&["users", name]),
+            Self::Grant { name, of, write } => {
+                api.put(&grant(name, of)?).json(&PutGrant { write: *write })
+            }
+            Self::Revoke { name, of } => api.delete(&grant(name, of)?),
+        };
+        request.confirm("done")
     }
 }
 
-impl KeyCommand {
-    pub(super) fn request(&self) -> Request {
-        let (method, application) = match self {
-            Self::Add { application } => (Method::PUT, application),
-            Self::Rm { application } => (Method::DELETE, application),
-        };
-        (
-            method,
-            format!("access-keys/{}", encoded(application)),
-            None,
-        )
-    }
+/// Returns the path of a user's grant.
+fn grant<'a>(name: &'a str, of: &'a str) -> Result<[&'a str; 5], Box<dyn Error>> {
+    let invalid = "NAMESPACE/GROUP, such as public/*";
+    let (namespace, group) = of.split_once('/').ok_or(invalid)?;
+    Ok(["users", name, "grants", namespace, group])
+}
 
-    pub(super) fn text(answer: &Value) -> String {
-        match &answer["secret"] {
-            Value::Null => "done\n".to_owned(),
-            secret => format!("{}\n", cell(secret)),
+fn rights(user: &User) -> String {
+    if user.admin {
+        return "everything".to_owned();
+    }
+    let grants = user.grants.iter().map(|grant| {
+        let public = if grant.namespace.is_empty() {
+            "public"
+        } else {
+            ""
+        };
+        let writes = if grant.writes { " (write)" } else { "" };
+        format!("{public}{}/{}{writes}", grant.namespace, grant.group)
+    });
+    grants.collect::<Vec<_>>().join(", ")
+}
+
+impl KeyCommand {
+    pub(super) fn run(&self, api: Api<'_>) -> Result<(), Box<dyn Error>> {
+        match self {
+            Self::Add { application } => {
+                let request = api.put(&["access-keys", application]);
+                request.print(|key: NewSecret| key.secret + "\n")
+            }
+            Self::Rm { application } => api.delete(&["access-keys", application]).confirm("done"),
         }
     }
 }

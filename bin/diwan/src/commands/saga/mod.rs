@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use crate::commands::Operate;
+use crate::operator::Node;
 
 const HELP: &str = "\
 Examples:
@@ -31,7 +32,10 @@ Exit codes of `check`: 0 accepted, with warnings or without; 1 refused; 2 comman
 #[derive(Args)]
 pub(crate) struct SagaArguments {
     #[command(flatten)]
-    at: operate::At,
+    node: Node,
+    /// Timeout of each request
+    #[arg(long, default_value_t = 30_000, global = true)]
+    timeout_ms: u64,
     #[command(subcommand)]
     command: SagaCommand,
 }
@@ -73,25 +77,26 @@ impl Operate for SagaArguments {
     const HELP: &'static str = HELP;
 
     fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        run(self)
-    }
-}
-
-fn run(arguments: &SagaArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let at = &arguments.at;
-    match &arguments.command {
-        SagaCommand::Check(arguments) => check::run(arguments),
-        SagaCommand::Draw(arguments) => draw::run(arguments),
-        SagaCommand::Types(arguments) => types::run(arguments),
-        SagaCommand::Define(arguments) => operate::run_define(at, arguments),
-        SagaCommand::Machines => operate::run_machines(at),
-        SagaCommand::List(arguments) => operate::run_list(at, arguments),
-        SagaCommand::Show(arguments) => operate::run_show(at, arguments),
-        SagaCommand::Forward(arguments) => operate::run_decision(at, arguments, "forward"),
-        SagaCommand::Skip(arguments) => operate::run_decision(at, arguments, "skip"),
-        SagaCommand::Compensate(arguments) => operate::run_decision(at, arguments, "compensate"),
-        SagaCommand::Forget(arguments) => operate::run_decision(at, arguments, "forget"),
-        SagaCommand::Reload(arguments) => operate::run_decision(at, arguments, "reload"),
+        let api = self.node.api("/saga/v1", self.timeout_ms);
+        let decide = |saga: &operate::OneArguments, decision| {
+            let request = api.post(&["sagas", &saga.id, decision]);
+            request.confirm(&format!("{}: done", saga.id))
+        };
+        match &self.command {
+            SagaCommand::Check(arguments) => return check::run(arguments),
+            SagaCommand::Draw(arguments) => return draw::run(arguments),
+            SagaCommand::Types(arguments) => return types::run(arguments),
+            SagaCommand::Define(arguments) => operate::define(api, arguments),
+            SagaCommand::Machines => api.get(&["machines"]).print(operate::machines),
+            SagaCommand::List(arguments) => operate::list(api, arguments),
+            SagaCommand::Show(saga) => api.get(&["sagas", &saga.id]).print(operate::show),
+            SagaCommand::Forward(saga) => decide(saga, "forward"),
+            SagaCommand::Skip(saga) => decide(saga, "skip"),
+            SagaCommand::Compensate(saga) => decide(saga, "compensate"),
+            SagaCommand::Forget(saga) => decide(saga, "forget"),
+            SagaCommand::Reload(saga) => decide(saga, "reload"),
+        }?;
+        Ok(ExitCode::SUCCESS)
     }
 }
 

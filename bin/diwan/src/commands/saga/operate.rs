@@ -1,25 +1,13 @@
-//! Sagas at a node, as an operator sees them and decides about them.
+//! The `diwan saga` commands that send requests to a node.
 
-use std::process::ExitCode;
-use std::time::Duration;
+use std::error::Error;
 
 use clap::Args;
-use hyper::Method;
+use diwan_admin::ListQuery;
+use diwan_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
 use serde_json::Value;
 
-use super::read;
-use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::table::table;
-
-/// Which node, and how it is answered.
-#[derive(Args)]
-pub(super) struct At {
-    #[command(flatten)]
-    node: Node,
-    /// Wait for the answer for so long
-    #[arg(long, default_value_t = 30_000, global = true)]
-    timeout_ms: u64,
-}
+use crate::operator::{Api, Cell as _, columns, with_more};
 
 #[derive(Args)]
 pub(crate) struct ListArguments {
@@ -43,7 +31,7 @@ pub(crate) struct ListArguments {
 #[derive(Args)]
 pub(crate) struct OneArguments {
     /// The saga's id
-    id: String,
+    pub(super) id: String,
 }
 
 #[derive(Args)]
@@ -55,127 +43,75 @@ pub(crate) struct DefineArguments {
     tenant: String,
 }
 
-type Done = Result<ExitCode, Box<dyn std::error::Error>>;
-
-/// Asks a node, and prints what it says.
-fn ask(at: &At, method: Method, path: &str, body: String, text: fn(&Value) -> String) -> Done {
-    let path = format!("/saga/v1/{path}");
-    let timeout = Duration::from_millis(at.timeout_ms);
-    operator::ask(&at.node, timeout, method, &path, body, text)?;
-    Ok(ExitCode::SUCCESS)
+pub(super) fn list(api: Api<'_>, arguments: &ListArguments) -> Result<(), Box<dyn Error>> {
+    let wanted = SagaQuery {
+        stuck: arguments.stuck,
+        running: arguments.running,
+        retrying: false,
+        ended: arguments.ended,
+    };
+    let page = ListQuery::new(&arguments.contains, Some(arguments.limit));
+    api.get(&["sagas"]).query(&wanted).query(&page).print(sagas)
 }
 
-pub(super) fn run_list(at: &At, arguments: &ListArguments) -> Done {
-    let path = format!(
-        "sagas?stuck={}&running={}&ended={}&limit={}&contains={}",
-        arguments.stuck,
-        arguments.running,
-        arguments.ended,
-        arguments.limit,
-        encoded(&arguments.contains)
-    );
-    ask(at, Method::GET, &path, String::new(), sagas)
+pub(super) fn define(api: Api<'_>, arguments: &DefineArguments) -> Result<(), Box<dyn Error>> {
+    let tenant = arguments.tenant.clone();
+    let request = api.post(&["machines"]).query(&TenantQuery { tenant });
+    request
+        .body(super::read(&arguments.file)?)
+        .confirm("defined")
 }
 
-pub(super) fn run_show(at: &At, arguments: &OneArguments) -> Done {
-    let path = format!("sagas/{}", encoded(&arguments.id));
-    ask(at, Method::GET, &path, String::new(), show)
+pub(super) fn machines(list: MachineList) -> String {
+    if list.machines.is_empty() {
+        return "no machines\n".to_owned();
+    }
+    columns!(for one in list.machines;
+        "MACHINE" => one.name, "TENANT" => one.tenant, "VERSION" => one.version,
+        "STATES" => one.states)
 }
 
-pub(super) fn run_decision(at: &At, arguments: &OneArguments, decision: &str) -> Done {
-    let path = format!("sagas/{}/{decision}", encoded(&arguments.id));
-    let done = |answer: &Value| format!("{}: done\n", cell(&answer["id"]));
-    ask(at, Method::POST, &path, String::new(), done)
-}
-
-pub(super) fn run_define(at: &At, arguments: &DefineArguments) -> Done {
-    let text = read(&arguments.file)?;
-    let path = format!("machines?tenant={}", encoded(&arguments.tenant));
-    ask(at, Method::POST, &path, text, |_| "defined\n".to_owned())
-}
-
-pub(super) fn run_machines(at: &At) -> Done {
-    ask(at, Method::GET, "machines", String::new(), |answer| {
-        let columns = ["name", "tenant", "version", "states"];
-        let machines = list(&answer["machines"]);
-        let rows: Vec<Vec<String>> = machines.iter().map(|one| cells(one, &columns)).collect();
-        match rows.is_empty() {
-            true => "no machines\n".to_owned(),
-            false => table(&["MACHINE", "TENANT", "VERSION", "STATES"], &rows),
-        }
-    })
-}
-
-/// `SU`, or `UN, compensated SU`.
-fn status(one: &Value) -> String {
-    match one["compensation_status"].as_str() {
-        Some(compensation) => format!("{}, compensated {compensation}", cell(&one["status"])),
-        None => cell(&one["status"]),
+/// Formats a status as `SU`, or as `UN, compensated SU`.
+fn status(status: &str, compensation: Option<&str>) -> String {
+    match compensation {
+        Some(compensation) => format!("{status}, compensated {compensation}"),
+        None => status.to_owned(),
     }
 }
 
-fn sagas(answer: &Value) -> String {
-    let rows: Vec<Vec<String>> = list(&answer["sagas"])
-        .iter()
-        .map(|one| {
-            let mut row = cells(one, &["id", "machine"]);
-            row.push(status(one));
-            row.extend(cells(one, &["states", "tries", "trouble"]));
-            row
-        })
-        .collect();
-    if rows.is_empty() {
+fn sagas(list: SagaList) -> String {
+    if list.sagas.is_empty() {
         return "no sagas\n".into();
     }
-    let heading = ["SAGA", "MACHINE", "STATUS", "STATES", "TRIES", "TROUBLE"];
-    let mut out = table(&heading, &rows);
-    if answer["more"] == true {
-        out += "there are more: --limit or --contains\n";
-    }
-    out
+    let table = columns!(for one in list.sagas;
+        "SAGA" => one.id, "MACHINE" => one.machine,
+        "STATUS" => status(&one.status, one.compensation_status.as_deref()),
+        "STATES" => one.states, "TRIES" => one.tries, "TROUBLE" => one.trouble);
+    with_more(table, list.more)
 }
 
-fn show(answer: &Value) -> String {
-    let mut out = String::new();
-    for key in ["id", "machine", "business_key", "tries", "trouble"] {
-        out += &format!("{key:13} {}\n", cell(&answer[key]));
+pub(super) fn show(details: SagaDetails) -> String {
+    let saga = details.summary;
+    let outcome = status(&saga.status, saga.compensation_status.as_deref());
+    let fields = [
+        ("id", saga.id),
+        ("machine", saga.machine),
+        ("business_key", saga.business_key.cell()),
+        ("tries", saga.tries.cell()),
+        ("trouble", saga.trouble.cell()),
+        ("status", outcome),
+        ("variables", Value::from(details.variables).to_string()),
+    ];
+    let mut text = fields
+        .map(|(name, value)| format!("{name:13} {value}\n"))
+        .concat();
+    if !details.history.is_empty() {
+        text += &columns!(for step in details.history;
+            "STATE" => step.id, "NAME" => step.state,
+            "STATUS" => status(&step.status, step.compensation_status.as_deref()),
+            "MS" => step.ended_ms.map(|end| end.saturating_sub(step.started_ms)),
+            "INPUT" => Value::from(step.input),
+            "OUTPUT OR EXCEPTION" => step.exception.map_or(step.output.cell(), |it| it.message));
     }
-    out += &format!(
-        "{:13} {}\n{:13} {}\n",
-        "status",
-        status(answer),
-        "variables",
-        answer["variables"]
-    );
-    let rows: Vec<Vec<String>> = list(&answer["history"])
-        .iter()
-        .map(|one| {
-            let mut row = cells(one, &["id", "state"]);
-            row.push(status(one));
-            let took = one["ended_ms"].as_u64().zip(one["started_ms"].as_u64());
-            row.push(took.map_or("-".to_owned(), |(end, start)| {
-                end.saturating_sub(start).to_string()
-            }));
-            row.push(one["input"].to_string());
-            row.push(match one["exception"]["message"].as_str() {
-                Some(message) => message.to_owned(),
-                None => cell(&one["output"]),
-            });
-            row
-        })
-        .collect();
-    if !rows.is_empty() {
-        out += &table(
-            &[
-                "STATE",
-                "NAME",
-                "STATUS",
-                "MS",
-                "INPUT",
-                "OUTPUT OR EXCEPTION",
-            ],
-            &rows,
-        );
-    }
-    out
+    text
 }
