@@ -1,7 +1,8 @@
 // Questions that more than one page asks.
 
+import type { SagaList, ServiceList, TransactionList } from "./api";
 import { read } from "./live.svelte";
-import type { Cluster, Sagas, Services, Transactions } from "./types";
+import type { Cluster } from "./types";
 
 export const CLUSTER = "/cluster";
 export const SERVICES = "/registry/v1/services?everywhere=true";
@@ -21,9 +22,9 @@ export function ofNodes<T>(path: string): { said: (T & { node: string })[]; sile
 export const hasMore = (path: string) => read<{ more?: boolean }>(path)?.more === true;
 
 export const cluster = () => read<Cluster>(CLUSTER);
-export const services = () => read<Services>(SERVICES)?.services ?? [];
-export const stuckSagas = () => read<Sagas>(STUCK_SAGAS)?.sagas ?? [];
-export const stuckTransactions = () => read<Transactions>(STUCK_TRANSACTIONS)?.transactions ?? [];
+export const services = () => read<ServiceList>(SERVICES)?.services ?? [];
+export const stuckSagas = () => read<SagaList>(STUCK_SAGAS)?.sagas ?? [];
+export const stuckTransactions = () => read<TransactionList>(STUCK_TRANSACTIONS)?.transactions ?? [];
 
 /** Somebody wants them, and nobody offers them. */
 export const missingServices = () => services().filter((one) => one.instances === 0 && one.subscribers > 0);

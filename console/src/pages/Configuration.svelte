@@ -16,6 +16,7 @@
 </script>
 
 <script lang="ts">
+  import type { ConfigItem, ConfigItemList, WatcherList } from "../lib/api";
   import { hasMore } from "../lib/asked";
   import { change, read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
@@ -26,13 +27,9 @@
   import Say from "../parts/Say.svelte";
   import Text from "../parts/Text.svelte";
 
-  interface Release { number: number; at_ms: number; md5: string; bytes: number; content?: string; about: { type: string; description: string } }
-  interface Item { name: string; revision: number; live: Release | null; grays: Record<string, { release: Release }>; earlier?: Release[] }
-  interface Watcher { node: string; ip: string; application: string; release: number | null; is_current: boolean; md5: string }
-
-  const items = $derived(read<{ items: Item[]; more: boolean }>(list(route.filter))?.items);
-  const item = $derived(route.id ? read<Item>(one(route.id)) : undefined);
-  const watchers = $derived(read<{ watchers: Watcher[]; silent: { node: string; error: string }[] }>(`${one(route.id)}/watchers`));
+  const items = $derived(read<ConfigItemList>(list(route.filter))?.items);
+  const item = $derived(route.id ? read<ConfigItem>(one(route.id)) : undefined);
+  const watchers = $derived(read<WatcherList>(`${one(route.id)}/watchers`));
   const grays = $derived(Object.entries(item?.grays ?? {}));
   const operate = (what: string, gray?: string) => () => change("POST", `${one(route.id)}/${what}`, { gray });
 </script>
@@ -55,13 +52,13 @@
         {#if item.live?.about.description}<p class="soft">{item.live.about.description}</p>{/if}
         {#each grays as [gray, { release }] (gray)}
           {@const which = gray === "rollout" ? "" : ` --gray ${quoted(gray)}`}
-          <p>Release {release.number} (<span>{gray}</span>) counts for some clients only.</p><Text text={release.content} />
+          <p>Release {release.number} (<span>{gray}</span>) counts for some clients only.</p><Text text={release.content ?? ""} />
           <div class="acts"><Ask label="For everybody" means="This becomes everybody's value within a second." command={`diwan config rollout ${quoted(item.name)} --all${which}`} run={operate("promote", gray)} />
             <Ask label="Take it back" means="The clients that have this value get everybody's again." command={`diwan config halt ${quoted(item.name)}${which}`} run={operate("halt", gray)} /></div>
         {/each}
-        {#if item.live}<p class="soft small">Release {item.live.number}, {clock(item.live.at_ms)}, {item.live.bytes} bytes</p><Text text={item.live.content} />{/if}
+        {#if item.live}<p class="soft small">Release {item.live.number}, {clock(item.live.at_ms)}, {item.live.bytes} bytes</p><Text text={item.live.content ?? ""} />{/if}
         {#if item.earlier?.length}
-          <details><summary>{count(item.earlier.length, "earlier release")}</summary>{#each item.earlier as old (old.number)}<p class="soft small">Release {old.number}, {clock(old.at_ms)}</p><Text text={old.content} />{/each}</details>
+          <details><summary>{count(item.earlier.length, "earlier release")}</summary>{#each item.earlier as old (old.number)}<p class="soft small">Release {old.number}, {clock(old.at_ms)}</p><Text text={old.content ?? ""} />{/each}</details>
           <div class="acts"><Ask label="Roll back" means={`Everybody gets the release before this one${grays.length ? ", but for the clients that have a release for some: they keep it" : ""}.`} command={`diwan config rollback ${quoted(item.name)}`} run={operate("rollback")} /></div>
         {/if}
       </div>

@@ -18,18 +18,18 @@
 <script lang="ts">
   import { change, live, read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
-  import type { Job, Run } from "../lib/types";
+  import type { ExecutorList, Job, JobList, RunList } from "../lib/api";
   import { clock, count, quoted, span, until } from "../lib/words";
   import Ask from "../parts/Ask.svelte";
   import Filter from "../parts/Filter.svelte";
   import Missing from "../parts/Missing.svelte";
   import Say from "../parts/Say.svelte";
 
-  const jobs = $derived(read<{ jobs: Job[] }>(JOBS)?.jobs);
+  const jobs = $derived(read<JobList>(JOBS)?.jobs);
   const shown = $derived(jobs?.filter((job) => `${job.name} ${job.app} ${job.handler}`.toLowerCase().includes(route.filter.toLowerCase())));
   const job = $derived(jobs?.find((one) => one.name === route.id));
-  const lately = $derived(read<{ runs: Run[] }>(runs(route.id))?.runs ?? []);
-  const executors = $derived(read<{ executors: { app: string; address: string }[] }>(EXECUTORS)?.executors ?? []);
+  const lately = $derived(read<RunList>(runs(route.id))?.runs ?? []);
+  const executors = $derived(read<ExecutorList>(EXECUTORS)?.executors ?? []);
   const its = $derived(executors.filter((one) => one.app === job?.app));
   const kinds = { SUCCEEDED: "good", FAILED: "bad", UNKNOWN: "bad", KILLED: "off", SKIPPED: "off", RUNNING: "run", DECIDED: "wait" } as const;
   const kind = (state: string) => kinds[state as keyof typeof kinds] ?? "off";

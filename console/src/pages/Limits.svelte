@@ -15,6 +15,7 @@
 </script>
 
 <script lang="ts">
+  import type { NamespaceRules, QuotaStatus } from "../lib/api";
   import { change, read } from "../lib/live.svelte";
   import { route } from "../lib/route.svelte";
   import { clock, count, quoted } from "../lib/words";
@@ -23,12 +24,8 @@
   import Missing from "../parts/Missing.svelte";
   import Text from "../parts/Text.svelte";
 
-  interface Metric { resourceName: string; passQps: number; blockQps: number; limit?: number; perClient?: boolean }
-  interface Namespace { rules: Record<string, unknown[]>; revision: number; changed_ms: number; earlier: unknown[] }
-  interface Status { grants: boolean; leader: string; limits: Record<string, { clients: number; resources: Record<string, Metric[]> }>; granted: number; blocked: number; undecided: number }
-
-  const status = $derived(read<Status>(STATUS));
-  const namespaces = $derived(Object.entries(read<Record<string, Namespace>>(RULES) ?? {}));
+  const status = $derived(read<QuotaStatus>(STATUS));
+  const namespaces = $derived(Object.entries(read<Record<string, NamespaceRules>>(RULES) ?? {}));
   const limits = $derived(
     Object.entries(status?.limits ?? {}).flatMap(([application, one]) => Object.values(one.resources).flat().map((metric) => ({ application, clients: one.clients, ...metric })))
       .filter((one) => `${one.application} ${one.resourceName}`.toLowerCase().includes(route.filter.toLowerCase())),

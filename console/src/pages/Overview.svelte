@@ -25,12 +25,12 @@
   import { cluster, hasMore, ofNodes, services, stuckSagas, stuckTransactions } from "../lib/asked";
   import { live, read, refusal } from "../lib/live.svelte";
   import { link } from "../lib/route.svelte";
-  import type { ConsumerGroup, Job, Sagas, Transactions } from "../lib/types";
+  import type { ConsumerGroupList, ExecutorList, JobList, PushView, SagaList, TransactionList } from "../lib/api";
   import { ago, atLeast, count, dataId, service, span, until } from "../lib/words";
 
   const missing = $derived(
     missingServices().map((one) => {
-      const pushes = ofNodes<{ unix_ms: number }>(history(one.service)).said;
+      const pushes = ofNodes<PushView>(history(one.service)).said;
       const waiting = stuckSagas().filter((saga) => saga.trouble?.includes(dataId(one.service)));
       return { ...one, waiting, since: Math.max(0, ...pushes.map((push) => push.unix_ms)) };
     }),
@@ -43,13 +43,13 @@
   const isOfLog = (trouble: string) => cluster()?.groups.some((one) => trouble.startsWith(`${one.group}:`));
   const leaderless = $derived(troubles.filter(isOfLog));
   const ofNodesAlone = $derived(troubles.filter((trouble) => !isOfLog(trouble)));
-  const jobs = $derived(read<{ jobs: Job[] }>(JOBS)?.jobs);
-  const executors = $derived(read<{ executors: { app: string }[] }>(EXECUTORS)?.executors);
+  const jobs = $derived(read<JobList>(JOBS)?.jobs);
+  const executors = $derived(read<ExecutorList>(EXECUTORS)?.executors);
   const unserved = $derived(jobs?.filter((job) => !job.paused && job.next.length > 0 && executors?.every((one) => one.app !== job.app)) ?? []);
-  const groups = $derived(read<{ groups: ConsumerGroup[] }>(GROUPS)?.groups ?? []);
+  const groups = $derived(read<ConsumerGroupList>(GROUPS)?.groups ?? []);
   const unread = $derived(groups.filter((group) => group.lag > 0 && group.members === 0));
   const givenUp = $derived(groups.filter((group) => group.dead > 0));
-  const retrying = $derived(read<Sagas>(RETRYING)?.sagas ?? []);
+  const retrying = $derived(read<SagaList>(RETRYING)?.sagas ?? []);
   const things = $derived(missing.length + ofNodesAlone.length + [leaderless, otherSagas, retrying, transactions, unserved, unread, givenUp].filter((all) => all.length).length);
   function since(begun: number[], tries: (number | null)[]): string {
     const known = tries.filter((time) => time !== null);
@@ -116,8 +116,8 @@
 {/if}
 
 <section class="figures" aria-label="What there is">
-  <a class="card" href={link("sagas")}><span class="soft small">Sagas</span><b>{read<Sagas>(SAGAS)?.living ?? "–"}</b><span class="small soft">{stuckSagas().length} wait</span></a>
-  <a class="card" href={link("transactions")}><span class="soft small">Transactions</span><b>{read<Transactions>(TRANSACTIONS)?.open ?? "–"}</b><span class="small soft">{transactions.length} wait</span></a>
+  <a class="card" href={link("sagas")}><span class="soft small">Sagas</span><b>{read<SagaList>(SAGAS)?.living ?? "–"}</b><span class="small soft">{stuckSagas().length} wait</span></a>
+  <a class="card" href={link("transactions")}><span class="soft small">Transactions</span><b>{read<TransactionList>(TRANSACTIONS)?.open ?? "–"}</b><span class="small soft">{transactions.length} wait</span></a>
   <a class="card" href={link("services")}><span class="soft small">Services</span><b>{services().length}</b><span class="small soft">{missing.length} without an instance</span></a>
   <a class="card" href={link("jobs")}><span class="soft small">Jobs</span><b>{jobs?.length ?? "–"}</b><span class="small soft">{count(jobs?.reduce((sum, job) => sum + job.open, 0) ?? 0, "run")} under way</span></a>
   <a class="card" href={link("queues")}><span class="soft small">Messages</span><b>{lag}</b><span class="small soft">wait for their consumers</span></a>

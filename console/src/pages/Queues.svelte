@@ -18,7 +18,7 @@
 <script lang="ts">
   import { change, read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
-  import type { ConsumerGroup } from "../lib/types";
+  import type { ConsumerGroupDetails, ConsumerGroupList, DeadLetterList, TopicList } from "../lib/api";
   import { count, quoted } from "../lib/words";
   import Ask from "../parts/Ask.svelte";
   import Filter from "../parts/Filter.svelte";
@@ -26,14 +26,11 @@
   import Say from "../parts/Say.svelte";
   import Text from "../parts/Text.svelte";
 
-  interface Topic { name: string; queues: number; type: string; messages: number }
-  interface Queue { topic: string; broker: string; queue: number; offset: number; next: number; lag: number; unacknowledged: number; owner: string | null }
-
   const has = (name: string) => name.toLowerCase().includes(route.filter.toLowerCase());
-  const topics = $derived(read<{ topics: Topic[] }>(TOPICS)?.topics.filter((one) => has(one.name)));
-  const groups = $derived(read<{ groups: ConsumerGroup[] }>(GROUPS)?.groups.filter((one) => has(one.name)));
-  const view = $derived(route.id ? read<{ members: string[]; queues: Queue[] }>(group(route.id)) : undefined);
-  const dead = $derived(read<{ messages: { id: string; topic: string; body: string }[]; count: number }>(`${group(route.id)}/dead`));
+  const topics = $derived(read<TopicList>(TOPICS)?.topics.filter((one) => has(one.name)));
+  const groups = $derived(read<ConsumerGroupList>(GROUPS)?.groups.filter((one) => has(one.name)));
+  const view = $derived(route.id ? read<ConsumerGroupDetails>(group(route.id)) : undefined);
+  const dead = $derived(read<DeadLetterList>(`${group(route.id)}/dead`));
   const operate = (what: string) => () => change("POST", `${group(route.id)}/dead/${what}`);
 </script>
 

@@ -21,20 +21,20 @@
 <script lang="ts">
   import { read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
-  import type { Sagas } from "../lib/types";
+  import type { SagaDetails, SagaDrawing, SagaList } from "../lib/api";
   import { atLeast, clock, count } from "../lib/words";
   import Filter from "../parts/Filter.svelte";
   import Missing from "../parts/Missing.svelte";
-  import OneSaga, { type Drawing, type SagaView } from "../parts/OneSaga.svelte";
+  import OneSaga from "../parts/OneSaga.svelte";
   import SagaState from "../parts/SagaState.svelte";
 
-  const parts = $derived(LISTS.map((which) => read<Sagas>(list(which, route.filter))));
+  const parts = $derived(LISTS.map((which) => read<SagaList>(list(which, route.filter))));
   const shown = $derived([...new Map(parts.flatMap((part) => part?.sagas ?? []).map((saga) => [saga.id, saga])).values()]);
-  const view = $derived(route.id ? read<SagaView>(one(route.id)) : undefined);
+  const view = $derived(route.id ? read<SagaDetails>(one(route.id)) : undefined);
 </script>
 
 {#if route.id}
-  {#if view}<OneSaga saga={view} drawing={read<Drawing>(`${one(route.id)}/drawing`)} />{:else}<Missing path={one(route.id)} />{/if}
+  {#if view}<OneSaga saga={view} drawing={read<SagaDrawing>(`${one(route.id)}/drawing`)} />{:else}<Missing path={one(route.id)} />{/if}
 {:else}
   <h1>{#if stuckSagas().length}{atLeast(hasMore(STUCK_SAGAS), count(stuckSagas().length, "saga needs", "sagas need"))} somebody{:else}{atLeast(!!parts[1]?.more, count(parts[1]?.sagas.length, "saga"))} under way{/if}</h1>
   <Filter by="id, machine or business key" />

@@ -22,30 +22,26 @@
   import { ofNodes } from "../lib/asked";
   import { read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
-  import type { Services } from "../lib/types";
+  import type { InstanceList, InstanceView, PushView, ServiceList, SubscriberView } from "../lib/api";
   import { atLeast, clock, count, quoted, service } from "../lib/words";
   import Command from "../parts/Command.svelte";
   import Filter from "../parts/Filter.svelte";
   import Missing from "../parts/Missing.svelte";
   import Say from "../parts/Say.svelte";
 
-  interface Instance { regist_id: string; node: string; address: string | null; data: (string | null)[]; state: string; timestamp: number }
-  interface Subscriber { regist_id: string; address: string; state: string }
-  interface Push { version: number | string; unix_ms: number; receivers: number; acknowledged: number; acknowledged_ms: number | null }
-
   const shown = $derived(
-    (read<Services>(list(route.filter))?.services ?? [])
+    (read<ServiceList>(list(route.filter))?.services ?? [])
       .filter((one) => one.service.toLowerCase().includes(route.filter.toLowerCase()))
       .sort((one, other) => Number(other.instances === 0 && other.subscribers > 0) - Number(one.instances === 0 && one.subscribers > 0)),
   );
-  const instances = $derived(read<{ instances: Instance[] }>(about("instances", route.id))?.instances);
-  const subscribers = $derived(ofNodes<Subscriber>(about("subscribers", route.id)));
-  const pushes = $derived(ofNodes<Push>(about("push-history", route.id)).said.sort((one, other) => other.unix_ms - one.unix_ms).slice(0, 8));
-  const admin = (one: Instance) => new URLSearchParams(one.data[0]?.split("?")[1]).get("admin");
+  const instances = $derived(read<InstanceList>(about("instances", route.id))?.instances);
+  const subscribers = $derived(ofNodes<SubscriberView>(about("subscribers", route.id)));
+  const pushes = $derived(ofNodes<PushView>(about("push-history", route.id)).said.sort((one, other) => other.unix_ms - one.unix_ms).slice(0, 8));
+  const admin = (one: InstanceView) => new URLSearchParams(one.data[0]?.split("?")[1]).get("admin");
   const name = $derived(service(route.id));
 </script>
 
-<h1>{#if missingServices().length}{count(missingServices().length, "service has", "services have")} no instance{:else}{atLeast(hasMore(SERVICES), count(read<Services>(SERVICES)?.services.length, "service"))}{/if}</h1>
+<h1>{#if missingServices().length}{count(missingServices().length, "service has", "services have")} no instance{:else}{atLeast(hasMore(SERVICES), count(read<ServiceList>(SERVICES)?.services.length, "service"))}{/if}</h1>
 <div class="two">
   <section class="stack list">
     <Filter by="name" />

@@ -15,6 +15,7 @@
 </script>
 
 <script lang="ts">
+  import type { Trace, TraceSummary } from "../lib/api";
   import { read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
   import { clock, count, span, text } from "../lib/words";
@@ -22,11 +23,8 @@
   import Missing from "../parts/Missing.svelte";
   import Say from "../parts/Say.svelte";
 
-  interface Line { trace: string; service: string; operation: string; start_ns: string; duration_ns: number; errors: number; services: string[] }
-  interface Span { span: string; depth: number; service: string; name: string; start_ns: string; duration_ns: number; error: boolean; message: string | null; attributes: Record<string, unknown> }
-
-  const traces = $derived(read<(Line & { spans: number })[]>(list(route.filter)));
-  const trace = $derived(route.id ? read<Line & { spans: Span[] }>(one(route.id)) : undefined);
+  const traces = $derived(read<TraceSummary[]>(list(route.filter)));
+  const trace = $derived(route.id ? read<Trace>(one(route.id)) : undefined);
   const spans = $derived(trace?.spans.slice(0, 2000) ?? []);
   const percent = (ns: number) => (100 * ns) / Math.max(1, trace?.duration_ns ?? 1);
 </script>

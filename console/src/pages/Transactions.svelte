@@ -22,7 +22,7 @@
 <script lang="ts">
   import { change, live, read } from "../lib/live.svelte";
   import { link, route } from "../lib/route.svelte";
-  import type { Branch, Transaction, Transactions } from "../lib/types";
+  import type { Branch, LockList, Transaction, TransactionList } from "../lib/api";
   import { ago, atLeast, clock, count, quoted, until } from "../lib/words";
   import Ask from "../parts/Ask.svelte";
   import Filter from "../parts/Filter.svelte";
@@ -30,12 +30,10 @@
   import Say from "../parts/Say.svelte";
   import TransactionState from "../parts/TransactionState.svelte";
 
-  interface Lock { resource: string; row: string; xid: string | null; branch_text: string }
-
-  const parts = $derived(LISTS.map((which) => read<Transactions>(list(which, route.filter))));
+  const parts = $derived(LISTS.map((which) => read<TransactionList>(list(which, route.filter))));
   const shown = $derived([...new Map(parts.flatMap((part) => part?.transactions ?? []).map((it) => [it.xid, it])).values()]);
   const view = $derived(route.id ? read<Transaction & { branches: Branch[] }>(one(route.id)) : undefined);
-  const held = $derived(read<{ locks: Lock[]; locked: number; more: boolean }>(route.id ? ALL_LOCKS : locks(route.filter)));
+  const held = $derived(read<LockList>(route.id ? ALL_LOCKS : locks(route.filter)));
   const its = $derived(held?.locks.filter((lock) => lock.xid === view?.xid) ?? []);
   // Seata's codes of branches, in words.
   const STATES: [RegExp, "good" | "wait" | "bad" | "run" | "off", string][] = [

@@ -1,29 +1,16 @@
-<script module lang="ts">
-  import type { Saga } from "../lib/types";
-
-  interface Step {
-    id: string; state: string; status: string; compensation_status: string | null; started_ms: number; ended_ms: number | null; input: unknown[]; output: unknown;
-    exception: { class?: string; message?: string } | null;
-  }
-  export interface SagaView extends Saga { variables: Record<string, unknown>; history: Step[] }
-  export interface Drawing {
-    title: string;
-    states: { name: string; kind: string; note: string; undo: string | null; goes_on: boolean; ways: { when: string; to: string | null }[] }[];
-  }
-</script>
-
 <script lang="ts">
   // One saga: where it stands in its machine, what each try said, what happens next.
+  import type { DrawnState, SagaDetails, SagaDrawing, SagaStep } from "../lib/api";
   import { change, live } from "../lib/live.svelte";
   import { clock, count, quoted, span, straight, text, until } from "../lib/words";
   import Ask from "./Ask.svelte";
   import SagaState from "./SagaState.svelte";
 
-  const { saga, drawing }: { saga: SagaView; drawing: Drawing | undefined } = $props();
+  const { saga, drawing }: { saga: SagaDetails; drawing: SagaDrawing | undefined } = $props();
 
   // Tries of one state that follow each other and failed alike are one line.
   const steps = $derived.by(() => {
-    const folded: (Step & { tries: number })[] = [];
+    const folded: (SagaStep & { tries: number })[] = [];
     for (const step of saga.history) {
       const last = folded.at(-1);
       if (last && last.state === step.state && last.status !== "SU" && step.exception?.message === last.exception?.message) {
@@ -40,7 +27,7 @@
   const isUndoing = $derived(saga.compensation_status !== null);
 
   /** Where a state stands; what undoes it is drawn with it. */
-  function standing(state: Drawing["states"][number]) {
+  function standing(state: DrawnState) {
     if (isOpen && (state.name === here || state.undo === here)) return { kind: "here", sign: "◷ " };
     if (undoneStates.has(state.name)) return { kind: "undone", sign: "↶ " };
     if (doneStates.has(state.name)) return { kind: "done", sign: "✓ " };

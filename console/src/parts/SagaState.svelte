@@ -1,6 +1,6 @@
 <script lang="ts">
   import { live } from "../lib/live.svelte";
-  import type { Saga } from "../lib/types";
+  import type { Saga } from "../lib/api";
   import { until } from "../lib/words";
   import Say from "./Say.svelte";
   const { saga }: { saga: Saga } = $props();

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { live } from "../lib/live.svelte";
-  import type { Transaction } from "../lib/types";
+  import type { Transaction } from "../lib/api";
   import { until } from "../lib/words";
   import Say from "./Say.svelte";
   const { transaction: one }: { transaction: Transaction } = $props();
