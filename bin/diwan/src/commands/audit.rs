@@ -1,13 +1,12 @@
 //! `diwan audit`: who changed what at a node.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
-use hyper::Method;
+use diwan_admin::ListQuery;
+use diwan_admin::node::AuditLog;
 
-use crate::operator::{self, Node, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Node, columns};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -32,22 +31,12 @@ pub(crate) struct AuditArguments {
 }
 
 pub(crate) fn run(arguments: &AuditArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let AuditArguments {
-        node,
-        contains,
-        limit,
-    } = arguments;
-    let path = format!("/audit?limit={limit}&contains={}", encoded(contains));
-    let timeout = Duration::from_secs(10);
-    operator::ask(node, timeout, Method::GET, &path, String::new(), |answer| {
-        let columns = ["time", "who", "from", "outcome", "method", "what"];
-        let rows = list(&answer["changes"])
-            .iter()
-            .map(|one| cells(one, &columns));
-        table(
-            &["TIME", "WHO", "FROM", "OUTCOME", "", "WHAT"],
-            &rows.collect::<Vec<_>>(),
-        )
+    let query = ListQuery::new(&arguments.contains, Some(arguments.limit));
+    let request = arguments.node.api("/audit", 10_000).get(&[]).query(&query);
+    request.print(|log: AuditLog| {
+        columns!(for change in log.changes;
+            "TIME" => change.time, "WHO" => change.who, "FROM" => change.from,
+            "OUTCOME" => change.outcome, "" => change.method, "WHAT" => change.what)
     })?;
     Ok(ExitCode::SUCCESS)
 }

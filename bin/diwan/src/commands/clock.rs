@@ -2,14 +2,11 @@
 
 use std::error::Error;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 
-use crate::operator::{self, Node};
+use crate::operator::Node;
 use crate::table::table;
 use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
 
@@ -20,8 +17,6 @@ Examples:
   diwan clock repair     discard the future times that a wrong clock has left in the logs
 
 Exit codes: 0 success, 1 the node is unreachable or a log was not repaired, 2 invalid command line.";
-
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args)]
 pub(crate) struct ClockArguments {
@@ -42,32 +37,16 @@ enum ClockCommand {
 }
 
 pub(crate) fn run(arguments: &ClockArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let node = &arguments.node;
+    let api = arguments.node.api("/clock", 120_000);
     let is_done = match arguments.command {
-        ClockCommand::Status => request(node, Method::GET, "/clock", status).map(|_| true)?,
-        ClockCommand::Confirm => {
-            request(node, Method::POST, "/clock/confirm", confirmed).map(|_| true)?
-        }
-        ClockCommand::Repair => request(node, Method::POST, "/clock/repair", repaired)?.done,
+        ClockCommand::Status => api.get(&[]).print_and_return(status).map(|_| true)?,
+        ClockCommand::Confirm => api
+            .post(&["confirm"])
+            .print_and_return(confirmed)
+            .map(|_| true)?,
+        ClockCommand::Repair => api.post(&["repair"]).print_and_return(repaired)?.done,
     };
-    Ok(if is_done {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
-}
-
-/// Sends a request, and prints the response as JSON or with `text`.
-fn request<T: DeserializeOwned>(
-    node: &Node,
-    method: Method,
-    path: &str,
-    text: fn(&T) -> String,
-) -> Result<T, Box<dyn Error>> {
-    let response = operator::ask(node, TIMEOUT, method, path, String::new(), |response| {
-        T::deserialize(response).map_or_else(|_| String::new(), |response| text(&response))
-    })?;
-    Ok(serde_json::from_value(response)?)
+    Ok(ExitCode::from(u8::from(!is_done)))
 }
 
 fn status(status: &ClockStatus) -> String {

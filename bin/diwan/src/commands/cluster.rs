@@ -1,15 +1,12 @@
 //! `diwan cluster`: the members of all groups at once.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diwan_admin::cluster::{ClusterStatus, MembershipQuery, MembershipResult};
 use diwan_raft::PeerId;
-use hyper::Method;
-use serde_json::Value;
 
-use crate::operator::{self, Node, cell, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Node, columns};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -62,77 +59,65 @@ enum ClusterCommand {
     },
 }
 
-/// Ten groups, each of which a new member has to catch up with.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
-const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
+/// A new member must catch up with every group.
+const CHANGE_TIMEOUT_MS: u64 = 3_600_000;
+const STATUS_TIMEOUT_MS: u64 = 60_000;
 
 pub(crate) fn run(arguments: &ClusterArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let change = |path: &str| {
-        let method = Method::POST;
-        let body = String::new();
-        operator::ask(&arguments.node, CHANGE_TIMEOUT, method, path, body, changed)
-    };
-    let name = |peer: &PeerId| encoded(&peer.to_string()).to_string();
-    let answer = match &arguments.command {
+    let (change, peer, with) = match &arguments.command {
         ClusterCommand::Status => {
-            let answer = operator::ask(
-                &arguments.node,
-                STATUS_TIMEOUT,
-                Method::GET,
-                "/cluster",
-                String::new(),
-                status,
-            );
-            return answer.map(|_| ExitCode::SUCCESS);
+            arguments
+                .node
+                .api("/cluster", STATUS_TIMEOUT_MS)
+                .get(&[])
+                .print(status)?;
+            return Ok(ExitCode::SUCCESS);
         }
-        ClusterCommand::Recover { .. } => change("/cluster/recover?accept_loss=yes")?,
-        ClusterCommand::Add { peer } => change(&format!("/cluster/add?peer={}", name(peer)))?,
-        ClusterCommand::Remove { peer } => change(&format!("/cluster/remove?peer={}", name(peer)))?,
-        ClusterCommand::Replace { peer, with } => {
-            let (peer, with) = (name(peer), name(with));
-            change(&format!("/cluster/replace?peer={peer}&with={with}"))?
-        }
+        ClusterCommand::Recover { .. } => ("recover", None, None),
+        ClusterCommand::Add { peer } => ("add", Some(peer), None),
+        ClusterCommand::Remove { peer } => ("remove", Some(peer), None),
+        ClusterCommand::Replace { peer, with } => ("replace", Some(peer), Some(with)),
     };
-    Ok(match answer["done"] == true {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
-    })
+    let query = MembershipQuery {
+        peer: peer.map(PeerId::to_string),
+        with: with.map(PeerId::to_string),
+        accept_loss: (change == "recover").then(|| "yes".to_owned()),
+    };
+    let request = arguments
+        .node
+        .api("/cluster", CHANGE_TIMEOUT_MS)
+        .post(&[change]);
+    let result = request.query(&query).print_and_return(changed)?;
+    Ok(ExitCode::from(u8::from(!result.done)))
 }
 
-fn names(value: &Value) -> String {
-    let names: Vec<String> = list(value).iter().map(cell).collect();
-    match names.is_empty() {
-        true => "-".to_owned(),
-        false => names.join(" "),
-    }
+fn names(names: &[String]) -> Option<String> {
+    (!names.is_empty()).then(|| names.join(" "))
 }
 
-fn status(answer: &Value) -> String {
-    let nodes = list(&answer["nodes"]).iter().map(|node| {
-        let mut row = cells(node, &["node", "alive", "behind"]);
-        row.push(names(&node["leads"]));
-        row
+fn status(status: ClusterStatus) -> String {
+    let mut text = status.verdict + "\n";
+    text.extend(
+        status
+            .troubles
+            .iter()
+            .map(|problem| format!("! {problem}\n")),
+    );
+    text.extend(status.cluster_id.map(|id| format!("cluster ID {id}\n")));
+    text + "\n"
+        + &columns!(for node in &status.nodes;
+        "NODE" => node.node, "ANSWERS" => node.alive, "BEHIND" => node.behind,
+        "LEADS" => names(&node.leads))
+}
+
+fn changed(result: &MembershipResult) -> String {
+    let mut text = columns!(for group in &result.groups;
+    "GROUP" => group.group, "VOTERS" => names(&group.voters),
+    "" => match &group.error {
+        Some(why) => format!("not done: {why}"),
+        None if group.changed => "done".to_owned(),
+        None => "as it was".to_owned(),
     });
-    let nodes: Vec<Vec<String>> = nodes.collect();
-    let mut text = format!("{}\n", cell(&answer["verdict"]));
-    for trouble in list(&answer["troubles"]) {
-        text += &format!("! {}\n", cell(trouble));
-    }
-    if let Some(id) = answer["cluster_id"].as_str() {
-        text += &format!("cluster ID {id}\n");
-    }
-    text + "\n" + &table(&["NODE", "ANSWERS", "BEHIND", "LEADS"], &nodes)
-}
-
-fn changed(answer: &Value) -> String {
-    let groups = list(&answer["groups"]).iter().map(|group| {
-        let outcome = match (group["error"].as_str(), group["changed"] == true) {
-            (Some(why), _) => format!("not done: {why}"),
-            (None, true) => "done".to_owned(),
-            (None, false) => "as it was".to_owned(),
-        };
-        vec![cell(&group["group"]), names(&group["voters"]), outcome]
-    });
-    let note = answer["note"].as_str().map(|note| format!("{note}\n"));
-    table(&["GROUP", "VOTERS", ""], &groups.collect::<Vec<_>>()) + &note.unwrap_or_default()
+    text.extend(result.note.iter().map(|note| format!("{note}\n")));
+    text
 }

@@ -4,14 +4,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_external::{Client, Copied, CopyError};
+use diwan_admin::logs::ExternalLogList;
+use diwan_external::Copied;
+use diwan_node::log_copy::copy;
 use diwan_raft::PeerId;
-use diwan_runtime::Stopped;
-use hyper::Method;
-use serde_json::Value;
 
-use crate::operator::{self, Node, cells, encoded, list};
-use crate::table::table;
+use crate::operator::{Node, columns};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -64,155 +62,58 @@ enum LogCommand {
 }
 
 pub(crate) fn run(arguments: &LogArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let timeout = Duration::from_millis(arguments.timeout_ms);
-    let ask = |method, path: &str, text: fn(&Value) -> String| {
-        operator::ask(&arguments.node, timeout, method, path, String::new(), text)
-    };
+    let api = arguments.node.api("/log", arguments.timeout_ms);
     match &arguments.command {
-        LogCommand::Status => ask(Method::GET, "/log", status),
-        LogCommand::Snapshot { log } => {
-            let path = format!("/log/{}/snapshot", encoded(log));
-            ask(Method::POST, &path, |_| "asked for\n".to_owned())
-        }
+        LogCommand::Status => api.get(&[]).print(status)?,
+        LogCommand::Snapshot { log } => api.post(&[log, "snapshot"]).confirm("asked for")?,
         LogCommand::Copy {
             from,
             to,
             node,
             logs,
         } => {
+            let timeout = Duration::from_millis(arguments.timeout_ms);
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            return runtime.block_on(copy(from, to, node.as_ref(), logs, timeout));
-        }
-    }?;
-    Ok(ExitCode::SUCCESS)
-}
-
-/// The logs that a node may have, unless its configuration names the first one otherwise.
-fn known() -> impl Iterator<Item = &'static str> {
-    std::iter::once("system").chain(diwan_node::external_logs())
-}
-
-async fn copy(
-    from: &str,
-    to: &str,
-    node: Option<&PeerId>,
-    logs: &[String],
-    timeout: Duration,
-) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let engine = async |url: &str| -> Result<Client, Box<dyn std::error::Error>> {
-        Ok(Client::connect(&url.parse()?, timeout).await?)
-    };
-    let of = |log: &String, error: CopyError| format!("log {log}: {error}");
-    // Those that are named, or all of the known ones that there are.
-    let in_engine = async |client: &Client| -> Result<Vec<String>, Box<dyn std::error::Error>> {
-        let mut there = Vec::new();
-        for log in known().filter(|_| logs.is_empty()) {
-            if client.has(log).await? {
-                there.push(log.to_owned());
-            }
-        }
-        there.extend_from_slice(logs);
-        Ok(there)
-    };
-    match (from.contains("://"), to.contains("://")) {
-        (true, true) => {
-            let (from, to) = (engine(from).await?, engine(to).await?);
-            for log in &in_engine(&from).await? {
-                let copied = diwan_external::copy(&from, &to, log).await;
-                say(log, &copied.map_err(|error| of(log, error))?);
-            }
-        }
-        (false, true) => {
-            let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
-            let (nodes, to) = (nodes.collect::<Result<Vec<_>, _>>()?, engine(to).await?);
-            let all: Vec<String> = known().map(str::to_owned).collect();
-            if logs.is_empty() && nodes.iter().any(|node| node.has_others(&all)) {
-                return Err("there are logs of other names than Diwan's own: name all that are to be copied".into());
-            }
-            for log in if logs.is_empty() { &all } else { logs } {
-                let copied = diwan_external::copy_to_engine(&nodes, &to, log).await;
-                match copied.map_err(|error| of(log, error))? {
-                    Some(copied) => say(log, &copied),
-                    None if logs.is_empty() => {}
-                    None => println!("{log}: there is no such log"),
-                }
-            }
-        }
-        (true, false) => {
-            let node = node.ok_or("whose data directory is it to be? --as IP:PORT")?;
-            let from = engine(from).await?;
-            let logs = in_engine(&from).await?;
-            let copied = diwan_external::copy_to_node(&from, to.as_ref(), node, &logs).await?;
-            for (log, copied) in logs.iter().zip(&copied) {
-                say(log, copied);
-            }
-        }
-        (false, false) => {
-            return Err("neither is an engine: nodes that keep their logs themselves get others by `diwan raft add-peer`".into());
+            runtime.block_on(copy(from, to, node.as_ref(), logs, timeout, report))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn say(log: &str, copied: &Copied) {
+fn report(log: &str, copied: Option<&Copied>) {
+    let Some(copied) = copied else {
+        return println!("{log}: there is no such log");
+    };
     println!(
         "{log}: up to command {}, {} blocks behind the snapshot, {} bytes, digest {:08x} on both sides",
         copied.index, copied.blocks, copied.bytes, copied.digest
     );
 }
 
-fn status(answer: &Value) -> String {
-    let heading = [
-        "LOG",
-        "OWNER",
-        "TERM",
-        "NEXT",
-        "LAG",
-        "INDEX",
-        "CMD/BLOCK",
-        "B/BLOCK",
-        "SNAPSHOT",
-        "SINCE",
-        "WAITING",
-    ];
-    let columns = [
-        "log",
-        "owner",
-        "term",
-        "next",
-        "lag",
-        "index",
-        "commands_per_block",
-        "bytes_per_block",
-    ];
-    let logs = list(&answer["logs"]);
-    let rows: Vec<Vec<String>> = logs
-        .iter()
-        .map(|log| {
-            let mut row = cells(log, &columns);
-            row.extend(cells(&log["snapshot"], &["bytes"]));
-            row.extend(cells(log, &["since_snapshot_bytes", "waiting"]));
-            row
-        })
-        .collect();
-    let mut text = format!("{}\n", operator::cell(&answer["engine"]));
-    text += &table(&heading, &rows);
-    for log in logs {
-        let name = operator::cell(&log["log"]);
-        if log["no_space"] == true {
+fn status(list: ExternalLogList) -> String {
+    let mut text = list.engine + "\n";
+    text += &columns!(for log in &list.logs;
+        "LOG" => log.log, "OWNER" => log.owner, "TERM" => log.term, "NEXT" => log.next,
+        "LAG" => log.lag, "INDEX" => log.index, "CMD/BLOCK" => log.commands_per_block,
+        "B/BLOCK" => log.bytes_per_block, "SNAPSHOT" => log.snapshot.as_ref().map(|it| it.bytes),
+        "SINCE" => log.since_snapshot_bytes, "WAITING" => log.waiting);
+    for log in &list.logs {
+        let (name, version, program) = (&log.log, log.version, log.program_version);
+        if log.no_space {
             text += &format!("{name}: the engine has no space: nothing is written until it has\n");
         }
-        let (version, program) = (&log["version"], &log["program_version"]);
         if version != program {
             text += &format!(
                 "{name}: commands are of version {version} until all members know {program}\n"
             );
         }
-        if let Some(trouble) = log["trouble"].as_str() {
-            text += &format!("{name}: last said in place of a reply: {trouble}\n");
-        }
+        text.extend(
+            log.trouble
+                .iter()
+                .map(|error| format!("{name}: last error: {error}\n")),
+        );
     }
     text
 }

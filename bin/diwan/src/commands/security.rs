@@ -2,13 +2,10 @@
 
 use std::error::Error;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde::Deserialize as _;
 
-use crate::operator::{self, Node};
+use crate::operator::Node;
 use crate::table::table;
 use diwan_admin::security::{PortReport, SecurityReport, Tls};
 
@@ -21,8 +18,6 @@ A port is exposed unless it is on loopback, is limited by an allow list, or requ
 authentication and TLS. See docs/tls.md.
 
 Exit codes: 0 no port is exposed, 1 a port is exposed or the node is unreachable, 2 invalid command line.";
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(crate) struct SecurityArguments {
@@ -40,11 +35,8 @@ enum SecurityCommand {
 
 pub(crate) fn run(arguments: &SecurityArguments) -> Result<ExitCode, Box<dyn Error>> {
     let SecurityCommand::Check = arguments.command;
-    let (node, path) = (&arguments.node, "/security/v1/ports");
-    let response = operator::ask(node, TIMEOUT, Method::GET, path, String::new(), |json| {
-        SecurityReport::deserialize(json).map_or_else(|_| String::new(), |report| text(&report))
-    })?;
-    let report = SecurityReport::deserialize(response)?;
+    let request = arguments.node.api("/security/v1", 10_000).get(&["ports"]);
+    let report = request.print_and_return(text)?;
     let is_exposed = report.ports.iter().any(|port| port.status.is_exposed());
     Ok(ExitCode::from(u8::from(is_exposed)))
 }

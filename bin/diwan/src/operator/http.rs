@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_admin::ApiError;
 use diwan_http::client::{Client, Error, Limits, Origin};
 use diwan_http::header::HeaderValue;
 use diwan_http::{Method, Request};
@@ -12,50 +13,23 @@ use serde_json::Value;
 
 use diwan_role::read_barrier::STALE;
 
-/// GETs JSON. What is no success is an error with what the node says.
-pub(crate) async fn get(addr: SocketAddr, path: &str, timeout: Duration) -> Result<Value, String> {
-    ask(Method::GET, addr, path, timeout).await
-}
-
-/// The same, with any method.
-pub(crate) async fn ask(
-    method: Method,
-    addr: SocketAddr,
-    path: &str,
-    timeout: Duration,
-) -> Result<Value, String> {
-    send(method, addr, path, String::new(), timeout).await
-}
-
-/// The same, with a body.
-pub(crate) async fn send(
+/// Sends a request and returns the JSON response. An error contains the node's message.
+pub(super) async fn send(
     method: Method,
     addr: SocketAddr,
     path: &str,
     body: String,
     timeout: Duration,
 ) -> Result<Value, String> {
-    let response = try_send(method, addr, path, body, timeout).await?;
-    response.map_err(|json| format!("{addr}: {}", json["error"].as_str().unwrap_or("refused")))
-}
-
-/// Sends a request. The inner error is the body of an unsuccessful response.
-pub(crate) async fn try_send(
-    method: Method,
-    addr: SocketAddr,
-    path: &str,
-    body: String,
-    timeout: Duration,
-) -> Result<Result<Value, Value>, String> {
-    let answer = exchange(method, addr, path, body, timeout).await;
-    let (success, body) = answer.map_err(|why| format!("administration at {addr}: {why}"))?;
-    let json: Value = serde_json::from_slice(&body).map_err(|_| {
-        format!(
-            "administration at {addr}: {}",
-            String::from_utf8_lossy(&body)
-        )
-    })?;
-    Ok(if success { Ok(json) } else { Err(json) })
+    let failed = |why: &dyn std::fmt::Display| format!("administration at {addr}: {why}");
+    let response = exchange(method, addr, path, body, timeout).await;
+    let (is_success, body) = response.map_err(|why| failed(&why))?;
+    let not_json = |_| failed(&String::from_utf8_lossy(&body));
+    if is_success {
+        return serde_json::from_slice(&body).map_err(not_json);
+    }
+    let error: ApiError = serde_json::from_slice(&body).map_err(not_json)?;
+    Err(format!("{addr}: {error}"))
 }
 
 async fn exchange(
@@ -103,11 +77,12 @@ pub(crate) async fn stream(
             refusal.extend_from_slice(&chunk);
         }
     }
-    match is_success {
-        true => Ok(()),
-        false => {
-            let said: Value = serde_json::from_slice(&refusal).unwrap_or_default();
-            Err(failed(&said["error"].as_str().unwrap_or("refused")))
-        }
+    if is_success {
+        return Ok(());
     }
+    let error = serde_json::from_slice::<ApiError>(&refusal);
+    Err(failed(&error.map_or_else(
+        |_| "rejected".to_owned(),
+        |error| error.message,
+    )))
 }

@@ -35,22 +35,11 @@ pub(crate) struct Node {
     pub(crate) json: bool,
 }
 
-/// Asks a node, prints what it says, as `text` or as it is, and returns it.
-pub(crate) fn ask(
-    node: &Node,
-    timeout: Duration,
-    method: Method,
-    path: &str,
-    body: String,
-    text: impl FnOnce(&Value) -> String,
-) -> Result<Value, Box<dyn std::error::Error>> {
-    let answer = fetch(node, timeout, method, path, body)?;
-    if node.json {
-        println!("{answer:#}");
-    } else {
-        print_text(&text(&answer));
+impl Node {
+    /// Returns the admin API at `admin`, with text output.
+    pub(crate) fn at(admin: SocketAddr) -> Self {
+        Self { admin, json: false }
     }
-    Ok(answer)
 }
 
 /// Prints text that may come from clients. Control characters never reach a terminal.
@@ -102,10 +91,6 @@ pub(crate) fn encoded(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, &MEANING)
 }
 
-pub(crate) fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
 pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -123,8 +108,4 @@ pub(crate) fn printable(text: &str) -> String {
 /// Those that set the direction of writing would turn the rest of a line around.
 fn steers(char: char) -> bool {
     char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-pub(crate) fn cells(value: &Value, columns: &[&str]) -> Vec<String> {
-    columns.iter().map(|column| cell(&value[*column])).collect()
 }

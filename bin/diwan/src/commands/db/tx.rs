@@ -2,16 +2,11 @@
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hyper::Method;
-use serde_json::Value;
+use diwan_admin::db::{OpenTransaction, Resolved};
 
-use crate::operator::{cell, encoded, http, list};
-use crate::table::table;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::operator::{Node, columns};
 
 #[derive(Args)]
 pub(crate) struct TxArguments {
@@ -40,43 +35,29 @@ enum TxAction {
 }
 
 pub(super) fn run(arguments: &TxArguments) -> Result<ExitCode, super::Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let ask = |method, path: &str| {
-        let asked = http::ask(method, arguments.admin, path, TIMEOUT);
-        runtime.block_on(asked)
-    };
-    let end = |id: &str, verb: &str| -> Result<ExitCode, super::Error> {
-        let answer = ask(Method::POST, &format!("/tx/{}/{verb}", encoded(id)))?;
-        println!("{id}: {verb} on {} databases", cell(&answer["branches"]));
-        Ok(ExitCode::SUCCESS)
+    let proxy = Node::at(arguments.admin);
+    let api = proxy.api("/tx", 30_000);
+    let resolve = |id: &str, verb: &str| {
+        api.post(&[id, verb])
+            .print(|done: Resolved| format!("{id}: {verb} on {} databases\n", done.branches))
     };
     match &arguments.action {
-        TxAction::Commit { id } => return end(id, "commit"),
-        TxAction::Rollback { id } => return end(id, "rollback"),
-        TxAction::List => print!("{}", rows(&ask(Method::GET, "/tx")?, |_| true)),
+        TxAction::Commit { id } => resolve(id, "commit")?,
+        TxAction::Rollback { id } => resolve(id, "rollback")?,
+        TxAction::List => api.get(&[]).print(rows)?,
         TxAction::Show { id } => {
-            let all = ask(Method::GET, "/tx")?;
-            if !list(&all).iter().any(|one| one["id"] == **id) {
-                return Err(
-                    format!("{id}: it is over, or there never was such a transaction").into(),
-                );
+            let mut open: Vec<OpenTransaction> = api.get(&[]).fetch()?;
+            open.retain(|transaction| transaction.id == *id);
+            if open.is_empty() {
+                return Err(format!("{id}: the transaction has finished or never existed").into());
             }
-            print!("{}", rows(&all, |one| one["id"] == **id));
+            print!("{}", rows(open));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn rows(all: &Value, is_wanted: impl Fn(&Value) -> bool) -> String {
-    let row = |one: &Value| {
-        let databases: Vec<String> = list(&one["databases"]).iter().map(cell).collect();
-        vec![cell(&one["id"]), cell(&one["state"]), databases.join(", ")]
-    };
-    let wanted = list(all).iter().filter(|one| is_wanted(one));
-    table(
-        &["TRANSACTION", "STATE", "DATABASES"],
-        &wanted.map(row).collect::<Vec<_>>(),
-    )
+fn rows(open: Vec<OpenTransaction>) -> String {
+    columns!(for it in open;
+        "TRANSACTION" => it.id, "STATE" => it.state, "DATABASES" => it.databases.join(", "))
 }

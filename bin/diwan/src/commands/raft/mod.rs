@@ -3,22 +3,23 @@
 
 mod status;
 
-use std::collections::BTreeMap;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_raft::{ErrorCode, PeerId};
-use diwan_runtime::{CliClient, CliError};
-use hyper::Method;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use diwan_admin::logs::RaftGroup;
+use diwan_node::raft_client::{Members, RaftClient};
+use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
+use diwan_raft::PeerId;
+use diwan_runtime::CliClient;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::operator::{cells, http};
+use crate::operator::{Node, columns};
 use crate::table::table;
-use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -48,7 +49,13 @@ pub(crate) struct RaftArguments {
 #[derive(Args)]
 struct Target {
     /// Members of the group, some or all
-    #[arg(long = "peers", visible_alias = "addr", value_name = "PEER,..", value_parser = parse_peer, value_delimiter = ',', global = true)]
+    #[arg(
+        long = "peers",
+        visible_alias = "addr",
+        value_name = "PEER,..",
+        value_delimiter = ',',
+        global = true
+    )]
     members: Vec<PeerId>,
     /// Administration of nodes on this machine
     #[arg(
@@ -84,26 +91,20 @@ enum RaftCommand {
         alive: bool,
     },
     /// Make a node a voter, once it has caught up
-    AddPeer {
-        #[arg(value_parser = parse_peer)]
-        peer: PeerId,
-    },
+    AddPeer { peer: PeerId },
     /// Take a voter out of the group; if it leads, another takes over
-    RemovePeer {
-        #[arg(value_parser = parse_peer)]
-        peer: PeerId,
-    },
+    RemovePeer { peer: PeerId },
     /// Make these the voters, in one step
     ChangePeers {
-        #[arg(value_parser = parse_peer, value_delimiter = ',', required = true, value_name = "PEER,..")]
+        #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
         voters: Vec<PeerId>,
     },
     /// Force members on a group whose majority is lost for good
     ResetPeers {
-        #[arg(value_parser = parse_peer, value_delimiter = ',', required = true, value_name = "PEER,..")]
+        #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
         voters: Vec<PeerId>,
         /// The survivor that is told
-        #[arg(long, value_parser = parse_peer, value_name = "PEER")]
+        #[arg(long, value_name = "PEER")]
         at: PeerId,
         /// Yes, the majority is lost, and what only it held may be lost
         #[arg(long)]
@@ -112,13 +113,12 @@ enum RaftCommand {
     /// Hand leadership on
     TransferLeader {
         /// To whom; to the one that has most if left out
-        #[arg(value_parser = parse_peer)]
         peer: Option<PeerId>,
     },
     /// Take a snapshot now
     Snapshot {
         /// Of this member; of the leader if left out
-        #[arg(long, value_parser = parse_peer, value_name = "PEER")]
+        #[arg(long, value_name = "PEER")]
         at: Option<PeerId>,
     },
     /// Members that receive the log and do not vote
@@ -137,21 +137,13 @@ enum LearnersCommand {
     /// Make these the learners
     Reset(Learners),
     /// Make a learner a voter
-    Promote {
-        #[arg(value_parser = parse_peer)]
-        peer: PeerId,
-    },
+    Promote { peer: PeerId },
 }
 
 #[derive(Args)]
 struct Learners {
-    #[arg(value_parser = parse_peer, value_delimiter = ',', required = true, value_name = "PEER,..")]
+    #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
     learners: Vec<PeerId>,
-}
-
-fn parse_peer(text: &str) -> Result<PeerId, String> {
-    text.parse()
-        .map_err(|error: diwan_raft::PeerParseError| error.to_string())
 }
 
 /// What came of a command, for programs and for people.
@@ -174,7 +166,12 @@ pub(crate) fn run(arguments: RaftArguments) -> Result<ExitCode, Box<dyn std::err
         .enable_all()
         .build()?;
     let is_json = arguments.target.json;
-    let outcome = runtime.block_on(carry_out(arguments))?;
+    let outcome = match arguments.command {
+        RaftCommand::Status if arguments.target.members.is_empty() => {
+            local_status(&arguments.target)?
+        }
+        _ => runtime.block_on(execute(arguments))?,
+    };
     match is_json {
         true => println!("{:#}", outcome.json),
         false => print!("{}", outcome.text),
@@ -182,373 +179,139 @@ pub(crate) fn run(arguments: RaftArguments) -> Result<ExitCode, Box<dyn std::err
     Ok(ExitCode::SUCCESS)
 }
 
-async fn carry_out(arguments: RaftArguments) -> Result<Outcome, String> {
+async fn execute(arguments: RaftArguments) -> Result<Outcome, Box<dyn Error>> {
     let RaftArguments { target, command } = arguments;
     let security = target.config.as_deref().map(diwan_node::security);
-    let security = security.transpose().map_err(|error| error.to_string())?;
-    let security = security.unwrap_or_default();
-    let client = CliClient::new(target.timeout(), security.token, security.tls.as_ref());
-    let mut operator = Operator {
-        client: client.map_err(|error| error.to_string())?,
-        uses_admin: target.members.is_empty(),
-        target,
-    };
-    match command {
-        RaftCommand::Status if operator.target.members.is_empty() => operator.status().await,
-        RaftCommand::Status => operator.members(false).await,
-        RaftCommand::Peers { alive } => operator.members(alive).await,
-        RaftCommand::AddPeer { peer } => operator.change(Operation::AddPeer(peer)).await,
-        RaftCommand::RemovePeer { peer } => operator.change(Operation::RemovePeer(peer)).await,
-        RaftCommand::ChangePeers { voters } => {
-            operator.change(Operation::ChangePeers(voters)).await
-        }
+    let security = security.transpose()?.unwrap_or_default();
+    let (group, timeout) = (target.group, Duration::from_millis(target.timeout_ms));
+    let client = CliClient::new(timeout, security.token, security.tls.as_ref())?;
+    let mut client = RaftClient::new(
+        client,
+        group.clone(),
+        target.members,
+        &target.admin,
+        timeout,
+    );
+    let change = match command {
+        RaftCommand::Status => return members(&mut client, &group, false).await,
+        RaftCommand::Peers { alive } => return members(&mut client, &group, alive).await,
+        RaftCommand::AddPeer { peer } => Operation::AddPeer(peer),
+        RaftCommand::RemovePeer { peer } => Operation::RemovePeer(peer),
+        RaftCommand::ChangePeers { voters } => Operation::ChangePeers(voters),
         RaftCommand::ResetPeers {
-            accept_loss: false, ..
-        } => Err(format!("{RESET_WARNING} Say --accept-loss.")),
-        RaftCommand::ResetPeers { voters, at, .. } => {
-            let names = join(&voters);
-            operator
-                .request(&at, &Operation::ResetPeers(voters))
-                .await?;
-            Ok(Outcome::done(format!(
-                "{at} takes for the peers of {}: {names}\n",
-                operator.target.group
-            )))
+            voters,
+            at,
+            accept_loss,
+        } => {
+            if !accept_loss {
+                return Err(format!("{RESET_WARNING} Say --accept-loss.").into());
+            }
+            let names = Vec::from_iter(voters.iter().map(PeerId::to_string)).join(",");
+            client.at(&at, &Operation::ResetPeers(voters)).await?;
+            return Ok(Outcome::done(format!(
+                "{at} takes for the peers of {group}: {names}\n"
+            )));
         }
-        RaftCommand::TransferLeader { peer } => operator.transfer(peer).await,
+        RaftCommand::TransferLeader { peer } => {
+            let (before, now) = client.transfer(peer).await?;
+            return Ok(Outcome::done(if before == now {
+                format!("{now} leads already\n")
+            } else {
+                format!("leader: {before} -> {now}\n")
+            }));
+        }
         RaftCommand::Snapshot { at } => {
             let at = match at {
                 Some(at) => at,
-                None => operator.leader().await?,
+                None => client.leader().await?,
             };
-            operator.request(&at, &Operation::Snapshot).await?;
-            Ok(Outcome::done(format!(
-                "{at} has a snapshot of {}\n",
-                operator.target.group
-            )))
+            client.at(&at, &Operation::Snapshot).await?;
+            return Ok(Outcome::done(format!("{at} has a snapshot of {group}\n")));
         }
         RaftCommand::Learners(command) => match command {
-            LearnersCommand::List => operator.learners().await,
-            LearnersCommand::Add(these) => {
-                operator
-                    .change(Operation::AddLearners(these.learners))
-                    .await
+            LearnersCommand::Add(these) => Operation::AddLearners(these.learners),
+            LearnersCommand::Remove(these) => Operation::RemoveLearners(these.learners),
+            LearnersCommand::Reset(these) => Operation::ResetLearners(these.learners),
+            LearnersCommand::Promote { peer } => return Ok(changed(client.promote(peer).await?)),
+            LearnersCommand::List => {
+                let learners = client.members(false).await?.learners;
+                let text = if learners.is_empty() {
+                    format!("group {group} has no learners\n")
+                } else {
+                    columns!(for learner in &learners; "LEARNER" => learner)
+                };
+                let json = json!({ "learners": learners });
+                return Ok(Outcome { json, text });
             }
-            LearnersCommand::Remove(these) => {
-                operator
-                    .change(Operation::RemoveLearners(these.learners))
-                    .await
-            }
-            LearnersCommand::Reset(these) => {
-                operator
-                    .change(Operation::ResetLearners(these.learners))
-                    .await
-            }
-            LearnersCommand::Promote { peer } => operator.promote(peer).await,
         },
-    }
+    };
+    Ok(changed(client.at_leader(&change).await?.1))
 }
 
-impl Target {
-    fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms)
+/// Shows the group as the local nodes see it.
+fn local_status(target: &Target) -> Result<Outcome, Box<dyn Error>> {
+    let (mut responses, mut views) = (Vec::new(), Vec::new());
+    for &admin in &target.admin {
+        let response: Value = Node::at(admin)
+            .api("/raft", target.timeout_ms)
+            .get(&[&target.group])
+            .fetch()?;
+        views.push(RaftGroup::deserialize(&response)?);
+        responses.push(response);
     }
+    Ok(Outcome {
+        text: status::text(&target.group, &views),
+        json: responses.into(),
+    })
 }
 
-struct Operator {
-    client: CliClient,
-    target: Target,
-    /// The members are those that the admin port reports, because `--peers` is missing.
-    uses_admin: bool,
-}
-
-/// JRaft's `EACCES`.
-const ACCESS_DENIED: ErrorCode = ErrorCode::Other(1016);
-/// A group without a leader gets one within this, or has none.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-impl Operator {
-    /// What the administrations of this machine's nodes say.
-    async fn views(&self) -> Result<Vec<Value>, String> {
-        let path = format!("/raft/{}", self.target.group);
-        let mut views = Vec::new();
-        for admin in &self.target.admin {
-            views.push(http::get(*admin, &path, self.target.timeout()).await?);
-        }
-        Ok(views)
-    }
-
-    async fn status(&self) -> Result<Outcome, String> {
-        let views = self.views().await?;
-        Ok(Outcome {
-            text: status::text(&self.target.group, &views),
-            json: views.into(),
-        })
-    }
-
-    /// Members that may know the leader.
-    async fn known_members(&mut self) -> Result<Vec<PeerId>, String> {
-        if self.target.members.is_empty() {
-            let views = self
-                .views()
-                .await
-                .map_err(|why| format!("{why}; or name some members with --peers"))?;
-            for view in views {
-                let listed = [&view["peers"], &view["learners"]]
-                    .into_iter()
-                    .filter_map(|list| list.as_array());
-                let names = std::iter::once(&view["node"]).chain(listed.flatten());
-                for peer in names.filter_map(|name| name.as_str()) {
-                    let peer = parse_peer(peer)?;
-                    if !self.target.members.contains(&peer) {
-                        self.target.members.push(peer);
-                    }
-                }
-            }
-        }
-        Ok(self.target.members.clone())
-    }
-
-    async fn leader(&mut self) -> Result<PeerId, String> {
-        let members = self.known_members().await?;
-        let began = Instant::now();
-        loop {
-            match self.client.leader(&self.target.group, &members).await {
-                Ok(leader) => return Ok(leader),
-                // An election takes a moment.
-                Err(CliError::NoLeader { may_pass: true, .. })
-                    if began.elapsed() < LEADER_TIMEOUT =>
-                {
-                    tokio::time::sleep(RETRY_INTERVAL).await
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
-    }
-
-    async fn at(
-        &mut self,
-        member: &PeerId,
-        operation: &Operation,
-    ) -> Result<MemberResponse, CliError> {
-        let message = operation.message(&self.target.group, member);
-        let answer = match self.client.ask(member, &message).await {
-            Err(CliError::Refused {
-                code: ACCESS_DENIED,
-                ..
-            }) if self.uses_admin
-                && let Some(change) = operation.to_parameters() =>
-            {
-                return self.through_admin(member, change).await;
-            }
-            answer => answer?,
-        };
-        let class = answer.class();
-        MemberResponse::of(answer).ok_or_else(|| CliError::NoAnswer {
-            peer: member.clone(),
-            what: format!("it answers {class}"),
-        })
-    }
-
-    /// Lets the local node forward a change that a node port without a token does not accept.
-    async fn through_admin(
-        &self,
-        member: &PeerId,
-        (name, parameters): (&str, BTreeMap<String, String>),
-    ) -> Result<MemberResponse, CliError> {
-        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let (target, peer) = (&self.target, member.clone());
-        let mut path = format!(
-            "/raft/{}/{name}?at={}",
-            target.group,
-            encode(&peer.to_string())
-        );
-        for (key, value) in parameters {
-            path += &format!("&{key}={}", encode(&value));
-        }
-        let (admin, timeout) = (target.admin[0], target.timeout());
-        match http::try_send(Method::POST, admin, &path, String::new(), timeout).await {
-            Ok(Ok(result)) => Ok(MemberResponse::of_change(
-                serde_json::from_value(result).unwrap_or_default(),
-            )),
-            Ok(Err(error)) => Err(CliError::Refused {
-                peer,
-                code: serde_json::from_value(error["code"].clone())
-                    .map_or(ErrorCode::Invalid, ErrorCode::of),
-                what: error["error"].as_str().unwrap_or_default().to_owned(),
-            }),
-            Err(what) => Err(CliError::NoAnswer { peer, what }),
-        }
-    }
-
-    async fn request(&mut self, member: &PeerId, operation: &Operation) -> Result<(), String> {
-        match self.at(member, operation).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(explain(&error)),
-        }
-    }
-
-    /// Asks the leader, and says which one it was.
-    async fn at_leader(
-        &mut self,
-        operation: &Operation,
-    ) -> Result<(PeerId, MemberResponse), String> {
-        let began = Instant::now();
-        loop {
-            let leader = self.leader().await?;
-            match self.at(&leader, operation).await {
-                Ok(answer) => return Ok((leader, answer)),
-                Err(CliError::Refused { code, .. })
-                    if began.elapsed() < LEADER_TIMEOUT && may_ask_again(operation, code) =>
-                {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                Err(error) => return Err(explain(&error)),
-            }
-        }
-    }
-
-    async fn change(&mut self, operation: Operation) -> Result<Outcome, String> {
-        Ok(match self.at_leader(&operation).await?.1 {
-            MemberResponse::Changed {
-                what,
-                before,
-                after,
-            } => Outcome {
-                text: describe_change(what, &before, &after),
-                json: json!({ "what": what, "before": before, "after": after }),
-            },
-            _ => Outcome::done("done\n".to_owned()),
-        })
-    }
-
-    async fn list(&mut self, alive: bool) -> Result<(PeerId, Vec<String>, Vec<String>), String> {
-        match self.at_leader(&Operation::Peers { alive }).await? {
-            (leader, MemberResponse::Members { peers, learners }) => Ok((leader, peers, learners)),
-            (leader, _) => Err(format!("{leader} does not name its members")),
-        }
-    }
-
-    async fn members(&mut self, alive: bool) -> Result<Outcome, String> {
-        let (leader, peers, learners) = self.list(false).await?;
-        let (_, living, living_learners) = self.list(true).await?;
-        let living: Vec<&String> = living.iter().chain(&living_learners).collect();
-        let leader_name = leader.to_string();
-        let voters = peers.iter().map(|peer| {
+async fn members(
+    client: &mut RaftClient,
+    group: &str,
+    only_alive: bool,
+) -> Result<Outcome, Box<dyn Error>> {
+    let Members {
+        leader,
+        voters,
+        learners,
+    } = client.members(false).await?;
+    let (leader, live) = (leader.to_string(), client.members(true).await?);
+    let voters = voters
+        .iter()
+        .map(|peer| (peer, if *peer == leader { "leader" } else { "voter" }));
+    let members: Vec<_> = voters
+        .chain(learners.iter().map(|peer| (peer, "learner")))
+        .map(|(peer, role)| {
             (
                 peer,
-                if *peer == leader_name {
-                    "leader"
-                } else {
-                    "voter"
-                },
+                role,
+                live.voters.contains(peer) || live.learners.contains(peer),
             )
-        });
-        let members: Vec<Value> = voters
-            .chain(learners.iter().map(|learner| (learner, "learner")))
-            .filter(|(peer, _)| !alive || living.contains(peer))
-            .map(|(peer, standing)| {
-                json!({ "peer": peer, "as": standing, "alive": living.contains(&peer) })
-            })
-            .collect();
-        let columns = ["peer", "as", "alive"];
-        let rows: Vec<Vec<String>> = members.iter().map(|one| cells(one, &columns)).collect();
-        let group = &self.target.group;
-        Ok(Outcome {
-            text: format!(
-                "group {group}, leader {leader}\n\n{}",
-                table(&["PEER", "AS", "ALIVE"], &rows)
-            ),
-            json: json!({ "group": group, "leader": leader_name, "members": members }),
         })
-    }
-
-    async fn learners(&mut self) -> Result<Outcome, String> {
-        let (_, _, learners) = self.list(false).await?;
-        let json = json!({ "learners": learners });
-        let text = match learners.is_empty() {
-            true => format!("group {} has no learners\n", self.target.group),
-            false => {
-                let rows: Vec<Vec<String>> =
-                    learners.into_iter().map(|learner| vec![learner]).collect();
-                table(&["LEARNER"], &rows)
-            }
-        };
-        Ok(Outcome { json, text })
-    }
-
-    /// As JRaft's `learner2Follower`: JRaft adds no voter that is still a learner.
-    async fn promote(&mut self, peer: PeerId) -> Result<Outcome, String> {
-        let (_, _, learners) = self.list(false).await?;
-        let name = peer.to_string();
-        if !learners.contains(&name) {
-            return Err(format!(
-                "{name} is no learner of {}; learners: {}",
-                self.target.group,
-                join(&learners)
-            ));
-        }
-        self.at_leader(&Operation::RemoveLearners(vec![peer.clone()]))
-            .await?;
-        self.change(Operation::AddPeer(peer)).await.map_err(|why| {
-            format!("{why}\n{name} is neither voter nor learner now: `diwan raft add-peer {name}` or `learners add {name}`")
-        })
-    }
-
-    async fn transfer(&mut self, to: Option<PeerId>) -> Result<Outcome, String> {
-        let leader = self.leader().await?;
-        if to.as_ref() == Some(&leader) {
-            return Ok(Outcome::done(format!("{leader} leads already\n")));
-        }
-        let (before, _) = self
-            .at_leader(&Operation::TransferLeader(to.clone()))
-            .await?;
-        let began = Instant::now();
-        while began.elapsed() < LEADER_TIMEOUT {
-            let now = self.leader().await?;
-            if now != before {
-                return match to.filter(|to| *to != now) {
-                    None => Ok(Outcome::done(format!("leader: {before} -> {now}\n"))),
-                    Some(to) => Err(format!("{now} leads, not {to}")),
-                };
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
-        Err(format!("{before} leads still: the other did not take over"))
-    }
+        .filter(|&(.., is_alive)| is_alive || !only_alive)
+        .collect();
+    let table = columns!(for it in &members; "PEER" => it.0, "AS" => it.1, "ALIVE" => it.2);
+    let members = members
+        .iter()
+        .map(|(peer, role, alive)| json!({ "peer": peer, "as": role, "alive": alive }));
+    Ok(Outcome {
+        text: format!("group {group}, leader {leader}\n\n{table}"),
+        json: json!({ "group": group, "leader": leader, "members": Vec::from_iter(members) }),
+    })
 }
 
-/// A member may name one that leads no more, and a new leader is busy until its first entry is committed; neither has begun
-/// anything. A question may be repeated in any case: a JRaft node that was just removed answers it with -1.
-fn may_ask_again(operation: &Operation, code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::NotPermitted | ErrorCode::Busy)
-        || matches!(operation, Operation::Peers { .. }) && code != ErrorCode::Other(1012)
-}
-
-fn explain(error: &CliError) -> String {
-    match error {
-        CliError::Refused {
-            code: ErrorCode::Busy,
-            ..
-        } => format!("{error}; try again"),
-        CliError::Refused {
-            code: ACCESS_DENIED,
-            what,
-            ..
-        } if !what.contains("admin port") => format!("{error}; --config FILE names the token"),
-        CliError::NoAnswer { .. } => {
-            format!("{error}; whether it was done is not known: look with `diwan raft peers`")
-        }
-        other => other.to_string(),
-    }
-}
-
-fn join(names: &[impl ToString]) -> String {
-    let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-    match names.is_empty() {
-        true => "none".to_owned(),
-        false => names.join(","),
+fn changed(response: MemberResponse) -> Outcome {
+    let MemberResponse::Changed {
+        what,
+        before,
+        after,
+    } = response
+    else {
+        return Outcome::done("done\n".to_owned());
+    };
+    Outcome {
+        text: describe_change(what, &before, &after),
+        json: json!({ "what": what, "before": before, "after": after }),
     }
 }
 

@@ -1,0 +1,98 @@
+//! Copies the logs of stopped nodes between data directories, etcd and PostgreSQL.
+
+use std::time::Duration;
+
+use diwan_external::{AddressError, Client, Copied, CopyError, Failure};
+use diwan_raft::PeerId;
+use diwan_runtime::{StartError, Stopped};
+
+/// The logs cannot be copied.
+#[derive(Debug, thiserror::Error)]
+pub enum LogCopyError {
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error(transparent)]
+    Store(#[from] Failure),
+    #[error(transparent)]
+    Directory(#[from] StartError),
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error("log {0}: {1}")]
+    Log(String, CopyError),
+    #[error("there are logs of other names than Diwan's own: name all that are to be copied")]
+    UnknownLogs,
+    #[error("a data directory needs the name of its node: add --as IP:PORT")]
+    NodeMissing,
+    #[error("neither is an engine: to replicate a data directory, use `diwan raft add-peer`")]
+    BothLocal,
+}
+
+/// The logs that a node may have, unless its configuration names the first one otherwise.
+fn known() -> impl Iterator<Item = &'static str> {
+    std::iter::once("system").chain(crate::external_logs())
+}
+
+/// Copies `logs`, or all known logs if it is empty. `from` and `to` are URLs of etcd or PostgreSQL,
+/// or data directories. `report` is called for each log, with `None` if a named log does not exist.
+pub async fn copy(
+    from: &str,
+    to: &str,
+    node: Option<&PeerId>,
+    logs: &[String],
+    timeout: Duration,
+    report: fn(&str, Option<&Copied>),
+) -> Result<(), LogCopyError> {
+    let engine = async |url: &str| -> Result<Client, LogCopyError> {
+        Ok(Client::connect(&url.parse()?, timeout).await?)
+    };
+    let of = |log: &String, error: CopyError| LogCopyError::Log(log.clone(), error);
+    // Those that are named, or all of the known ones that there are.
+    let in_engine = async |client: &Client| -> Result<Vec<String>, LogCopyError> {
+        let mut there = Vec::new();
+        for log in known().filter(|_| logs.is_empty()) {
+            if client.has(log).await? {
+                there.push(log.to_owned());
+            }
+        }
+        there.extend_from_slice(logs);
+        Ok(there)
+    };
+    match (from.contains("://"), to.contains("://")) {
+        (true, true) => {
+            let (from, to) = (engine(from).await?, engine(to).await?);
+            for log in &in_engine(&from).await? {
+                let copied = diwan_external::copy(&from, &to, log).await;
+                report(log, Some(&copied.map_err(|error| of(log, error))?));
+            }
+        }
+        (false, true) => {
+            let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
+            let (nodes, to) = (nodes.collect::<Result<Vec<_>, _>>()?, engine(to).await?);
+            let all: Vec<String> = known().map(str::to_owned).collect();
+            if logs.is_empty() && nodes.iter().any(|node| node.has_others(&all)) {
+                return Err(LogCopyError::UnknownLogs);
+            }
+            for log in if logs.is_empty() { &all } else { logs } {
+                let copied = diwan_external::copy_to_engine(&nodes, &to, log).await;
+                match copied.map_err(|error| of(log, error))? {
+                    Some(copied) => report(log, Some(&copied)),
+                    None if logs.is_empty() => {}
+                    None => report(log, None),
+                }
+            }
+        }
+        (true, false) => {
+            let node = node.ok_or(LogCopyError::NodeMissing)?;
+            let from = engine(from).await?;
+            let logs = in_engine(&from).await?;
+            let copied = diwan_external::copy_to_node(&from, to.as_ref(), node, &logs).await?;
+            for (log, copied) in logs.iter().zip(&copied) {
+                report(log, Some(copied));
+            }
+        }
+        (false, false) => {
+            return Err(LogCopyError::BothLocal);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,318 @@
+//! Operates a Raft group over JRaft's command-line protocol, so that it also works with JRaft's
+//! nodes. Without a list of members, it starts from the admin API of a local node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use diwan_admin::logs::{RaftError, RaftGroup};
+use diwan_http::client::{Client, Limits, Origin};
+use diwan_http::{Method, Request, Response};
+use diwan_raft::{ErrorCode, PeerId};
+use diwan_runtime::{CliClient, CliError};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::raft_operation::{MemberResponse, Operation};
+
+/// JRaft's `EACCES`.
+const ACCESS_DENIED: ErrorCode = ErrorCode::Other(1016);
+/// Maximum wait for an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// An operation has failed, or its outcome is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum RaftClientError {
+    #[error("{}", explain(.0))]
+    Member(#[from] CliError),
+    #[error("{0}")]
+    NoLeader(CliError),
+    #[error("administration at {0}: {1}; or name some members with --peers")]
+    Admin(SocketAddr, String),
+    #[error("{0} does not name its members")]
+    NoMembers(PeerId),
+    #[error("{0} is no learner of {1}; learners: {2}")]
+    NotALearner(PeerId, String, String),
+    #[error(
+        "{1}\n{0} is neither voter nor learner now: `diwan raft add-peer {0}` or `learners add {0}`"
+    )]
+    HalfPromoted(PeerId, Box<RaftClientError>),
+    #[error("{0} leads, not {1}")]
+    OtherLeader(PeerId, PeerId),
+    #[error("{0} leads still: the other did not take over")]
+    NotTransferred(PeerId),
+}
+
+type Result<T, E = RaftClientError> = std::result::Result<T, E>;
+
+/// A group's members, as its leader reports them.
+pub struct Members {
+    pub leader: PeerId,
+    pub voters: Vec<String>,
+    pub learners: Vec<String>,
+}
+
+/// A client for one group.
+pub struct RaftClient {
+    client: CliClient,
+    group: String,
+    members: Vec<PeerId>,
+    /// The admin APIs of local nodes. It is empty if the operator has named members.
+    admins: Vec<SocketAddr>,
+    timeout: Duration,
+}
+
+impl RaftClient {
+    /// Creates a client that contacts `members`, or the members that `admins` report if there are
+    /// none.
+    pub fn new(
+        client: CliClient,
+        group: String,
+        members: Vec<PeerId>,
+        admins: &[SocketAddr],
+        timeout: Duration,
+    ) -> Self {
+        let admins = if members.is_empty() {
+            admins.to_vec()
+        } else {
+            Vec::new()
+        };
+        Self {
+            client,
+            group,
+            members,
+            admins,
+            timeout,
+        }
+    }
+
+    async fn send(
+        &self,
+        admin: SocketAddr,
+        method: Method,
+        path: &str,
+    ) -> Result<Response<Bytes>, diwan_http::client::Error> {
+        let request = Request::builder().method(method).uri(path);
+        let limits = Limits::new(self.timeout, RESPONSE_BYTES_MAX);
+        Client::default()
+            .send(&Origin::plain(admin), request, Bytes::new(), limits)
+            .await
+    }
+
+    async fn discover_members(&mut self) -> Result<()> {
+        for &admin in &self.admins {
+            let failed = |why: String| RaftClientError::Admin(admin, why);
+            let path = format!("/raft/{}", self.group);
+            let response = self.send(admin, Method::GET, &path).await;
+            let response = response.map_err(|error| failed(error.to_string()))?;
+            if !response.status().is_success() {
+                return Err(failed(rejection(response.body()).error));
+            }
+            let view: RaftGroup = serde_json::from_slice(response.body())
+                .map_err(|error| failed(error.to_string()))?;
+            for name in [view.node].iter().chain(&view.peers).chain(&view.learners) {
+                let peer = name
+                    .parse::<PeerId>()
+                    .map_err(|error| failed(error.to_string()))?;
+                if !self.members.contains(&peer) {
+                    self.members.push(peer);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the leader, and waits briefly if an election is in progress.
+    pub async fn leader(&mut self) -> Result<PeerId> {
+        if self.members.is_empty() {
+            self.discover_members().await?;
+        }
+        let started = Instant::now();
+        loop {
+            match self.client.leader(&self.group, &self.members).await {
+                Err(CliError::NoLeader { may_pass: true, .. })
+                    if started.elapsed() < LEADER_TIMEOUT =>
+                {
+                    tokio::time::sleep(RETRY_INTERVAL).await
+                }
+                result => return result.map_err(RaftClientError::NoLeader),
+            }
+        }
+    }
+
+    /// Executes an operation on one member.
+    pub async fn at(&mut self, member: &PeerId, operation: &Operation) -> Result<MemberResponse> {
+        let message = operation.message(&self.group, member);
+        let response = match self.client.ask(member, &message).await {
+            Err(CliError::Refused {
+                code: ACCESS_DENIED,
+                ..
+            }) if let Some(&admin) = self.admins.first()
+                && let Some(change) = operation.to_parameters() =>
+            {
+                return Ok(self.through_admin(admin, member, change).await?);
+            }
+            response => response?,
+        };
+        let what = format!("unexpected response {}", response.class());
+        let peer = member.clone();
+        Ok(MemberResponse::of(response).ok_or(CliError::NoAnswer { peer, what })?)
+    }
+
+    /// Lets the local node forward a change that a node port without a token does not accept.
+    async fn through_admin(
+        &self,
+        admin: SocketAddr,
+        member: &PeerId,
+        (name, parameters): (&str, BTreeMap<String, String>),
+    ) -> Result<MemberResponse, CliError> {
+        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let mut path = format!(
+            "/raft/{}/{name}?at={}",
+            self.group,
+            encode(&member.to_string())
+        );
+        for (key, value) in parameters {
+            path += &format!("&{key}={}", encode(&value));
+        }
+        let unknown = |why: &dyn ToString| CliError::NoAnswer {
+            peer: member.clone(),
+            what: format!("administration at {admin}: {}", why.to_string()),
+        };
+        let response = self
+            .send(admin, Method::POST, &path)
+            .await
+            .map_err(|error| unknown(&error))?;
+        if !response.status().is_success() {
+            let RaftError { error, code, .. } = rejection(response.body());
+            return Err(CliError::Refused {
+                peer: member.clone(),
+                code: ErrorCode::of(code),
+                what: error,
+            });
+        }
+        let result = serde_json::from_slice(response.body()).map_err(|error| unknown(&error))?;
+        Ok(MemberResponse::of_change(result))
+    }
+
+    /// Executes an operation on the leader, and returns that leader with its response.
+    pub async fn at_leader(&mut self, operation: &Operation) -> Result<(PeerId, MemberResponse)> {
+        let started = Instant::now();
+        loop {
+            let leader = self.leader().await?;
+            match self.at(&leader, operation).await {
+                Err(RaftClientError::Member(CliError::Refused { code, .. }))
+                    if started.elapsed() < LEADER_TIMEOUT && may_retry(operation, code) =>
+                {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                result => return Ok((leader, result?)),
+            }
+        }
+    }
+
+    /// Lists all members, or only those that respond to the leader.
+    pub async fn members(&mut self, alive: bool) -> Result<Members> {
+        match self.at_leader(&Operation::Peers { alive }).await? {
+            (leader, MemberResponse::Members { peers, learners }) => Ok(Members {
+                leader,
+                voters: peers,
+                learners,
+            }),
+            (leader, _) => Err(RaftClientError::NoMembers(leader)),
+        }
+    }
+
+    /// Makes a learner a voter in two steps, because JRaft does not add a voter that is a learner.
+    pub async fn promote(&mut self, peer: PeerId) -> Result<MemberResponse> {
+        let learners = self.members(false).await?.learners;
+        if !learners.contains(&peer.to_string()) {
+            let listed = if learners.is_empty() {
+                "none".to_owned()
+            } else {
+                learners.join(",")
+            };
+            return Err(RaftClientError::NotALearner(
+                peer,
+                self.group.clone(),
+                listed,
+            ));
+        }
+        self.at_leader(&Operation::RemoveLearners(vec![peer.clone()]))
+            .await?;
+        let added = self.at_leader(&Operation::AddPeer(peer.clone())).await;
+        Ok(added
+            .map_err(|error| RaftClientError::HalfPromoted(peer, error.into()))?
+            .1)
+    }
+
+    /// Transfers leadership, and returns the previous and the new leader. They are equal if `to`
+    /// was already the leader.
+    pub async fn transfer(&mut self, to: Option<PeerId>) -> Result<(PeerId, PeerId)> {
+        let leader = self.leader().await?;
+        if to.as_ref() == Some(&leader) {
+            return Ok((leader.clone(), leader));
+        }
+        let (before, _) = self
+            .at_leader(&Operation::TransferLeader(to.clone()))
+            .await?;
+        let started = Instant::now();
+        while started.elapsed() < LEADER_TIMEOUT {
+            let now = self.leader().await?;
+            if now != before {
+                return match to.filter(|to| *to != now) {
+                    None => Ok((before, now)),
+                    Some(to) => Err(RaftClientError::OtherLeader(now, to)),
+                };
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Err(RaftClientError::NotTransferred(before))
+    }
+}
+
+/// Reads an error response. Only a group's own rejections have a numeric code.
+fn rejection(body: &[u8]) -> RaftError {
+    serde_json::from_slice(body)
+        .ok()
+        .filter(|error: &RaftError| error.code != 0)
+        .unwrap_or_else(|| {
+            let error = serde_json::from_slice::<diwan_admin::ApiError>(body);
+            RaftError {
+                error: error.map_or_else(
+                    |_| String::from_utf8_lossy(body).into(),
+                    |error| error.message,
+                ),
+                code: ErrorCode::Invalid.number(),
+                leader: None,
+            }
+        })
+}
+
+/// A former leader rejects an operation, and a new leader is busy until its first entry is
+/// committed. Neither has started the operation. A query is always safe to repeat, and a JRaft node
+/// that was just removed rejects it with -1.
+fn may_retry(operation: &Operation, code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NotPermitted | ErrorCode::Busy)
+        || matches!(operation, Operation::Peers { .. }) && code != ErrorCode::Other(1012)
+}
+
+fn explain(error: &CliError) -> String {
+    match error {
+        CliError::Refused {
+            code: ErrorCode::Busy,
+            ..
+        } => format!("{error}; try again"),
+        CliError::Refused {
+            code: ACCESS_DENIED,
+            what,
+            ..
+        } if !what.contains("admin port") => format!("{error}; --config FILE names the token"),
+        CliError::NoAnswer { .. } => {
+            format!("{error}; whether it was done is not known: look with `diwan raft peers`")
+        }
+        other => other.to_string(),
+    }
+}
