@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod admin_api;
 mod backup;
 mod call;
 mod clocks;

@@ -2,7 +2,7 @@
 
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{Message, OffsetId};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::mq::{Queue, SEND, pop, pull, start_with};
@@ -63,6 +63,25 @@ fn what_a_consumer_with_order_gives_up_is_a_dead_letter_until_an_operator_sees_t
             .mq(&["dlq", "list", "billing"])
             .ends_with("poison\nand 100 more\n")
     );
+    for (query, length, more, total) in [
+        ("", 1_000, true, json!(1_100)),
+        ("offset=1050", 50, false, json!(1_100)),
+        ("offset=5&limit=2", 2, true, json!(1_100)),
+        ("contains=absent", 0, false, json!(0)),
+    ] {
+        let request = format!("GET /mq/v1/groups/billing/dead?{query}");
+        let page: Value = serde_json::from_str(&queue.node.http(&request, "").1).unwrap();
+        assert_eq!(
+            page["messages"].as_array().unwrap().len(),
+            length,
+            "{query}"
+        );
+        assert_eq!(
+            (&page["more"], &page["total"]),
+            (&json!(more), &total),
+            "{query}"
+        );
+    }
     assert_eq!(queue.mq(&["dlq", "resend", "billing"]), "1100 messages\n");
     let last = with(&pull("1099", "0"), &[("topic", "%RETRY%billing")]);
     let (_, body) = client.ask(code::PULL_MESSAGE, &last, b"");
