@@ -1,4 +1,4 @@
-//! What the commands share that ask a node: where it is, how its answer is printed, and the cells of its tables.
+//! The admin API client and the output helpers that the commands share.
 
 mod client;
 mod columns;
@@ -19,10 +19,10 @@ pub(crate) use self::columns::{Cell, columns, duration, millis, time, with_more}
 /// Moves the cursor to the top and clears the terminal.
 pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// Which node is asked, and how its answer is printed.
+/// The options that select a node and the output format.
 #[derive(Args)]
 pub(crate) struct Node {
-    /// Administration of a node on this machine
+    /// Admin API address of a node on this host
     #[arg(
         long,
         value_name = "IP:PORT",
@@ -30,7 +30,7 @@ pub(crate) struct Node {
         global = true
     )]
     admin: SocketAddr,
-    /// Print the node's answer as it is, in JSON
+    /// Print the node's response as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
@@ -45,7 +45,7 @@ impl Node {
 /// Prints text that may come from clients. Control characters never reach a terminal.
 fn print_text(text: &str) {
     if std::io::stdout().is_terminal() {
-        let is_harmful = |char: char| steers(char) && !matches!(char, '\n' | '\t');
+        let is_harmful = |char: char| is_control(char) && !matches!(char, '\n' | '\t');
         print!(
             "{}",
             text.replace("\r\n", "\n").replace(is_harmful, "\u{fffd}")
@@ -66,7 +66,7 @@ pub(crate) fn read_file(file: &std::path::Path) -> std::io::Result<String> {
     text.map_err(|error| std::io::Error::new(error.kind(), format!("{}: {error}", file.display())))
 }
 
-/// Asks a node, and prints nothing.
+/// Sends a request and returns the response without printing it.
 pub(crate) fn fetch(
     node: &Node,
     timeout: Duration,
@@ -80,15 +80,15 @@ pub(crate) fn fetch(
     Ok(runtime.block_on(http::send(method, node.admin, path, body, timeout))?)
 }
 
-/// What may have a meaning in a URL: all but these.
-const MEANING: AsciiSet = NON_ALPHANUMERIC
+/// All characters except the unreserved ones of RFC 3986.
+const RESERVED: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
 pub(crate) fn encoded(text: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(text, &MEANING)
+    utf8_percent_encode(text, &RESERVED)
 }
 
 pub(crate) fn cell(value: &Value) -> String {
@@ -100,12 +100,12 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// Others have written it: it must not steer the terminal.
+/// Replaces control characters, so that text from clients cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
-    text.replace(steers, "\u{fffd}")
+    text.replace(is_control, "\u{fffd}")
 }
 
-/// Those that set the direction of writing would turn the rest of a line around.
-fn steers(char: char) -> bool {
+/// Includes bidirectional overrides, which would reverse the rest of a line.
+fn is_control(char: char) -> bool {
     char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
