@@ -29,7 +29,10 @@ pub(super) async fn ask(endpoints: &[String], query: &str) -> Result<Vec<SocketA
 }
 
 async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
-    let (client, origin) = (Client::default(), Origin::plain(endpoint));
+    let (client, origin) = (
+        Client::default().with_title_case_headers(),
+        Origin::plain(endpoint),
+    );
     let limits = Limits::new(ASK_TIMEOUT, RESPONSE_BYTES_MAX);
     for path in PATHS {
         let request = Request::get(format!("{path}?{query}")).header("Accept", "*/*");

@@ -28,11 +28,11 @@ impl Connection {
     /// Starts HTTP/1 on a stream that is already connected.
     pub(super) async fn new(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        title_case_headers: bool,
     ) -> Result<Self, Error> {
-        // Some hand-written servers match header names only in their usual capitalisation.
         let mut builder = Builder::new();
         let handshake = builder
-            .title_case_headers(true)
+            .title_case_headers(title_case_headers)
             .handshake(TokioIo::new(stream));
         let (sender, driver) = handshake.await.map_err(Error::Closed)?;
         let task = tokio::spawn(driver).abort_handle();

@@ -116,6 +116,7 @@ impl Limits {
 #[derive(Clone, Debug, Default)]
 pub struct Client {
     pool: Option<Arc<Pool>>,
+    title_case_headers: bool,
     /// The system's authorities are loaded on first use.
     #[cfg(feature = "client-tls")]
     trust: Arc<OnceLock<Result<ClientTls, String>>>,
@@ -126,6 +127,14 @@ impl Client {
     #[must_use]
     pub fn with_reuse(mut self, reuse: Reuse) -> Self {
         self.pool = Some(Arc::new(Pool::new(reuse)));
+        self
+    }
+
+    /// Writes `Content-Length` instead of `content-length`, for servers that compare header names
+    /// case-sensitively.
+    #[must_use]
+    pub fn with_title_case_headers(mut self) -> Self {
+        self.title_case_headers = true;
         self
     }
 
@@ -195,7 +204,7 @@ impl Client {
             // The state of a handshake is large, and plaintext requests should not carry it.
             Box::pin(self.encrypt(origin, stream)).await
         } else {
-            Connection::new(stream).await
+            Connection::new(stream, self.title_case_headers).await
         }
     }
 
@@ -206,7 +215,8 @@ impl Client {
         let trust = trust.map_err(|why| Error::NoAuthorities(why.clone()))?;
         let tls = trust.to_server(origin.server_name());
         let tls = tls.map_err(|error| Error::Connect(io::Error::other(error)))?;
-        Connection::new(tls.connect(stream).await.map_err(Error::Handshake)?).await
+        let stream = tls.connect(stream).await.map_err(Error::Handshake)?;
+        Connection::new(stream, self.title_case_headers).await
     }
 
     #[cfg(not(feature = "client-tls"))]
@@ -215,8 +225,8 @@ impl Client {
     }
 }
 
-/// Like [`Client::send`] with the default client, but blocks the calling thread. It does not need
-/// a Tokio runtime.
+/// Like [`Client::send`] on a new connection with title-case headers, but blocks the calling
+/// thread. It does not need a Tokio runtime.
 /// # Errors
 /// There is no complete response within `limits`. An error status is not an error.
 pub fn send_blocking(
@@ -228,7 +238,8 @@ pub fn send_blocking(
     let send = move || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().map_err(Error::Connect)?;
-        runtime.block_on(Client::default().send(origin, request, body, limits))
+        let client = Client::default().with_title_case_headers();
+        runtime.block_on(client.send(origin, request, body, limits))
     };
     if tokio::runtime::Handle::try_current().is_err() {
         return send();

@@ -54,7 +54,9 @@ async fn connections_are_reused_as_configured() {
         let (origin, heads) = server(response);
         for connection in [0, second_connection] {
             assert_eq!(get(&client, &origin, LIMITS).await.unwrap(), "ok");
-            assert_eq!(heads.recv().unwrap().0, connection, "{client:?} {response}");
+            let (number, head) = heads.recv().unwrap();
+            assert_eq!(number, connection, "{client:?} {response}");
+            assert!(head.contains("\r\nhost: "), "{head}");
         }
     }
 }

@@ -231,7 +231,10 @@ pub(super) async fn post(at: SocketAddr, command: &str, form: &str) -> Option<St
 async fn send(at: SocketAddr, request: request::Builder, body: String) -> Option<String> {
     // Sentinel's simple command centre implements only HTTP/1.0.
     let request = request.version(Version::HTTP_10);
-    let (client, origin) = (Client::default(), Origin::plain(at));
+    let (client, origin) = (
+        Client::default().with_title_case_headers(),
+        Origin::plain(at),
+    );
     let limits = Limits::new(COMMAND, RESPONSE_BYTES_MAX);
     let response = client.send(&origin, request, body.into(), limits).await;
     let response = response.ok().filter(|it| it.status() == StatusCode::OK)?;
