@@ -384,10 +384,11 @@ fn is_change(method: &Method, path: &str) -> bool {
     const NACOS_CALLS: [&str; 4] = ["/ns/", "/client/", "/listener", "/login"];
     let begins = |all: &[&str]| all.iter().any(|begin| path.starts_with(begin));
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    let is_call = match path.starts_with("/nacos/") {
-        true => NACOS_CALLS.iter().any(|call| path.contains(call)),
+    let is_call = if path.starts_with("/nacos/") {
+        NACOS_CALLS.iter().any(|call| path.contains(call))
+    } else {
         // Programs ask for runs.
-        false => path.ends_with("/trigger") || path.ends_with("/queryClientOff"),
+        path.ends_with("/trigger") || path.ends_with("/queryClientOff")
     };
     begins(&COMMANDS) || !is_read && begins(&CHANGED) && !is_call
 }

@@ -61,9 +61,10 @@ impl Backups {
             return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
         let is_running = Running(self.is_running.clone());
-        let files = match with_traces {
-            true => traces(&self.data),
-            false => Ok(Vec::new()),
+        let files = if with_traces {
+            traces(&self.data)
+        } else {
+            Ok(Vec::new())
         };
         let (tell, mut pieces) = mpsc::channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());

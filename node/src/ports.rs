@@ -52,9 +52,10 @@ pub(crate) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
 /// Listens for the administration: if another program has its default port, at the next free one.
 pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
     let wanted = settings.admin;
-    let more = match settings.given.contains("admin") {
-        true => 0,
-        false => NEXT_PORTS,
+    let more = if settings.given.contains("admin") {
+        0
+    } else {
+        NEXT_PORTS
     };
     let mut bound = TcpListener::bind(wanted);
     let own = of_roles(settings).into_iter().map(|(_, addr, _)| addr);

@@ -78,12 +78,11 @@ pub(crate) async fn serve(listener: Listener, admin: Admin, access: Access) {
         .route(
             "/metrics",
             get(async move |state: State<Admin>, headers: HeaderMap| {
-                match guarded.may_see_metrics(&headers) {
-                    true => health::prometheus(state, headers).await.into_response(),
-                    false => {
-                        let wanted = [(header::WWW_AUTHENTICATE, "Bearer")];
-                        (StatusCode::UNAUTHORIZED, wanted, Body::empty()).into_response()
-                    }
+                if guarded.may_see_metrics(&headers) {
+                    health::prometheus(state, headers).await.into_response()
+                } else {
+                    let wanted = [(header::WWW_AUTHENTICATE, "Bearer")];
+                    (StatusCode::UNAUTHORIZED, wanted, Body::empty()).into_response()
                 }
             }),
         )
@@ -99,8 +98,9 @@ async fn admitted(
     request: Request,
     next: Next,
 ) -> Response {
-    match access.networks.admits(from.ip()) {
-        true => next.run(request).await,
-        false => StatusCode::FORBIDDEN.into_response(),
+    if access.networks.admits(from.ip()) {
+        next.run(request).await
+    } else {
+        StatusCode::FORBIDDEN.into_response()
     }
 }

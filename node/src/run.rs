@@ -86,9 +86,10 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     let settings = Settings::read(arguments).map_err(ServeError::Config)?;
     let has_reader = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
     // The summary says what the lines would.
-    let level = match has_reader && !settings.given.contains("log.level") {
-        true => "warn",
-        false => &settings.log.level,
+    let level = if has_reader && !settings.given.contains("log.level") {
+        "warn"
+    } else {
+        &settings.log.level
     };
     crate::logging::init(level, settings.log.format)
         .map_err(|error| ServeError::Config(ConfigError(format!("log.level: {error}"))))?;

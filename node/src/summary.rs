@@ -54,11 +54,12 @@ impl Summary {
         let Self { node, admin, .. } = self;
         let data = std::path::absolute(&self.data);
         let data = data.map_or_else(|_| self.data.clone(), |path| path.display().to_string());
-        let mut text = match is_ready {
-            true => format!("Diwan {node} is ready.\n"),
-            false => format!(
+        let mut text = if is_ready {
+            format!("Diwan {node} is ready.\n")
+        } else {
+            format!(
                 "Diwan {node} runs, and waits for the other members. If it is to join a cluster, say there: diwan cluster add {node}\n"
-            ),
+            )
         };
         let _ = write!(text, "\n  data     {data}\n  console  http://{admin}/\n\n");
         let listening = self

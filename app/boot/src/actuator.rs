@@ -95,10 +95,7 @@ pub(crate) fn refuse_browsers(router: Router) -> Router {
 }
 
 fn status(is_up: bool) -> &'static str {
-    match is_up {
-        true => "UP",
-        false => "DOWN",
-    }
+    if is_up { "UP" } else { "DOWN" }
 }
 
 fn components(states: &[CheckState]) -> Value {
@@ -149,9 +146,10 @@ async fn readiness(State(facts): State<Facts>, Query(detail): Query<Detail>) -> 
 
 async fn health(State(facts): State<Facts>) -> Response {
     let is_up = facts.checks.is_up();
-    let code = match is_up {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let code = if is_up {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
     let components = components(&facts.checks.states());
     let groups = ["liveness", "readiness"];
@@ -301,10 +299,7 @@ async fn metric(State(facts): State<Facts>, Path(name): Path<String>) -> Respons
     let Some(found) = all.iter().find(|metric| metric.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let statistic = match found.is_total {
-        true => "COUNT",
-        false => "VALUE",
-    };
+    let statistic = if found.is_total { "COUNT" } else { "VALUE" };
     let measurements = [json!({ "statistic": statistic, "value": found.value })];
     answer(
         StatusCode::OK,

@@ -37,9 +37,10 @@ impl fmt::Debug for Levels {
 /// `level` is none.
 pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     let set = std::env::var("RUST_LOG").unwrap_or_default();
-    let levels = match set.is_empty() {
-        true => parse(level).map_err(|why| format!("log.level: {why}"))?,
-        false => parse(&with_levels(&set)).map_err(|why| format!("RUST_LOG: {why}"))?,
+    let levels = if set.is_empty() {
+        parse(level).map_err(|why| format!("log.level: {why}"))?
+    } else {
+        parse(&with_levels(&set)).map_err(|why| format!("RUST_LOG: {why}"))?
     };
     // Both forms are types of their own.
     macro_rules! install {
@@ -71,9 +72,10 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
 fn with_levels(text: &str) -> String {
     let parts = text.split(',').map(str::trim).map(|part| {
         let is_level = LEVELS.contains(&&*part.to_lowercase());
-        match part.is_empty() || is_level || part.contains('=') {
-            true => part.to_owned(),
-            false => format!("{part}=trace"),
+        if part.is_empty() || is_level || part.contains('=') {
+            part.to_owned()
+        } else {
+            format!("{part}=trace")
         }
     });
     parts.collect::<Vec<String>>().join(",")
@@ -129,9 +131,10 @@ impl Levels {
             return Err("a target is a crate or module, such as shop::db".to_owned());
         }
         // As Spring's.
-        let target = match target.eq_ignore_ascii_case(ROOT) {
-            true => ROOT,
-            false => target,
+        let target = if target.eq_ignore_ascii_case(ROOT) {
+            ROOT
+        } else {
+            target
         };
         let mut levels = self.lock();
         let mut changed = levels.clone();

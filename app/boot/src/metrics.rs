@@ -43,10 +43,12 @@ pub(crate) fn all(began: Instant, server: &Weak<Server>) -> Vec<Metric> {
 pub(crate) fn text(metrics: &[Metric], app: &str, format: Format) -> String {
     let readings = Meter::global().readings();
     for metric in metrics {
-        let suffix = match metric.is_total {
-            true => "_total",
-            false if metric.name == "process.uptime" => "_seconds",
-            false => "",
+        let suffix = if metric.is_total {
+            "_total"
+        } else if metric.name == "process.uptime" {
+            "_seconds"
+        } else {
+            ""
         };
         let (name, labels) = (metric.name.clone() + suffix, [("application", app)]);
         readings.add(&name, &metric.name, &labels, metric.value);

@@ -150,9 +150,10 @@ async fn live<S, F: Future<Output = Result<App>>>(
     let (open, gate) = watch::channel(false);
 
     // Ports: one that is taken ends the start before anything else happens.
-    let admin = match framework.admin.enabled {
-        true => Some(listen(framework.admin.listen).await?),
-        false => None,
+    let admin = if framework.admin.enabled {
+        Some(listen(framework.admin.listen).await?)
+    } else {
+        None
     };
     let admin_at = admin.as_ref().map(TcpListener::local_addr).transpose()?;
     let mut builder = Server::builder(&framework.server.listen);

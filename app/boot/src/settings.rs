@@ -199,9 +199,10 @@ pub fn from<S: DeserializeOwned>(
         variable.put_next(&mut all)?;
     }
     let names: Vec<&str> = variables.iter().map(|it| &*it.variable.name).collect();
-    let from_where = match names.is_empty() {
-        true => file.to_owned(),
-        false => format!("{file} with {}", names.join(", ")),
+    let from_where = if names.is_empty() {
+        file.to_owned()
+    } else {
+        format!("{file} with {}", names.join(", "))
     };
     // Only the application's types know whether `123456` is a number or a password.
     let (settings, mut framework) = loop {

@@ -141,9 +141,10 @@ impl Shop {
 
     fn set_database(&self, is_there: bool) {
         let path = self.root.path().join("db");
-        match is_there {
-            true => fs::write(path, "").unwrap(),
-            false => fs::remove_file(path).unwrap(),
+        if is_there {
+            fs::write(path, "").unwrap()
+        } else {
+            fs::remove_file(path).unwrap()
         }
     }
 

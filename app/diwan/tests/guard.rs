@@ -104,9 +104,10 @@ async fn a_server_lets_calls_wait_for_their_turn() {
 
 #[diwan::guarded("guarded-function")]
 async fn guarded(fails: bool) -> Result<u32, Refused> {
-    match fails {
-        false => Ok(1),
-        true => Err(Guard::global().resource("x").refused(REFUSAL)),
+    if fails {
+        Err(Guard::global().resource("x").refused(REFUSAL))
+    } else {
+        Ok(1)
     }
 }
 
@@ -124,9 +125,10 @@ async fn traced_outside() -> Result<u32, Refused> {
 #[diwan::guarded("guarded-and-traced")]
 #[diwan::traced("by another name")]
 fn traced_inside(fails: bool) -> Result<u32, Refused> {
-    match fails {
-        false => Ok(4),
-        true => Err(Guard::global().resource("x").refused(REFUSAL)),
+    if fails {
+        Err(Guard::global().resource("x").refused(REFUSAL))
+    } else {
+        Ok(4)
     }
 }
 

@@ -71,9 +71,10 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                 None => suggested(self.arguments[place].as_ref(), self.types),
             })
             .collect();
-        let more = match self.fills && self.declared.is_none() {
-            true => FILLED_MAX,
-            false => 0,
+        let more = if self.fills && self.declared.is_none() {
+            FILLED_MAX
+        } else {
+            0
         };
         for filled in 0..=more {
             // Those first that are all together the nearest to what the values look like.
@@ -382,20 +383,22 @@ mod tests {
         let server = |signature: Vec<String>, values: Vec<Value<'static>>| {
             *asked.borrow_mut() += 1;
             let is_there = signature.join(",") == has;
-            let kind = match reads_one {
-                true => ErrorKind::BadRequest,
-                false => ErrorKind::NotFound,
+            let kind = if reads_one {
+                ErrorKind::BadRequest
+            } else {
+                ErrorKind::NotFound
             };
             async move {
-                match is_there {
-                    true => Ok(Value::list(None, values)),
-                    false => Err(RpcError::Failed {
+                if is_there {
+                    Ok(Value::list(None, values))
+                } else {
+                    Err(RpcError::Failed {
                         kind,
                         service: "s".into(),
                         method: "reserve".into(),
                         addr: None,
                         message: "RPC-020100011: Cannot find invoke method: [reserve]".into(),
-                    }),
+                    })
                 }
             }
         };

@@ -202,9 +202,10 @@ impl Guard {
         // In the order of `set_rules`.
         let rules = lock(&self.0.rules);
         let mut cells = self.0.cells.write().unwrap_or_else(PoisonError::into_inner);
-        let name = match cells.len() < RESOURCES_MAX {
-            true => name,
-            false => OTHERS,
+        let name = if cells.len() < RESOURCES_MAX {
+            name
+        } else {
+            OTHERS
         };
         let own = rules.1.rules_of(name);
         let add = || {
@@ -320,9 +321,10 @@ impl Resource {
             }
             let count = call.count.into();
             let passes = || self.cell.state.lock().passes_at_once(now_ns / MS, count);
-            return match !entry.is_in_system && passes() {
-                true => Decision::Pass,
-                false => self.ask_first(call, entry, now_ns),
+            return if !entry.is_in_system && passes() {
+                Decision::Pass
+            } else {
+                self.ask_first(call, entry, now_ns)
             };
         }
         self.ask_again(call, entry, now_ns)
@@ -365,9 +367,10 @@ impl Resource {
         };
         let (mut result, mut is_shadowed) = (Ok(()), false);
         if !state.admits(call.caller) {
-            match state.has_authority_shadow() {
-                true => is_shadowed = true,
-                false => result = Err(refused(Kind::Authority)),
+            if state.has_authority_shadow() {
+                is_shadowed = true
+            } else {
+                result = Err(refused(Kind::Authority))
             }
         }
         if entry.is_in_system {

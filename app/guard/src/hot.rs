@@ -92,9 +92,10 @@ impl HotLimit {
         match self.rule.limits {
             HotLimits::Threads => {
                 let under_way = self.seen.get(value).map_or(0, |seen| seen.left);
-                match under_way < allowed {
-                    true => Verdict::Pass,
-                    false => refuse(0),
+                if under_way < allowed {
+                    Verdict::Pass
+                } else {
+                    refuse(0)
                 }
             }
             _ if allowed == 0 => refuse(duration),

@@ -122,12 +122,13 @@ fn read<T: PartialEq>(
                 let resource = rule.get("resource").and_then(Json::as_str);
                 let count = counts.entry(resource.unwrap_or("")).or_default();
                 *count += 1;
-                match *count <= RULES_OF_ONE_MAX {
-                    true => rules.push(read),
-                    false => skipped.push(fields.error(
+                if *count <= RULES_OF_ONE_MAX {
+                    rules.push(read)
+                } else {
+                    skipped.push(fields.error(
                         "resource",
                         format!("it has more than {RULES_OF_ONE_MAX} rules"),
-                    )),
+                    ))
                 }
             }
             Err(why) => skipped.push(why),
@@ -173,17 +174,19 @@ impl Fields<'_> {
     /// A number that is at least `min`.
     fn limit(&self, field: &'static str, default: f64, min: f64) -> Result<f64, RuleError> {
         let number = self.number(field)?.unwrap_or(default);
-        match number >= min {
-            true => Ok(number),
-            false => Err(self.error(field, format!("{number} is less than {min}"))),
+        if number >= min {
+            Ok(number)
+        } else {
+            Err(self.error(field, format!("{number} is less than {min}")))
         }
     }
 
     fn integer(&self, field: &'static str, default: i32, min: i32) -> Result<i32, RuleError> {
         let number = self.limit(field, f64::from(default), f64::from(min))?;
-        match number.fract() == 0.0 && number <= f64::from(i32::MAX) {
-            true => Ok(number as i32),
-            false => Err(self.error(field, format!("{number} is no 32-bit integer"))),
+        if number.fract() == 0.0 && number <= f64::from(i32::MAX) {
+            Ok(number as i32)
+        } else {
+            Err(self.error(field, format!("{number} is no 32-bit integer")))
         }
     }
 

@@ -147,10 +147,13 @@ impl FlowLimit {
             (Limits::Threads, _) if (node.threads + count) as f64 > allowed => Verdict::Refuse(0),
             (Limits::Threads, _) => Verdict::Pass,
             (Limits::Pacing { queue_ms }, _) => self.pacing.check(now_ns, count, allowed, queue_ms),
-            (Limits::WarmUp { .. }, Some(warm_up)) => match warm_up.check(now_ms, count, node) {
-                true => Verdict::Pass,
-                false => until_next(),
-            },
+            (Limits::WarmUp { .. }, Some(warm_up)) => {
+                if warm_up.check(now_ms, count, node) {
+                    Verdict::Pass
+                } else {
+                    until_next()
+                }
+            }
             (Limits::WarmUpPacing { queue_ms, .. }, Some(warm_up)) => {
                 warm_up.pace(&mut self.pacing, now_ms, count, node, queue_ms)
             }

@@ -113,9 +113,10 @@ impl Node {
         let follows = start == self.current.start + BUCKET_MS;
         let gone = std::mem::replace(
             &mut self.previous,
-            match follows {
-                true => self.current,
-                false => Bucket::new(0),
+            if follows {
+                self.current
+            } else {
+                Bucket::new(0)
             },
         );
         self.keep(&gone);

@@ -54,9 +54,10 @@ impl Membership {
 pub(crate) fn tags_of(expression: &str) -> Vec<&str> {
     let tags = expression.split("||").map(str::trim);
     let tags: Vec<&str> = tags.filter(|tag| !tag.is_empty()).collect();
-    match tags.contains(&"*") {
-        true => Vec::new(),
-        false => tags,
+    if tags.contains(&"*") {
+        Vec::new()
+    } else {
+        tags
     }
 }
 

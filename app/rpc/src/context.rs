@@ -90,13 +90,12 @@ impl Context {
     /// The application that calls, if it says so: Java's clients do in `app`
     /// (`sofastack/sofa-rpc:core/api/.../RemotingConstants.java`), others in SOFATracer's entries.
     pub fn caller(&self) -> Option<&str> {
-        let caller = match Tracer::global().is_on() {
+        let caller = if Tracer::global().is_on() {
             // Its span wants to know, too, and the header is looked at once.
-            true => self.trace().caller(),
-            false => {
-                let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
-                SpanContext::caller_in(entries)
-            }
+            self.trace().caller()
+        } else {
+            let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
+            SpanContext::caller_in(entries)
         };
         Some(caller).filter(|caller| !caller.is_empty())
     }

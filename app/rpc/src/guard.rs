@@ -202,9 +202,10 @@ impl<R: AsRef<Resources>> Guarded<R> {
     }
 
     fn end_at(&mut self, now_ns: u64) -> Record {
-        let outcome = match self.has_failed {
-            true => Outcome::Failed,
-            false => Outcome::Done,
+        let outcome = if self.has_failed {
+            Outcome::Failed
+        } else {
+            Outcome::Done
         };
         let record = self.record(now_ns, outcome);
         let Resources(resources, _, calls) = self.resources.as_ref();

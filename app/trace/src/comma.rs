@@ -175,9 +175,10 @@ impl CommaDigest {
         if parts.len() < least {
             return Err(format!("{} parts, of at least {least}", parts.len()));
         }
-        match parts[2].is_empty() || parts[3].is_empty() {
-            true => Err("it has no id of a trace, or of a span".to_owned()),
-            false => Ok(Self(parts)),
+        if parts[2].is_empty() || parts[3].is_empty() {
+            Err("it has no id of a trace, or of a span".to_owned())
+        } else {
+            Ok(Self(parts))
         }
     }
 

@@ -219,9 +219,10 @@ impl SpanContext {
     /// The same for a place that is made where it stays.
     #[inline]
     pub(crate) fn begin(make: impl FnOnce(&mut SpanIdentity), children: AtomicU32) -> Arc<Self> {
-        let number = match Tracer::global().is_on() {
-            true => ring::next_number(),
-            false => UNHEARD,
+        let number = if Tracer::global().is_on() {
+            ring::next_number()
+        } else {
+            UNHEARD
         };
         let spare = SPARE.try_with(|spare| spare.borrow_mut().pop());
         // One that has attributes of its own is never spare.
@@ -339,9 +340,10 @@ impl SpanContext {
 
     /// The application that called, if it said so.
     pub fn caller(&self) -> &str {
-        match self.place.has_caller {
-            true => self.baggage_of(|baggage| &baggage.caller),
-            false => "",
+        if self.place.has_caller {
+            self.baggage_of(|baggage| &baggage.caller)
+        } else {
+            ""
         }
     }
 

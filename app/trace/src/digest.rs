@@ -42,9 +42,10 @@ impl Digest {
             };
             digest.tag_read(key, text);
         }
-        match digest.trace.is_empty() || digest.span.is_empty() {
-            true => Err("it has no tracerId or no spanId".to_owned()),
-            false => Ok(digest),
+        if digest.trace.is_empty() || digest.span.is_empty() {
+            Err("it has no tracerId or no spanId".to_owned())
+        } else {
+            Ok(digest)
         }
     }
 

@@ -95,9 +95,12 @@ impl Follower {
             .file_name()
             .and_then(|name| name.to_str())
             .unwrap_or_default();
-        let digest = |line: &str| match line.starts_with('{') {
-            true => Digest::read(line).ok(),
-            false => Some(CommaDigest::read(line).ok()?.to_digest(name)),
+        let digest = |line: &str| {
+            if line.starts_with('{') {
+                Digest::read(line).ok()
+            } else {
+                Some(CommaDigest::read(line).ok()?.to_digest(name))
+            }
         };
         let read = lines().filter_map(|line| digest(line)?.to_span());
         let resource_spans: Vec<_> = read.collect();

@@ -175,9 +175,10 @@ impl Keeper {
         if has_failed || is_slow || self.is_chosen(&trace) {
             self.keep(trace, now_ns);
         }
-        match self.kept.contains_key(&trace) {
-            true => self.ready.push_back((trace, ended)),
-            false => self.waiting.push_back((trace, ended)),
+        if self.kept.contains_key(&trace) {
+            self.ready.push_back((trace, ended))
+        } else {
+            self.waiting.push_back((trace, ended))
         }
     }
 
@@ -233,9 +234,10 @@ impl Keeper {
             return;
         }
         for (trace, ended) in std::mem::take(&mut self.waiting) {
-            match self.kept.contains_key(&trace) {
-                true => self.ready.push_back((trace, ended)),
-                false => self.waiting.push_back((trace, ended)),
+            if self.kept.contains_key(&trace) {
+                self.ready.push_back((trace, ended))
+            } else {
+                self.waiting.push_back((trace, ended))
             }
         }
     }
@@ -347,10 +349,12 @@ impl Keeper {
         // Of what ended later nobody knows yet whether others keep it.
         let before = now_ns.min(self.heard_ns).saturating_sub(self.wait_ns);
         while let Some((_, ended)) = self.waiting.front() {
-            match ended.record.ended_ns < before {
-                true => self.counts.unremarkable += 1,
-                false if self.waiting() > WAITING_MAX => self.counts.overflow += 1,
-                false => break,
+            if ended.record.ended_ns < before {
+                self.counts.unremarkable += 1
+            } else if self.waiting() > WAITING_MAX {
+                self.counts.overflow += 1
+            } else {
+                break;
             }
             self.waiting.pop_front();
         }
@@ -410,9 +414,10 @@ mod tests {
             record: Record {
                 began_ns: now_ns,
                 ended_ns: now_ns,
-                outcome: match has_failed {
-                    true => Outcome::Failed,
-                    false => Outcome::Done,
+                outcome: if has_failed {
+                    Outcome::Failed
+                } else {
+                    Outcome::Done
                 },
             },
             result: ResultCode::Success,

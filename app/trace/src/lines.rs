@@ -71,9 +71,10 @@ impl Lines {
             Some(took) => took,
             None => record.took(),
         };
-        let waiting = match is_server {
-            true => details.queue,
-            false => details.connection,
+        let waiting = if is_server {
+            details.queue
+        } else {
+            details.connection
         };
         let local = details
             .local
@@ -123,22 +124,23 @@ struct Phases<'d>(&'d CallDetails, bool);
 impl Piece for Phases<'_> {
     fn put(&self, out: &mut String) {
         let Self(details, is_server) = self;
-        let phases: &[(&str, Option<Duration>)] = match is_server {
-            true => &[
+        let phases: &[(&str, Option<Duration>)] = if *is_server {
+            &[
                 ("R10=", details.filters),
                 ("&R11=-1&R6=", details.deserialization),
                 ("/", details.serialization),
                 ("&R7=", details.queue),
                 ("&R8=", details.method),
                 ("&R9=", None),
-            ],
-            false => &[
+            ]
+        } else {
+            &[
                 ("R1=", details.selection),
                 ("&R2=", details.connection),
                 ("&R3=", details.filters),
                 ("&R4=-1&R5=", details.serialization),
                 ("/", details.deserialization),
-            ],
+            ]
         };
         for (name, took) in phases {
             out.push_str(name);
@@ -256,9 +258,10 @@ fn json(
         ("client.elapse.time", took),
         ("req.serialize.time", writing),
     ];
-    let numbers = match is_called {
-        true => known(&numbers),
-        false => Cow::default(),
+    let numbers = if is_called {
+        known(&numbers)
+    } else {
+        Cow::default()
     };
     write_line(out, ids, &known(&texts), &numbers, end);
 }

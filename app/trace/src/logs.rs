@@ -216,9 +216,10 @@ impl Logs {
         text: &str,
         now: &DateTime,
     ) -> io::Result<()> {
-        let directory = match is_load_test {
-            true => self.directory.join("shadow"),
-            false => self.directory.clone(),
+        let directory = if is_load_test {
+            self.directory.join("shadow")
+        } else {
+            self.directory.clone()
         };
         let (path, today) = (directory.join(name), now.strftime("%Y-%m-%d").to_string());
         if self.files.get(&path).is_none_or(|(_, day)| *day != today) {

@@ -32,9 +32,10 @@ impl Operation {
     ) -> T {
         // Where it stays: each function that it is given to would have room for it once more.
         let work = pin!(work);
-        match Tracer::global().is_on() {
-            true => Running::new(self.name.into()).run(work, has_failed).await,
-            false => work.await,
+        if Tracer::global().is_on() {
+            Running::new(self.name.into()).run(work, has_failed).await
+        } else {
+            work.await
         }
     }
 

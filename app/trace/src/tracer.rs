@@ -276,9 +276,10 @@ impl Tracer {
 
     /// Takes a span of the process's tracer, and what of it is no number.
     pub(crate) fn end(&self, context: Arc<SpanContext>, end: &mut SpanEnd) {
-        match !context.has_attributes() && ring::end(&context, end) {
-            true => SpanContext::recycle(context),
-            false => self.0.late(end.take().into_ended(context)),
+        if !context.has_attributes() && ring::end(&context, end) {
+            SpanContext::recycle(context)
+        } else {
+            self.0.late(end.take().into_ended(context))
         }
     }
 
@@ -340,17 +341,19 @@ impl Shared {
     }
 
     pub(crate) fn log_format(&self) -> LogFormat {
-        match self.has_commas.load(Relaxed) {
-            true => LogFormat::Comma,
-            false => LogFormat::Json,
+        if self.has_commas.load(Relaxed) {
+            LogFormat::Comma
+        } else {
+            LogFormat::Json
         }
     }
 
     fn late(&self, span: Ended) {
         let mut late = lock(&self.late);
-        match late.len() < LATE_MAX {
-            true => late.push(span),
-            false => drop(self.overflow.fetch_add(1, Relaxed)),
+        if late.len() < LATE_MAX {
+            late.push(span)
+        } else {
+            self.overflow.fetch_add(1, Relaxed);
         }
     }
 

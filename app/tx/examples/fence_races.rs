@@ -99,9 +99,10 @@ async fn anew(database: &MySqlPool) -> Result<(), sqlx::Error> {
 
 /// What was seen is what should be.
 fn check<T: PartialEq + std::fmt::Debug>(what: &str, seen: T, should: T) -> Result<(), String> {
-    match seen == should {
-        true => Ok(()),
-        false => Err(format!("{what}: {seen:?}, should be {should:?}")),
+    if seen == should {
+        Ok(())
+    } else {
+        Err(format!("{what}: {seen:?}, should be {should:?}"))
     }
 }
 

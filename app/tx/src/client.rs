@@ -254,9 +254,10 @@ fn is_worth_repeating(error: &TxError) -> bool {
 }
 
 fn end_message(xid: &str, commit: bool) -> Message {
-    match commit {
-        true => Message::GlobalCommit(named(xid)),
-        false => Message::GlobalRollback(named(xid)),
+    if commit {
+        Message::GlobalCommit(named(xid))
+    } else {
+        Message::GlobalRollback(named(xid))
     }
 }
 

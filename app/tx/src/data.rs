@@ -76,10 +76,13 @@ pub(crate) fn read<A: DeserializeOwned>(text: &str) -> Result<A, String> {
         context.remove(key);
     }
     let of_fields = serde_json::from_value(Value::Object(context.clone()));
-    of_fields.or_else(|error| match context.is_empty() {
-        // Arguments that are none are null.
-        true => serde_json::from_value(Value::Null).map_err(|_| error.to_string()),
-        false => Err(error.to_string()),
+    of_fields.or_else(|error| {
+        if context.is_empty() {
+            // Arguments that are none are null.
+            serde_json::from_value(Value::Null).map_err(|_| error.to_string())
+        } else {
+            Err(error.to_string())
+        }
     })
 }
 

@@ -180,9 +180,10 @@ impl Resources {
             Box::pin(async move {
                 let arguments =
                     arguments.map_err(|why| format!("what it was to be told: {why}"))?;
-                let done = match commit {
-                    true => action.commit(&branch, arguments).await,
-                    false => action.rollback(&branch, arguments).await,
+                let done = if commit {
+                    action.commit(&branch, arguments).await
+                } else {
+                    action.rollback(&branch, arguments).await
                 };
                 done.map_err(|error| error.to_string())
             })
@@ -361,9 +362,10 @@ mod tests {
                     application_data: data.into(),
                 };
                 let ended = branches(commit, end).await;
-                let done = match commit {
-                    true => BranchStatus::PhaseTwoCommitted,
-                    false => BranchStatus::PhaseTwoRollbacked,
+                let done = if commit {
+                    BranchStatus::PhaseTwoCommitted
+                } else {
+                    BranchStatus::PhaseTwoRollbacked
                 };
                 let expected = if is_done { done } else { retryable(commit) };
                 assert_eq!(ended.status, expected, "{resource} {data}");

@@ -68,9 +68,10 @@ impl Connection {
         );
         (&self.stream).write_all(&[head.as_bytes(), body].concat())?;
         let (status, answer) = read(&mut BufReader::new(&self.stream))?;
-        match status.starts_with("HTTP/1.1 2") {
-            true => Ok(answer),
-            false => Err(Error::other(format!("{what}: {}: {answer}", status.trim()))),
+        if status.starts_with("HTTP/1.1 2") {
+            Ok(answer)
+        } else {
+            Err(Error::other(format!("{what}: {}: {answer}", status.trim())))
         }
     }
 }

@@ -211,9 +211,10 @@ async fn publish(server: SocketAddr, data_id: &str, value: &str) -> Result<(), F
         .header("content-type", "application/x-www-form-urlencoded")
         .body(format!("dataId={data_id}&group={GROUP}&content={value}"))?;
     let answer = sender.send_request(request).await?;
-    match answer.status().is_success() {
-        true => Ok(()),
-        false => Err(format!("publish: {}", answer.status()).into()),
+    if answer.status().is_success() {
+        Ok(())
+    } else {
+        Err(format!("publish: {}", answer.status()).into())
     }
 }
 

@@ -159,17 +159,15 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     };
     let mut compared = 0;
     for (path, value) in &written {
-        let number = match value.is_empty() {
-            true => path,
-            false => value,
-        };
+        let number = if value.is_empty() { path } else { value };
         if !is_before(number) {
             continue;
         }
         compared += 1;
-        let found = match path.starts_with("message ") {
-            true => messages.contains(path),
-            false => has(&restored, path, value),
+        let found = if path.starts_with("message ") {
+            messages.contains(path)
+        } else {
+            has(&restored, path, value)
         };
         assert!(found, "{path} {value}");
     }

@@ -198,12 +198,12 @@ impl Executor {
         let text = if has_begun { "begun" } else { "" };
         let content =
             json!({ "fromLineNum": 1, "toLineNum": 1, "logContent": text, "isEnd": true });
-        let answer = match is_refused {
-            true => {
-                json!([{ "logId": run, "handleCode": 500, "handleMsg": "There are tasks running" }])
-            }
-            false if head.starts_with("POST /idleBeat ") => json!({ "code": 500, "msg": "busy" }),
-            false => json!({ "code": 200, "content": content }),
+        let answer = if is_refused {
+            json!([{ "logId": run, "handleCode": 500, "handleMsg": "There are tasks running" }])
+        } else if head.starts_with("POST /idleBeat ") {
+            json!({ "code": 500, "msg": "busy" })
+        } else {
+            json!({ "code": 200, "content": content })
         };
         let answer = answer.to_string();
         let length = answer.len();

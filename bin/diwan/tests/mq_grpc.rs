@@ -45,9 +45,10 @@ async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
 
 /// gRPC's own status, and the first message.
 async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<Bytes>) {
-    let path = match method.starts_with('/') {
-        true => method.to_owned(),
-        false => format!("/{SERVICE}/{method}"),
+    let path = if method.starts_with('/') {
+        method.to_owned()
+    } else {
+        format!("/{SERVICE}/{method}")
     };
     let request = Request::post(format!("http://diwan{path}"))
         .header("content-type", "application/grpc")

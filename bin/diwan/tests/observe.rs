@@ -419,9 +419,10 @@ fn spans_that_were_answered_survive_kills() {
     let send = |sender: u64| {
         for number in (1..).take_while(|_| !is_over.load(Relaxed)) {
             let trace = format!("{sender:016x}{number:016x}");
-            match send_span(&otlp, &trace) {
-                true => answered.lock().unwrap().push(trace),
-                false => std::thread::sleep(Duration::from_millis(10)),
+            if send_span(&otlp, &trace) {
+                answered.lock().unwrap().push(trace)
+            } else {
+                std::thread::sleep(Duration::from_millis(10))
             }
         }
     };

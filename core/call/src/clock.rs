@@ -34,9 +34,10 @@ fn start() -> &'static Start {
     static START: OnceLock<Start> = OnceLock::new();
     START.get_or_init(|| {
         let epoch_ns = diwan_clock::unix_ns();
-        let (monotonic_ns, ticks) = match counter::is_trusted() {
-            true => read_both(),
-            false => (monotonic_ns(), None),
+        let (monotonic_ns, ticks) = if counter::is_trusted() {
+            read_both()
+        } else {
+            (monotonic_ns(), None)
         };
         Start {
             epoch_ns,

@@ -40,9 +40,10 @@ impl Record {
         Self {
             began_ns,
             ended_ns: now_ns().max(began_ns),
-            outcome: match has_failed {
-                true => Outcome::Failed,
-                false => Outcome::Done,
+            outcome: if has_failed {
+                Outcome::Failed
+            } else {
+                Outcome::Done
             },
         }
     }

@@ -10,8 +10,9 @@ pub use tree::{Entry, Malformed, Node, TAG, Value};
 /// # Errors
 /// It is no JSON, or no YAML.
 pub fn parse(text: &str, is_yaml: bool) -> Result<Node, Malformed> {
-    match is_yaml {
-        true => yaml::parse(text),
-        false => json::parse(text),
+    if is_yaml {
+        yaml::parse(text)
+    } else {
+        json::parse(text)
     }
 }

@@ -176,12 +176,11 @@ impl Meter {
             return new;
         }
         let is_room = family.series.len() < self.0.series_max;
-        let key = match is_room || family.series.contains_key(&key) {
-            true => key,
-            false => {
-                self.0.refused.add(1);
-                family.other.clone()
-            }
+        let key = if is_room || family.series.contains_key(&key) {
+            key
+        } else {
+            self.0.refused.add(1);
+            family.other.clone()
         };
         family.series.entry(key).or_insert(new).clone()
     }

@@ -14,9 +14,10 @@ pub struct Readings(pub(crate) Meter);
 impl Readings {
     /// A figure as it is now: of a counter, in whole numbers, if the name ends in `_total`, of a gauge otherwise. Figures of one series are added up.
     pub fn add(&self, name: &str, help: &str, labels: Labels<'_>, value: f64) {
-        match name.ends_with("_total") {
-            true => self.0.counter(name, help, labels).add(value as u64),
-            false => self.0.gauge(name, help, labels).add(value),
+        if name.ends_with("_total") {
+            self.0.counter(name, help, labels).add(value as u64)
+        } else {
+            self.0.gauge(name, help, labels).add(value)
         }
     }
 

@@ -23,9 +23,10 @@ pub enum Format {
 impl Format {
     /// That which the header `Accept` of a question asks for.
     pub fn accepted(accept: Option<&str>) -> Self {
-        match accept.is_some_and(|accept| accept.contains("application/openmetrics-text")) {
-            true => Self::OpenMetrics,
-            false => Self::Text,
+        if accept.is_some_and(|accept| accept.contains("application/openmetrics-text")) {
+            Self::OpenMetrics
+        } else {
+            Self::Text
         }
     }
 

@@ -181,9 +181,10 @@ impl ServerWorker {
                 }
                 let limits = &self.options.limits;
                 // One that was open before may be silent as long as any.
-                let within = match was_open {
-                    true => limits.idle_timeout,
-                    false => self.options.handshake_timeout,
+                let within = if was_open {
+                    limits.idle_timeout
+                } else {
+                    self.options.handshake_timeout
                 };
                 let session = Box::new(Sniffer {
                     room: self.clone(),

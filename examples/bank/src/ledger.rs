@@ -432,9 +432,10 @@ pub(crate) fn is_free(transaction: &WriteTransaction, entry: &Entry) -> Result<(
     let content = (account.as_str(), *cents);
     let entries = store(transaction.open_table(ENTRIES))?;
     if let Some(booked) = store(entries.get((transfer.as_str(), *side as u8)))? {
-        return Err(match booked.value() == content {
-            true => LedgerError::Booked(transfer.clone()),
-            false => LedgerError::Conflict(transfer.clone()),
+        return Err(if booked.value() == content {
+            LedgerError::Booked(transfer.clone())
+        } else {
+            LedgerError::Conflict(transfer.clone())
         });
     }
     let accounts = store(transaction.open_table(ACCOUNTS))?;

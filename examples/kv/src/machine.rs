@@ -22,10 +22,6 @@ impl Default for Shared {
 }
 
 /// Keys come from clients: which ones share a bucket is drawn anew in each process.
-#[expect(
-    clippy::disallowed_types,
-    reason = "the order of entries shows nowhere"
-)]
 fn empty() -> Map {
     Table::new(std::hash::RandomState::new().hash_one(()))
 }

@@ -89,9 +89,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let shared = machine::Shared::default();
         let own = shared.clone();
         let mut group = GroupOptions::new(&name, members.clone(), move || {
-            match arguments.snapshot_files {
-                true => Box::new(machine::Halves(machine::Kv::new(own))),
-                false => Box::new(machine::Kv::new(own)),
+            if arguments.snapshot_files {
+                Box::new(machine::Halves(machine::Kv::new(own)))
+            } else {
+                Box::new(machine::Kv::new(own))
             }
         });
         group.snapshot_files = arguments.snapshot_files;

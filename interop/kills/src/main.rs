@@ -260,9 +260,10 @@ impl Group {
         let ports: Vec<u16> = (0..arguments.members)
             .map(|number| arguments.port + number as u16)
             .collect();
-        let network = match arguments.partitions {
-            true => Network::of_namespaces(&ports)?,
-            false => Network::loopback(&ports),
+        let network = if arguments.partitions {
+            Network::of_namespaces(&ports)?
+        } else {
+            Network::loopback(&ports)
         };
         let addresses = network.addresses().to_vec();
         let peers: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -392,9 +393,10 @@ impl Group {
     }
 
     fn lose(&mut self, victim: usize) -> Result<(), String> {
-        let share = match self.lose_all {
-            true => Share::Everything,
-            false => Share::any(&mut self.random),
+        let share = if self.lose_all {
+            Share::Everything
+        } else {
+            Share::any(&mut self.random)
         };
         let lost = self.members[victim].lose(share, &mut self.random)?;
         self.losses.add(lost);
@@ -440,9 +442,10 @@ impl Group {
     /// Some ways are cut for a while; now and then somebody is killed meanwhile.
     fn partition(&mut self) -> Result<(), String> {
         let count = self.members.len();
-        let one = match self.random.chance(1, 2) {
-            true => self.leader(),
-            false => self.anyone(),
+        let one = if self.random.chance(1, 2) {
+            self.leader()
+        } else {
+            self.anyone()
         };
         let others: Vec<usize> = (0..count).filter(|other| *other != one).collect();
         let (out, back) = match self.random.below(4) {
@@ -479,9 +482,10 @@ impl Group {
         };
         self.faults.engine_kills += 1;
         let status = std::process::Command::new(engine).status();
-        match status.map_err(|error| error.to_string())?.success() {
-            true => Ok(()),
-            false => Err(format!("{} failed", engine.display())),
+        if status.map_err(|error| error.to_string())?.success() {
+            Ok(())
+        } else {
+            Err(format!("{} failed", engine.display()))
         }
     }
 
@@ -495,9 +499,10 @@ impl Group {
         let error = |error: std::io::Error| error.to_string();
         for victim in &victims {
             self.faults.full_disks += 1;
-            let bytes = match self.random.chance(1, 2) {
-                true => 0,
-                false => self.random.below(3 << 20),
+            let bytes = if self.random.chance(1, 2) {
+                0
+            } else {
+                self.random.below(3 << 20)
             };
             self.members[*victim].fill(bytes).map_err(error)?;
         }

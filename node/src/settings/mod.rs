@@ -377,9 +377,10 @@ impl Settings {
             },
         };
         let join = arguments.join || file.join && arguments.peers.is_empty();
-        let peers = match arguments.peers.is_empty() {
-            false => &arguments.peers,
-            true => &file.peers,
+        let peers = if arguments.peers.is_empty() {
+            &file.peers
+        } else {
+            &arguments.peers
         };
         let initial = initial(&node, peers, join)?;
         let admin = arguments.admin.unwrap_or(file.admin);

@@ -143,9 +143,10 @@ impl Packets {
 
     /// Waits for the other side if much is to be written.
     pub(crate) async fn relieve(&mut self) -> io::Result<()> {
-        match self.output.len() < OUTPUT_BYTES {
-            true => Ok(()),
-            false => self.flush().await,
+        if self.output.len() < OUTPUT_BYTES {
+            Ok(())
+        } else {
+            self.flush().await
         }
     }
 

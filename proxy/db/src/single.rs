@@ -76,9 +76,10 @@ pub(crate) async fn enter_single(
 
 /// What the database calls a database of the client's.
 fn database_there(settings: &Settings, name: &[u8]) -> Vec<u8> {
-    match name == settings.database.as_bytes() {
-        true => settings.sources[0].database.clone().into_bytes(),
-        false => name.to_vec(),
+    if name == settings.database.as_bytes() {
+        settings.sources[0].database.clone().into_bytes()
+    } else {
+        name.to_vec()
     }
 }
 
@@ -113,16 +114,17 @@ impl Single {
                 let (mut server_half, mut to_server) = server.into_split();
                 loop {
                     let passed = tokio::select! {
-                        passed = pump(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
-                        passed = pump(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
-                        () = traffic.over(&mut ending) => {
-                            let mut server = join(&mut server_half, &mut to_server);
-                            match has_transaction(&mut server, &mut to_client).await? {
-                                true => continue,
-                                false => return Ok(()),
-                            }
-                        }
-                    };
+                                            passed = pump(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
+                                            passed = pump(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
+                                            () = traffic.over(&mut ending) => {
+                                                let mut server = join(&mut server_half, &mut to_server);
+                                                if has_transaction(&mut server, &mut to_client).await? {
+                    continue;
+                    } else {
+                    return Ok(());
+                    }
+                                            }
+                                        };
                     let Passed::ChangeOfUser(begun) = passed else {
                         return Ok(());
                     };
@@ -136,16 +138,17 @@ impl Single {
                 let (mut server_half, mut to_server) = split(server);
                 loop {
                     let passed = tokio::select! {
-                        passed = pump_tls(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
-                        passed = pump_tls(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
-                        () = traffic.over(&mut ending) => {
-                            let mut server = join(&mut server_half, &mut to_server);
-                            match has_transaction(&mut server, &mut to_client).await? {
-                                true => continue,
-                                false => return Ok(()),
-                            }
-                        }
-                    };
+                                            passed = pump_tls(&mut client_half, &mut to_server, &mut look_client, &traffic) => passed?,
+                                            passed = pump_tls(&mut server_half, &mut to_client, look_server, &traffic) => passed?,
+                                            () = traffic.over(&mut ending) => {
+                                                let mut server = join(&mut server_half, &mut to_server);
+                                                if has_transaction(&mut server, &mut to_client).await? {
+                    continue;
+                    } else {
+                    return Ok(());
+                    }
+                                            }
+                                        };
                     let Passed::ChangeOfUser(begun) = passed else {
                         return Ok(());
                     };
@@ -185,9 +188,10 @@ async fn change(
         Err(error) => return side.refuse(away(source, &error)).await,
     };
     side.write(&done).await?;
-    match begun.is_empty() {
-        true => Ok(()),
+    if begun.is_empty() {
+        Ok(())
+    } else {
         // It has not waited for an answer, which no client does here.
-        false => Err(io::Error::from(io::ErrorKind::InvalidData).into()),
+        Err(io::Error::from(io::ErrorKind::InvalidData).into())
     }
 }

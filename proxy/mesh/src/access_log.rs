@@ -226,9 +226,10 @@ impl Entry {
 fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for sign in text.chars() {
-        match sign.is_control() {
-            true => line.extend(sign.escape_default()),
-            false => line.push(sign),
+        if sign.is_control() {
+            line.extend(sign.escape_default())
+        } else {
+            line.push(sign)
         }
     }
     line

@@ -138,12 +138,13 @@ impl Way {
                 }
                 let received = buffer.filled();
                 self.has_ended = received.is_empty();
-                let written = match received.is_empty() {
-                    true => 0,
-                    false => match Pin::new(&mut *to).poll_write(cx, received)? {
+                let written = if received.is_empty() {
+                    0
+                } else {
+                    match Pin::new(&mut *to).poll_write(cx, received)? {
                         Poll::Ready(written) => written,
                         Poll::Pending => 0,
-                    },
+                    }
                 };
                 self.is_flushed = false;
                 self.waiting.extend_from_slice(&received[written..]);

@@ -35,9 +35,10 @@ async fn mirror_host() -> SocketAddr {
                         .nth(1)
                         .and_then(|rest| rest.lines().next());
                     let length: usize = length.map_or(0, |length| length.parse().unwrap());
-                    let whole = match text.contains("transfer-encoding: chunked") {
-                        true => text.ends_with("0\r\n\r\n"),
-                        false => seen.len() >= head + 4 + length,
+                    let whole = if text.contains("transfer-encoding: chunked") {
+                        text.ends_with("0\r\n\r\n")
+                    } else {
+                        seen.len() >= head + 4 + length
                     };
                     if whole {
                         let answer = format!(

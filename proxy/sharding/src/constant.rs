@@ -218,9 +218,10 @@ pub(crate) fn reach(literal: &Literal, column: Option<&Column>, wants_text: bool
             },
             Literal::Text(text),
         ) => {
-            let text = match is_unpadded {
-                true => text,
-                false => text.trim_ascii_end(),
+            let text = if *is_unpadded {
+                text
+            } else {
+                text.trim_ascii_end()
             };
             // Letters have other cases, and other alphabets have letters that count as the same.
             let has_variants = |byte: &u8| !byte.is_ascii_graphic() || byte.is_ascii_alphabetic();

@@ -175,9 +175,10 @@ mod tests {
             ("ds.t_$->{['x','y']}_${7}", &["ds.t_x_7", "ds.t_y_7"]),
         ];
         for (text, names) in cases {
-            match names.is_empty() {
-                true => assert!(expand(text).is_err(), "{text}"),
-                false => assert_eq!(expand(text).unwrap(), names, "{text}"),
+            if names.is_empty() {
+                assert!(expand(text).is_err(), "{text}")
+            } else {
+                assert_eq!(expand(text).unwrap(), names, "{text}")
             }
         }
         assert!(expand("t_${0..99999999}").is_err());

@@ -81,10 +81,7 @@ fn hash_big(value: i128) -> i32 {
     let hash = words.fold(0i32, |hash, word| {
         hash.wrapping_mul(31).wrapping_add(word as i32)
     });
-    match value < 0 {
-        true => hash.wrapping_neg(),
-        false => hash,
-    }
+    if value < 0 { hash.wrapping_neg() } else { hash }
 }
 
 fn hash_time(time: DateTime) -> i32 {

@@ -287,9 +287,10 @@ impl Lexer<'_> {
             };
             self.push(kind, start)?;
         }
-        match self.conditional {
-            true => Err(self.open("a comment", 0)),
-            false => Ok(()),
+        if self.conditional {
+            Err(self.open("a comment", 0))
+        } else {
+            Ok(())
         }
     }
 

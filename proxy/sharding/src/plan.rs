@@ -214,9 +214,10 @@ pub struct Rejection {
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)?;
-        match self.remedy.is_empty() {
-            true => Ok(()),
-            false => write!(f, ". {}", self.remedy),
+        if self.remedy.is_empty() {
+            Ok(())
+        } else {
+            write!(f, ". {}", self.remedy)
         }
     }
 }

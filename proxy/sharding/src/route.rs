@@ -307,9 +307,12 @@ fn choose_by_one(
         restrict(&found);
     }
     let open = [Bound::Unbounded];
-    let or_open = |bounds: &'_ [Bound<Key>]| match bounds.is_empty() {
-        true => open.to_vec(),
-        false => bounds.iter().take(4).cloned().collect(),
+    let or_open = |bounds: &'_ [Bound<Key>]| {
+        if bounds.is_empty() {
+            open.to_vec()
+        } else {
+            bounds.iter().take(4).cloned().collect()
+        }
     };
     if !known.lows.is_empty() || !known.highs.is_empty() {
         for low in &or_open(&known.lows) {

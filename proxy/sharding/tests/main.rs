@@ -31,9 +31,10 @@ fn schema(source: &str, tables: &[&str], schema: &mut Schema) {
             } else {
                 ""
             };
-            let collation = match kind.contains("bin") {
-                true => "utf8mb4_bin",
-                false => "utf8mb4_general_ci",
+            let collation = if kind.contains("bin") {
+                "utf8mb4_bin"
+            } else {
+                "utf8mb4_general_ci"
             };
             let row = [table, column, kind, collation, "NO", "", extra];
             schema.add(source, &row.map(|value| Some(value.as_bytes())));

@@ -383,9 +383,10 @@ fn scenario(name: &str, rules: &str, tables: &str) {
                     _ => Value::Text(text(node).into_bytes()),
                 })
                 .collect();
-            let formats: &[Format] = match parameters.is_empty() {
-                true => &[Format::Text, Format::Binary],
-                false => &[Format::Binary],
+            let formats: &[Format] = if parameters.is_empty() {
+                &[Format::Text, Format::Binary]
+            } else {
+                &[Format::Binary]
             };
             count.compare(
                 &mut plain,

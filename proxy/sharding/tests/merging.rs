@@ -166,9 +166,10 @@ fn a_joined_text_is_as_long_as_one_server_makes_it() {
             ..column("GROUP_CONCAT(n)", BLOB, 0)
         };
         let joined = run(&merge, &[column], &parts, 1000);
-        match is_there {
-            true => assert_eq!(joined.unwrap().0, [row(&["1.00,2.00,3.00"])]),
-            false => assert_eq!(joined.unwrap_err().number, 1235),
+        if is_there {
+            assert_eq!(joined.unwrap().0, [row(&["1.00,2.00,3.00"])])
+        } else {
+            assert_eq!(joined.unwrap_err().number, 1235)
         }
     }
 }

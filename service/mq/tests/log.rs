@@ -145,9 +145,10 @@ impl Log {
     pub fn receipt(&self, group: &str, one: &Delivery) -> Receipt {
         Receipt {
             group: group.into(),
-            topic: match one.is_retry {
-                true => retry_topic(group),
-                false => "t".into(),
+            topic: if one.is_retry {
+                retry_topic(group)
+            } else {
+                "t".into()
             },
             queue: one.queue,
             offset: one.offset,

@@ -250,9 +250,10 @@ fn entry<'s>(
     if !services.contains_key(name) && services.len() >= SERVICES_MAX {
         services.retain(|_, service| service.is_recent(window));
     }
-    let name = match services.contains_key(name) || services.len() < SERVICES_MAX {
-        true => name,
-        false => OTHER,
+    let name = if services.contains_key(name) || services.len() < SERVICES_MAX {
+        name
+    } else {
+        OTHER
     };
     services
         .entry(name.to_owned())

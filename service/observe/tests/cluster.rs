@@ -229,9 +229,10 @@ impl Program {
             record: Record {
                 began_ns: now - 1_000_000,
                 ended_ns: now,
-                outcome: match has_failed {
-                    true => Outcome::Failed,
-                    false => Outcome::Done,
+                outcome: if has_failed {
+                    Outcome::Failed
+                } else {
+                    Outcome::Done
                 },
             },
             result: ResultCode::Success,
@@ -388,9 +389,10 @@ async fn world(seed: u64) {
             .collect();
         spans.sort();
         spans.dedup();
-        let wanted: usize = match trace.has_failed {
-            true => trace.spans.values().sum(),
-            false => 0,
+        let wanted: usize = if trace.has_failed {
+            trace.spans.values().sum()
+        } else {
+            0
         };
         assert_eq!(spans.len(), wanted, "seed {seed}, trace {:x?}", trace.id);
     }

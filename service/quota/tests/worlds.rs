@@ -290,9 +290,10 @@ impl World {
                         epoch,
                         asked,
                     };
-                    match leader == node {
-                        true => self.happen(ask),
-                        false => self.send(node, leader, ask),
+                    if leader == node {
+                        self.happen(ask)
+                    } else {
+                        self.send(node, leader, ask)
                     }
                 }
             }
@@ -329,9 +330,10 @@ impl World {
                     asked,
                     grant,
                 };
-                match from == to {
-                    true => self.happen(granted),
-                    false => self.send(to, from, granted),
+                if from == to {
+                    self.happen(granted)
+                } else {
+                    self.send(to, from, granted)
                 }
             }
             Event::Granted {

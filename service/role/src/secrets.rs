@@ -36,9 +36,10 @@ pub fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigErro
         Ok((user.to_owned(), password.trim().to_owned()))
     });
     let users = PasswordFile(users.collect::<Result<_, _>>()?);
-    match users.0.is_empty() {
-        true => Err(wrong("the file contains no users".to_owned())),
-        false => Ok(users),
+    if users.0.is_empty() {
+        Err(wrong("the file contains no users".to_owned()))
+    } else {
+        Ok(users)
     }
 }
 

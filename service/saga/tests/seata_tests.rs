@@ -358,9 +358,10 @@ fn check(world: &World, row: &Row, step: &Step) -> Result<(), String> {
             found.unwrap().id.to_string(),
         );
     }
-    match wrong.is_empty() {
-        true => Ok(()),
-        false => Err(wrong.join("; ")),
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(wrong.join("; "))
     }
 }
 

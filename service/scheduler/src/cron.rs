@@ -124,9 +124,10 @@ impl Field {
             return Ok((place as u32 + 1, true));
         }
         let value = number(text).ok_or_else(|| self.error(text, "is no number or name"))?;
-        match (self.min..=self.max).contains(&value) {
-            true => Ok((value, false)),
-            false => Err(self.error(text, "is out of range")),
+        if (self.min..=self.max).contains(&value) {
+            Ok((value, false))
+        } else {
+            Err(self.error(text, "is out of range"))
         }
     }
 
@@ -335,9 +336,10 @@ fn nearest_weekday(month: Date, day: i8) -> Option<i8> {
 impl Cron {
     /// The first time after `after`, in a zone. None if there is none in a hundred years.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
-        match self.follows_clock {
-            true => self.next_on_clock(after, zone),
-            false => self.next_of_day(after, zone),
+        if self.follows_clock {
+            self.next_on_clock(after, zone)
+        } else {
+            self.next_of_day(after, zone)
         }
     }
 

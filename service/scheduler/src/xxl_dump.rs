@@ -42,9 +42,10 @@ fn convert(tables: &BTreeMap<String, Vec<Row>>, zone: Option<&str>) -> Vec<Value
             "" => format!("job {id}"),
             name => name.to_owned(),
         };
-        let name = match taken.insert(name.clone()) {
-            true => name,
-            false => format!("{name} ({id})"),
+        let name = if taken.insert(name.clone()) {
+            name
+        } else {
+            format!("{name} ({id})")
         };
         names.insert(id, name);
     }
@@ -54,10 +55,11 @@ fn convert(tables: &BTreeMap<String, Vec<Row>>, zone: Option<&str>) -> Vec<Value
             "" => default.to_owned(),
             value => value.to_owned(),
         };
-        let when = match row.contains_key("schedule_conf") {
-            true => text(row, "schedule_conf"),
+        let when = if row.contains_key("schedule_conf") {
+            text(row, "schedule_conf")
+        } else {
             // Up to 2.2.
-            false => text(row, "job_cron"),
+            text(row, "job_cron")
         };
         let millis = || when.parse::<u64>().map_or(0, |seconds| seconds * 1_000);
         let schedule = match &*or("schedule_type", "CRON") {
@@ -187,15 +189,14 @@ fn tables(mut dump: &str) -> Result<BTreeMap<String, Vec<Row>>, String> {
             ("insert" | "replace", _) => {
                 let mut lists = lists(&tokens[begin..]).into_iter();
                 let is_named = word(begin - 1) != "values" && word(begin - 1) != "value";
-                let names = match is_named {
-                    true => {
-                        let names = lists.next().unwrap_or_default().into_iter();
-                        names
-                            .flatten()
-                            .map(|name| name.to_ascii_lowercase())
-                            .collect()
-                    }
-                    false => columns.get(&name).cloned().unwrap_or_default(),
+                let names = if is_named {
+                    let names = lists.next().unwrap_or_default().into_iter();
+                    names
+                        .flatten()
+                        .map(|name| name.to_ascii_lowercase())
+                        .collect()
+                } else {
+                    columns.get(&name).cloned().unwrap_or_default()
                 };
                 let rows = lists.map(|row| names.iter().cloned().zip(row).collect());
                 tables.entry(name).or_default().extend(rows);

@@ -74,12 +74,13 @@ impl Promises {
                 told_in: term,
             })
             .entry;
-        match *known == found {
-            true => Ok(()),
-            false => Err(format!(
+        if *known == found {
+            Ok(())
+        } else {
+            Err(format!(
                 "node {node} applies {found:?} at {}, others applied {known:?}",
                 entry.id.index
-            )),
+            ))
         }
     }
 

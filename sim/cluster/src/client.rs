@@ -83,10 +83,13 @@ impl Simulation {
                 called: self.now,
             },
         );
-        let node = match self.random.permille(700) {
-            _ if searches => self.groups[group].searched,
-            true => self.groups[group].last_leader,
-            false => usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0),
+        let uses_last_leader = self.random.permille(700);
+        let node = if searches {
+            self.groups[group].searched
+        } else if uses_last_leader {
+            self.groups[group].last_leader
+        } else {
+            usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0)
         };
         let delay = self.random.between(100, 3_000);
         self.after(delay, Event::Arrive { ask, node });
@@ -135,10 +138,12 @@ impl Simulation {
     pub(crate) fn finish(&mut self, ask: u64) -> Option<PendingOperation> {
         let asked = self.asks.remove(&ask)?;
         self.faults.release(ask);
-        let laziness = match self.options.idles {
-            true if asked.client != Client::Guesser => 15,
-            true => 150,
-            false => 1,
+        let laziness = if !self.options.idles {
+            1
+        } else if asked.client != Client::Guesser {
+            15
+        } else {
+            150
         };
         let think = self.random.between(1_000, 60_000) * laziness;
         self.after(

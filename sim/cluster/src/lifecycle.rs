@@ -108,9 +108,10 @@ impl Simulation {
         config.append_timeout = Duration::from_millis(700);
         config.install_timeout = Duration::from_secs(5);
         config.cache_bytes_max = 4_000;
-        let (entries, inflight) = match options.hostile_elections {
-            true => (1, 1),
-            false => (16, 8),
+        let (entries, inflight) = if options.hostile_elections {
+            (1, 1)
+        } else {
+            (16, 8)
         };
         config.message_entries_max = entries;
         config.inflight_messages_max = inflight;
@@ -132,9 +133,10 @@ impl Simulation {
             if alive.syncing.is_some_and(|it| groups_of(&it).len() > 1) {
                 self.counts.add("crashes amid syncs of several groups");
             }
-            match power {
-                true => it.store.crash(),
-                false => it.store.kill(),
+            if power {
+                it.store.crash()
+            } else {
+                it.store.kill()
             }
             self.counts.add(if power {
                 "power failures"

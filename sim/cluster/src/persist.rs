@@ -115,9 +115,10 @@ impl Simulation {
         let power = self.random.chance(1, 2);
         self.crash(node, power);
         let store = &mut self.nodes[node].store;
-        match power {
-            true => store.crash(),
-            false => store.kill(),
+        if power {
+            store.crash()
+        } else {
+            store.kill()
         }
         let down = self.random.between(1_000, 3_000_000);
         self.after(down, Event::Start { node });

@@ -163,9 +163,10 @@ impl Store {
         if batches.is_empty() {
             return false;
         }
-        let (_, name, offset) = match random.permille(300) {
-            true => random.pick(&batches[newest]),
-            false => random.pick(&batches),
+        let (_, name, offset) = if random.permille(300) {
+            random.pick(&batches[newest])
+        } else {
+            random.pick(&batches)
         };
         // The header, its records or the zeros behind them.
         let at = *offset as u64 + random.below(512);

@@ -244,9 +244,10 @@ impl Simulation {
             .map(|item| self.receive_item(node, from, item?))
             .collect();
         let heard = heard?;
-        match heard == *said {
-            true => Ok(heard),
-            false => Err(format!("{said:?} was said, {heard:?} was heard")),
+        if heard == *said {
+            Ok(heard)
+        } else {
+            Err(format!("{said:?} was said, {heard:?} was heard"))
         }
     }
 
@@ -259,15 +260,14 @@ impl Simulation {
     ) -> Result<(usize, Token), String> {
         let (token, group) = (item.token, group::of_wal_id(item.group));
         let identity = identity::take(&mut item.message);
-        let body = match item.is_request {
-            true => {
-                let request = wire::read_request(item.message).map_err(|it| it.to_string())?;
-                if request.group != group::name(group) {
-                    return Err(format!("{} in an item of {group}", request.group));
-                }
-                request.body
+        let body = if item.is_request {
+            let request = wire::read_request(item.message).map_err(|it| it.to_string())?;
+            if request.group != group::name(group) {
+                return Err(format!("{} in an item of {group}", request.group));
             }
-            false => wire::read_answer(item.message).map_err(|error| error.to_string())?,
+            request.body
+        } else {
+            wire::read_answer(item.message).map_err(|error| error.to_string())?
         };
         let it = &mut self.nodes[node];
         let now = it.clock.local(self.now);

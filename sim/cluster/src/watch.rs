@@ -24,9 +24,10 @@ pub(crate) struct Ping {
 impl Simulation {
     /// So many operations of busy clients, or what clients who take their time do meanwhile.
     pub(crate) fn busy(&self, operations: u64) -> u64 {
-        match self.options.idles {
-            true => operations / 10,
-            false => operations,
+        if self.options.idles {
+            operations / 10
+        } else {
+            operations
         }
     }
 
@@ -120,9 +121,10 @@ impl Simulation {
         member.group.advance(now);
         member.group.raft_mut().nodes_answer(all);
         if quiesced {
-            self.counts.add(match all {
-                true => "looks at silent members",
-                false => "silent members woken by a silent node",
+            self.counts.add(if all {
+                "looks at silent members"
+            } else {
+                "silent members woken by a silent node"
             });
         }
         self.turn(node, group);

@@ -87,9 +87,10 @@ pub(crate) fn of_branch(end: &BranchEnd, commit: bool) -> Option<Order> {
     };
     Some(Order {
         key: branch_key(&end.xid, end.branch_id, side).ok()?,
-        operation: match commit {
-            true => Operation::Commit,
-            false => Operation::Rollback,
+        operation: if commit {
+            Operation::Commit
+        } else {
+            Operation::Rollback
         },
         side,
         account: account.parse().ok()?,

@@ -338,11 +338,15 @@ impl Simulation {
 
     fn fate(&mut self, which: Which) -> ProposalOutcome {
         let is_early = self.options.flaw == Some(Flaw::AnswersTooEarly);
-        let fate = match self.is_faulty() {
-            true if self.random.permille(30) && is_early => ProposalOutcome::Early,
-            true if self.random.permille(30) => ProposalOutcome::Lost,
-            true if self.random.permille(30) => ProposalOutcome::Unknown,
-            _ => ProposalOutcome::Answered,
+        let is_faulty = self.is_faulty();
+        let fate = if is_faulty && self.random.permille(30) && is_early {
+            ProposalOutcome::Early
+        } else if is_faulty && self.random.permille(30) {
+            ProposalOutcome::Lost
+        } else if is_faulty && self.random.permille(30) {
+            ProposalOutcome::Unknown
+        } else {
+            ProposalOutcome::Answered
         };
         match fate {
             ProposalOutcome::Answered => {}

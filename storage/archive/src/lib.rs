@@ -266,9 +266,10 @@ impl Writer {
         }
         match self.store.write(batch, sync) {
             Ok(entries) => {
-                self.unsynced = match sync {
-                    true => None,
-                    false => self.unsynced.or_else(|| Some(Instant::now() + SYNC)),
+                self.unsynced = if sync {
+                    None
+                } else {
+                    self.unsynced.or_else(|| Some(Instant::now() + SYNC))
                 };
                 self.counts.entries.store(entries, Relaxed);
                 self.counts.written.fetch_add(count, Relaxed);

@@ -217,9 +217,10 @@ fn object<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
 fn path(content: Bytes) -> Result<String, String> {
     let path = String::from_utf8(content.into()).map_err(|_| "a path that is no text")?;
     let plain = |name: &str| !name.is_empty() && name != "." && name != "..";
-    match path.split('/').all(plain) && !path.contains('\0') {
-        true => Ok(path),
-        false => Err(format!("{path:?} is no file's path")),
+    if path.split('/').all(plain) && !path.contains('\0') {
+        Ok(path)
+    } else {
+        Err(format!("{path:?} is no file's path"))
     }
 }
 
@@ -302,9 +303,10 @@ impl<R: Read> Reader<R> {
         let mut data = Vec::new();
         (&mut self.input).take(length).read_to_end(&mut data)?;
         self.at += data.len() as u64;
-        match data.len() as u64 == length {
-            true => Ok(data.into()),
-            false => Err(BackupError::Cut { at: self.at }),
+        if data.len() as u64 == length {
+            Ok(data.into())
+        } else {
+            Err(BackupError::Cut { at: self.at })
         }
     }
 

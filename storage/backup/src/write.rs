@@ -143,9 +143,12 @@ fn write_ended(
     total: &mut Total,
 ) -> Result<(), WriteError> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    let mut flush = |batch: &mut Vec<Record>| match batch.is_empty() {
-        true => Ok(()),
-        false => writer.part(&Part::Ended(std::mem::take(batch))),
+    let mut flush = |batch: &mut Vec<Record>| {
+        if batch.is_empty() {
+            Ok(())
+        } else {
+            writer.part(&Part::Ended(std::mem::take(batch)))
+        }
     };
     archive.read_through(log.last.index, |record| {
         bytes += record.value.len();

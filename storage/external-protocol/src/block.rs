@@ -120,9 +120,10 @@ impl Block {
             }
             block.commands.push(rest.split_to(bytes));
         }
-        match rest.is_empty() && !block.commands.is_empty() {
-            true => Ok((block, found)),
-            false => Err(length()),
+        if rest.is_empty() && !block.commands.is_empty() {
+            Ok((block, found))
+        } else {
+            Err(length())
         }
     }
 

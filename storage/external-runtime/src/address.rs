@@ -212,9 +212,10 @@ impl fmt::Display for EtcdAddress {
         }
         for (index, (host, port)) in self.endpoints.iter().enumerate() {
             let comma = if index == 0 { "" } else { "," };
-            match host.contains(':') {
-                true => write!(f, "{comma}[{host}]:{port}")?,
-                false => write!(f, "{comma}{host}:{port}")?,
+            if host.contains(':') {
+                write!(f, "{comma}[{host}]:{port}")?
+            } else {
+                write!(f, "{comma}{host}:{port}")?
             }
         }
         write!(f, "/{}", self.prefix)
@@ -380,9 +381,10 @@ fn prefix(text: &str) -> Result<String, AddressError> {
     }
     let known = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let part = |part: &str| !part.is_empty() && part.chars().all(known);
-    match text.split('/').all(part) {
-        true => Ok(text.to_owned()),
-        false => Err(AddressError::Prefix(text.to_owned())),
+    if text.split('/').all(part) {
+        Ok(text.to_owned())
+    } else {
+        Err(AddressError::Prefix(text.to_owned()))
     }
 }
 
@@ -395,9 +397,10 @@ fn schema(given: Option<String>) -> Result<String, AddressError> {
         && name.chars().all(|c| begins(c) || c.is_ascii_digit())
         && name.len() <= SCHEMA_BYTES_MAX
         && !name.starts_with("pg_");
-    match known {
-        true => Ok(name),
-        false => Err(AddressError::Value("schema", name, RULE)),
+    if known {
+        Ok(name)
+    } else {
+        Err(AddressError::Value("schema", name, RULE))
     }
 }
 

@@ -502,9 +502,10 @@ impl Hosted {
             }
             Step::Read { ticket, confirmed } => {
                 if let Some(read) = inner.reads.remove(&ticket) {
-                    let result = match confirmed {
-                        true => Ok(()),
-                        false => Err(ReadError::NotConfirmed),
+                    let result = if confirmed {
+                        Ok(())
+                    } else {
+                        Err(ReadError::NotConfirmed)
                     };
                     // Others must not change the state before it is read: it is told before anything else happens.
                     done.push(Box::new(move || read(result)));

@@ -47,9 +47,10 @@ impl LeaderClock {
                 let expected = last.saturating_add(elapsed);
                 let correction = wall.abs_diff(expected).min(most);
                 self.carry %= 100;
-                match wall > expected {
-                    true => expected.saturating_add(correction),
-                    false => expected.saturating_sub(correction),
+                if wall > expected {
+                    expected.saturating_add(correction)
+                } else {
+                    expected.saturating_sub(correction)
                 }
             }
         };

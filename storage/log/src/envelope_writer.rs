@@ -95,9 +95,10 @@ impl EnvelopeWriter {
         // The log's time stands still while nobody leads: that it is late at first is how it should be. A wall clock that is behind, or that
         // jumps while this replica leads, is not.
         let is_first = std::mem::take(&mut self.is_first);
-        let news = match is_first {
-            true => stamp.ahead < -(AHEAD_REPORTED as i64),
-            false => stamp.ahead.abs_diff(self.ahead) > AHEAD_REPORTED,
+        let news = if is_first {
+            stamp.ahead < -(AHEAD_REPORTED as i64)
+        } else {
+            stamp.ahead.abs_diff(self.ahead) > AHEAD_REPORTED
         };
         if is_first || news {
             self.ahead = stamp.ahead;

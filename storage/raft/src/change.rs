@@ -156,9 +156,10 @@ impl Raft {
             .all(|peer| leader.acked_token(peer) != Token(0) || now.since(asked.since) >= timeout);
         if (greeted || !GUARDS) && behind.clone().next().is_none() {
             let target = asked.target.clone();
-            let joint = match bug!(self, SkipJoint) {
-                true => target,
-                false => target.joint_with(self.configuration()),
+            let joint = if bug!(self, SkipJoint) {
+                target
+            } else {
+                target.joint_with(self.configuration())
             };
             let index = self.append(Payload::Configuration(Arc::new(joint))).index;
             self.enter_stage(Stage::Joint(index));

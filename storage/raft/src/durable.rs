@@ -46,11 +46,11 @@ impl Raft {
     pub(crate) fn take_write(&mut self) -> Option<Write> {
         let disk = &mut self.disk;
         let last = self.log.last_index();
-        let append = match disk.unwritten <= last {
-            true => self
-                .log
-                .cached(disk.unwritten, last, usize::MAX, usize::MAX),
-            false => None,
+        let append = if disk.unwritten <= last {
+            self.log
+                .cached(disk.unwritten, last, usize::MAX, usize::MAX)
+        } else {
+            None
         };
         if !disk.hard_state_dirty
             && append.is_none()

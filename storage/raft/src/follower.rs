@@ -142,9 +142,10 @@ impl Raft {
         }
         self.check_caught_up(&request);
         // A leader's committed index says nothing about entries that this log does not have in common with its own.
-        let allowed = match crate::bug!(self, CommitBeyondMatch) {
-            true => request.committed,
-            false => request.committed.min(matched),
+        let allowed = if crate::bug!(self, CommitBeyondMatch) {
+            request.committed
+        } else {
+            request.committed.min(matched)
         };
         self.commit_allowed = self.commit_allowed.max(allowed);
         self.commit_as_allowed();
@@ -295,9 +296,10 @@ impl Raft {
             "a snapshot never takes the state machine back"
         );
         self.counters.snapshots_installed += 1;
-        match self.log.holds(last) {
-            true => self.compact_log(last.index.min(self.stable())),
-            false => self.reset_log(last, meta.configuration),
+        if self.log.holds(last) {
+            self.compact_log(last.index.min(self.stable()))
+        } else {
+            self.reset_log(last, meta.configuration)
         }
         self.jump_to(last.index);
         self.reset_deadline();

@@ -187,13 +187,14 @@ impl World {
                 );
             }
             5 => {
-                let body = match input.flag() {
-                    true => Body::TimeoutNowRequest {
+                let body = if input.flag() {
+                    Body::TimeoutNowRequest {
                         term: input.term(&self.raft),
-                    },
-                    false => Body::ReadIndexRequest {
+                    }
+                } else {
+                    Body::ReadIndexRequest {
                         contexts: vec![Bytes::new(); usize::from(input.byte())],
-                    },
+                    }
                 };
                 self.tell(input, body);
             }
@@ -360,9 +361,10 @@ impl World {
                 );
             }
             if let Some(write) = ready.write {
-                match self.holds {
-                    true => self.held.push(write),
-                    false => self.persist(write),
+                if self.holds {
+                    self.held.push(write)
+                } else {
+                    self.persist(write)
                 }
             }
             for read in ready.read_back {

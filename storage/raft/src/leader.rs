@@ -254,9 +254,12 @@ impl Raft {
         if let Some(transfer) = leader.transfer.take_if(|transfer| now >= transfer.until) {
             self.out.events.push(Event::TransferFailed(transfer.to));
         }
-        let heard = configuration.majority_value(|peer| match *peer == own {
-            true => now,
-            false => leader.peer(peer).map_or(Time(0), |progress| progress.heard),
+        let heard = configuration.majority_value(|peer| {
+            if *peer == own {
+                now
+            } else {
+                leader.peer(peer).map_or(Time(0), |progress| progress.heard)
+            }
         });
         self.advance_change();
         self.leave_full_disk();
@@ -322,24 +325,26 @@ impl Raft {
     /// Commits what a majority holds.
     pub(crate) fn advance_commit(&mut self) {
         let Some(leader) = &self.leader else { return };
-        let own = match bug!(self, CountOwnUnsynced) {
-            true => self.log.last_index(),
-            false => self.stable(),
+        let own = if bug!(self, CountOwnUnsynced) {
+            self.log.last_index()
+        } else {
+            self.stable()
         };
-        let reached =
-            self.log
-                .configuration()
-                .majority_value(|peer| match *peer == self.config.id {
-                    true => own,
-                    false => leader.matched(peer),
-                });
+        let reached = self.log.configuration().majority_value(|peer| {
+            if *peer == self.config.id {
+                own
+            } else {
+                leader.matched(peer)
+            }
+        });
         let Some(mut reached) = reached else { return };
         if bug!(self, CommitWithoutQuorum) {
             let peers = &self.log.configuration().peers;
             let peer = &peers[(peers.len() - 1) / 2];
-            let unsorted = match *peer == self.config.id {
-                true => self.stable(),
-                false => leader.matched(peer),
+            let unsorted = if *peer == self.config.id {
+                self.stable()
+            } else {
+                leader.matched(peer)
             };
             reached = reached.max(unsorted);
         }
@@ -391,15 +396,15 @@ impl Raft {
         else {
             return Time(0);
         };
-        let sent = self
-            .log
-            .configuration()
-            .majority_value(|peer| match *peer == self.config.id {
-                true => self.now,
-                false => leader
+        let sent = self.log.configuration().majority_value(|peer| {
+            if *peer == self.config.id {
+                self.now
+            } else {
+                leader
                     .peer(peer)
-                    .map_or(Time(0), |progress| progress.acked_sent),
-            });
+                    .map_or(Time(0), |progress| progress.acked_sent)
+            }
+        });
         sent.map_or(Time(0), |sent| sent + self.config.lease())
     }
 
@@ -501,9 +506,10 @@ impl Raft {
             .take_if(|(open, ..)| *open == token)
             .ok_or_else(missing)?;
         progress.heard = self.now;
-        match success && term == self.hard_state.term {
-            true => progress.installed(last.index),
-            false => progress.probe(retry_at, false),
+        if success && term == self.hard_state.term {
+            progress.installed(last.index)
+        } else {
+            progress.probe(retry_at, false)
         }
         self.after_answer(from);
         Ok(())

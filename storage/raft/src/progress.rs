@@ -285,9 +285,10 @@ impl Progress {
     /// When it is to be told of what is committed.
     pub(crate) fn notice_due(&self, commit: u64) -> Time {
         // While a heartbeat is on its way, its answer or the next one comes first.
-        match self.heartbeat.is_none() && self.wants_commit(commit) {
-            true => self.notice_due,
-            false => Time::NEVER,
+        if self.heartbeat.is_none() && self.wants_commit(commit) {
+            self.notice_due
+        } else {
+            Time::NEVER
         }
     }
 

@@ -680,9 +680,10 @@ impl Raft {
 
     /// A follower commits what its leader allows, as far as it is durable here.
     pub(crate) fn commit_as_allowed(&mut self) {
-        let commit = match bug!(self, CommitBeyondMatch) {
-            true => self.commit_allowed.min(self.log.last_index()),
-            false => self.commit_allowed.min(self.disk.stable),
+        let commit = if bug!(self, CommitBeyondMatch) {
+            self.commit_allowed.min(self.log.last_index())
+        } else {
+            self.commit_allowed.min(self.disk.stable)
         };
         self.commit = self.commit.max(commit);
     }

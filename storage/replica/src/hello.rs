@@ -304,9 +304,10 @@ impl Dialer {
                 Ok(Some(Message::Proof(proof)))
             }
             (Message::Accepted(proof), Some(said)) => {
-                match said.is_proved(&self.token, LISTENER, proof) {
-                    true => Ok(None),
-                    false => Err(HelloFailure::Unproved),
+                if said.is_proved(&self.token, LISTENER, proof) {
+                    Ok(None)
+                } else {
+                    Err(HelloFailure::Unproved)
                 }
             }
             (Message::Refused(reason), _) => Err(HelloFailure::Refused(*reason)),

@@ -78,9 +78,12 @@ impl<K: Ord + Clone> Liveness<K> {
 
     /// When `advance` has something to do at the latest.
     pub fn next_deadline(&self) -> Time {
-        let times = self.nodes.values().map(|watched| match watched.answers {
-            true => watched.due.min(watched.heard + self.timeout),
-            false => watched.due,
+        let times = self.nodes.values().map(|watched| {
+            if watched.answers {
+                watched.due.min(watched.heard + self.timeout)
+            } else {
+                watched.due
+            }
         });
         times.min().unwrap_or(Time::NEVER)
     }

@@ -542,12 +542,13 @@ fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<E
             payload,
         });
     }
-    match data.is_empty() {
-        true => Ok(entries),
-        false => Err(WireError::Entry {
+    if data.is_empty() {
+        Ok(entries)
+    } else {
+        Err(WireError::Entry {
             index: prev + entries.len() as u64,
             what: "data behind the last entry",
-        }),
+        })
     }
 }
 
@@ -649,12 +650,13 @@ pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireEr
         index: id.index,
         what,
     };
-    let meta = match kind == EntryType::Configuration as u8 {
-        true => EntryMeta::decode(data.clone()).map_err(|_| wrong("a damaged configuration"))?,
-        false => EntryMeta {
+    let meta = if kind == EntryType::Configuration as u8 {
+        EntryMeta::decode(data.clone()).map_err(|_| wrong("a damaged configuration"))?
+    } else {
+        EntryMeta {
             kind: kind.into(),
             ..EntryMeta::default()
-        },
+        }
     };
     let payload = payload(&meta, data).map_err(|error| match error {
         PayloadError::Wire(error) => error,

@@ -280,15 +280,18 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
         }
         Message::GetPeersRequest(request) => {
             let (place, current) = led(node, &request.group_id)?;
-            let living = |peers: &[PeerId]| match request.only_alive.unwrap_or(false) {
-                true => names(
-                    &peers
-                        .iter()
-                        .filter(|peer| is_alive(node, place, peer))
-                        .cloned()
-                        .collect::<Vec<_>>(),
-                ),
-                false => names(peers),
+            let living = |peers: &[PeerId]| {
+                if request.only_alive.unwrap_or(false) {
+                    names(
+                        &peers
+                            .iter()
+                            .filter(|peer| is_alive(node, place, peer))
+                            .cloned()
+                            .collect::<Vec<_>>(),
+                    )
+                } else {
+                    names(peers)
+                }
             };
             Outcome::Answer(Message::GetPeersResponse(jraft::GetPeersResponse {
                 peers: living(&current.peers),

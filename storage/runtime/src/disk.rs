@@ -112,9 +112,10 @@ fn run(
     let mut usual = Duration::ZERO;
     loop {
         let full = queue.is_full();
-        let first = match full {
-            false => todo.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            true => todo.recv_timeout(FULL_RETRY),
+        let first = if full {
+            todo.recv_timeout(FULL_RETRY)
+        } else {
+            todo.recv().map_err(|_| RecvTimeoutError::Disconnected)
         };
         if first == Err(RecvTimeoutError::Disconnected) {
             return Ok(());
@@ -134,9 +135,10 @@ fn run(
         wal.sync()?;
         let now = Instant::now();
         usual = (7 * usual + (now - began).min(USUAL_MAX)) / 8;
-        next = match jobs >= CROWD {
-            true => began + PACE * usual,
-            false => now,
+        next = if jobs >= CROWD {
+            began + PACE * usual
+        } else {
+            now
         };
         let written = flushed.bytes;
         let report = now >= stats_at;

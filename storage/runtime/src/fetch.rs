@@ -147,9 +147,12 @@ impl Node {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for file in files.files {
             let (folder, name) = (temporary.clone(), file.name.clone());
-            let data = self.files(move || match has_files {
-                true => DataFile::named(&folder, &name),
-                false => DataFile::create(&folder),
+            let data = self.files(move || {
+                if has_files {
+                    DataFile::named(&folder, &name)
+                } else {
+                    DataFile::create(&folder)
+                }
             });
             let data = data.await??;
             let pulled = self.pull_data(place, &from, reader, &file.name, data, bytes);
@@ -162,9 +165,10 @@ impl Node {
             // What an application says of its files is for its other members, too.
             let says =
                 |file: &FileEntry| file.meta.as_ref().is_some_and(|it| it.checksum.is_some());
-            entries.push(match has_files && says(&file) {
-                true => file,
-                false => snapshot::entry(&file.name, sum),
+            entries.push(if has_files && says(&file) {
+                file
+            } else {
+                snapshot::entry(&file.name, sum)
             });
         }
         let finished = meta.clone();

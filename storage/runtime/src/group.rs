@@ -135,12 +135,13 @@ impl Hosted {
     /// What it holds in memory, as far as it can give some of it. No snapshot shortens a log that keeps its entries.
     pub(crate) fn held(&self) -> Held {
         let held = self.group.held();
-        match self.snapshots.keeps_entries {
-            true => Held {
+        if self.snapshots.keeps_entries {
+            Held {
                 log_entries: 0,
                 ..held
-            },
-            false => held,
+            }
+        } else {
+            held
         }
     }
 

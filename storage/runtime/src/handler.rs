@@ -88,9 +88,10 @@ impl NodeHandler {
 
     /// Whom the requests of this connection come from.
     fn caller(&self, node: &Node, responder: &Responder) -> Caller {
-        match node.admission.token.is_none() || self.hello.borrow().is_proved() {
-            true => Caller::Member,
-            false => Caller::Untokened(responder.connection().remote().ip()),
+        if node.admission.token.is_none() || self.hello.borrow().is_proved() {
+            Caller::Member
+        } else {
+            Caller::Untokened(responder.connection().remote().ip())
         }
     }
 
@@ -162,9 +163,10 @@ impl Handler for NodeHandler {
             }
             Ok(message) => {
                 let place = admission::place_of(node, &message);
-                match node.admission.admits(caller, place) {
-                    true => serve(node, message, incoming.responder),
-                    false => self.refuse_untokened(node, &mut incoming.responder),
+                if node.admission.admits(caller, place) {
+                    serve(node, message, incoming.responder)
+                } else {
+                    self.refuse_untokened(node, &mut incoming.responder)
                 }
             }
             Err(error) => {

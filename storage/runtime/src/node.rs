@@ -578,11 +578,10 @@ impl Node {
                 }
             }
             DiskEvent::Full(full) => {
-                match full {
-                    true => {
-                        tracing::error!(node = %self.id, "the disk is full: entries are refused until there is room")
-                    }
-                    false => tracing::info!(node = %self.id, "the disk has room again"),
+                if full {
+                    tracing::error!(node = %self.id, "the disk is full: entries are refused until there is room")
+                } else {
+                    tracing::info!(node = %self.id, "the disk has room again")
                 }
                 for place in 0..self.names.len() {
                     self.with_group(place, |hosted| {

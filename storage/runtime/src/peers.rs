@@ -95,9 +95,10 @@ impl Peers {
 
     /// A node has answered as one of ours, or not; or its connection broke and nobody knows who comes next.
     pub(crate) fn set_ours(&mut self, node: &PeerId, ours: bool) {
-        match ours {
-            true => drop(self.ours.insert(node.clone())),
-            false => drop(self.ours.remove(node)),
+        if ours {
+            self.ours.insert(node.clone());
+        } else {
+            self.ours.remove(node);
         }
     }
 
@@ -294,9 +295,10 @@ pub(crate) async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError>
 pub(crate) fn resolve(peer: &PeerId) -> io::Result<Vec<SocketAddr>> {
     let host = peer.host().trim_matches(['[', ']']);
     let found: Vec<SocketAddr> = (host, peer.port()).to_socket_addrs()?.collect();
-    match found.is_empty() {
-        true => Err(io::Error::other("no address has this name")),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(io::Error::other("no address has this name"))
+    } else {
+        Ok(found)
     }
 }
 

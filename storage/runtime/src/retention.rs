@@ -57,13 +57,13 @@ impl Snapshots {
         self.older.extend(before);
         let needed = needed.unwrap_or(u64::MAX);
         let before_needed = |meta: &&SnapshotMeta| meta.last.index < needed;
-        let begin = match before_needed(&&meta) {
-            _ if self.copies > 0 => None,
-            true => Some(self.older.len()),
-            false => {
-                let before = self.older.iter().take_while(before_needed);
-                before.count().checked_sub(1)
-            }
+        let begin = if self.copies > 0 {
+            None
+        } else if before_needed(&&meta) {
+            Some(self.older.len())
+        } else {
+            let before = self.older.iter().take_while(before_needed);
+            before.count().checked_sub(1)
         };
         self.older.drain(..begin.unwrap_or(0));
         while self.older.len() > OLDER_MAX {

@@ -49,9 +49,10 @@ pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta
         }
     }
     indexes.sort_unstable();
-    let older = match keeps {
-        true => 0,
-        false => indexes.len().saturating_sub(1),
+    let older = if keeps {
+        0
+    } else {
+        indexes.len().saturating_sub(1)
     };
     let mut found = Vec::new();
     for index in &indexes[older..] {
@@ -81,9 +82,10 @@ pub(crate) fn open(directory: &Path, index: u64) -> io::Result<BufReader<File>> 
 /// Opens the state in a snapshot, whatever files it has.
 pub(crate) fn open_any(directory: &Path, index: u64) -> io::Result<Box<dyn Read + Send>> {
     let path = path_of(directory, index);
-    Ok(match path.join(FILES).is_dir() {
-        true => Box::new(Files::open(&path)?),
-        false => Box::new(open(directory, index)?),
+    Ok(if path.join(FILES).is_dir() {
+        Box::new(Files::open(&path)?)
+    } else {
+        Box::new(open(directory, index)?)
     })
 }
 
@@ -132,9 +134,10 @@ pub(crate) fn bytes_of(directory: &Path, index: u64) -> u64 {
 /// Where a file of a snapshot lies.
 pub(crate) fn file_in(path: &Path, name: &str) -> PathBuf {
     let files = path.join(FILES);
-    match files.is_dir() {
-        true => files.join(name),
-        false => path.join(name),
+    if files.is_dir() {
+        files.join(name)
+    } else {
+        path.join(name)
     }
 }
 
@@ -350,18 +353,17 @@ pub(crate) fn write(
     has_files: bool,
 ) -> io::Result<()> {
     let temporary = begin(directory, meta.last.index, Source::Taken)?;
-    let written = match has_files {
-        true => {
-            let mut files = Splitter::new(&temporary);
-            let begun = begin_files(&temporary);
-            begun
-                .and_then(|()| state(&mut files))
-                .and_then(|()| files.finish())
-        }
-        false => DataFile::create(&temporary).and_then(|mut data| {
+    let written = if has_files {
+        let mut files = Splitter::new(&temporary);
+        let begun = begin_files(&temporary);
+        begun
+            .and_then(|()| state(&mut files))
+            .and_then(|()| files.finish())
+    } else {
+        DataFile::create(&temporary).and_then(|mut data| {
             state(&mut data)?;
             Ok(vec![entry(DATA_FILE, data.sync()?)])
-        }),
+        })
     };
     match written {
         Ok(files) => finish(directory, meta, files, Source::Taken),
@@ -402,11 +404,12 @@ impl Splitter {
 
     fn finish(mut self) -> io::Result<Vec<FileEntry>> {
         self.end_file()?;
-        match self.head.is_empty() && self.current.is_none() {
-            true => Ok(self.done),
-            false => Err(io::Error::other(
+        if self.head.is_empty() && self.current.is_none() {
+            Ok(self.done)
+        } else {
+            Err(io::Error::other(
                 "the state machine's snapshot ends inside a file",
-            )),
+            ))
         }
     }
 }

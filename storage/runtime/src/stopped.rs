@@ -121,9 +121,10 @@ impl Stopped {
     }
 
     fn of(directory: DataDirectory) -> Result<Self, StartError> {
-        let entries = match directory.has_entries() {
-            true => Some(Logs::open(directory.entries()?)?),
-            false => None,
+        let entries = if directory.has_entries() {
+            Some(Logs::open(directory.entries()?)?)
+        } else {
+            None
         };
         Ok(Self {
             logs: Logs::open(directory.path().join("wal"))?,

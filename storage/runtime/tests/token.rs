@@ -120,9 +120,12 @@ async fn third_member_with(other: Option<ClusterToken>) {
     let third = start(&ids[2], other);
     let before = commit(&nodes, "g").await;
     for node in &nodes {
-        node.until("refused at its end", |it| match has_token {
-            true => it.hellos_refused > 0 && it.hellos_failed > 0,
-            false => it.untokened > 0 && it.hellos_failed > 0,
+        node.until("refused at its end", |it| {
+            if has_token {
+                it.hellos_refused > 0 && it.hellos_failed > 0
+            } else {
+                it.untokened > 0 && it.hellos_failed > 0
+            }
         })
         .await;
     }

@@ -141,9 +141,10 @@ impl<D: Directory> Wal<D> {
         let excess = i128::from(used - unused) + growth_max - i128::from(bound);
         let excess = u64::try_from(excess).unwrap_or_default();
         // Where nothing is gained, as with entries that nearly fill a segment, it must end nevertheless.
-        match self.credit_bytes < self.rewrite_bytes_min() {
-            true => 0,
-            false => excess.min(self.credit_bytes),
+        if self.credit_bytes < self.rewrite_bytes_min() {
+            0
+        } else {
+            excess.min(self.credit_bytes)
         }
     }
 
@@ -299,9 +300,10 @@ impl<D: Directory> Wal<D> {
         let index = self.shared.read();
         let oldest = index.segments.0.front();
         let holds = (self.segment_bytes() - u64::from(BATCHES_BEGIN)) / 2;
-        match self.files.full && oldest.is_some_and(|oldest| oldest.live_bytes <= holds) {
-            true => Allowance::Reserve,
-            false => Allowance::Entries,
+        if self.files.full && oldest.is_some_and(|oldest| oldest.live_bytes <= holds) {
+            Allowance::Reserve
+        } else {
+            Allowance::Entries
         }
     }
 

@@ -16,7 +16,8 @@ pub mod logs;
 pub mod mq;
 pub mod node;
 pub mod observe;
-#[cfg(all(test, feature = "schema"))]
+#[cfg(test)]
+#[cfg(feature = "schema")]
 mod openapi;
 mod paging;
 pub mod quota;

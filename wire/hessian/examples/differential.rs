@@ -32,9 +32,10 @@ fn main() -> io::Result<()> {
                 } else {
                     generate(seed)
                 };
-                match rest.contains(&"--describe") {
-                    true => writeln!(out, "{}", value.describe())?,
-                    false => frame(&mut out, &write(parse(dialect), &[value]))?,
+                if rest.contains(&"--describe") {
+                    writeln!(out, "{}", value.describe())?
+                } else {
+                    frame(&mut out, &write(parse(dialect), &[value]))?
                 }
             }
         }

@@ -34,9 +34,10 @@ pub fn prove(plugin: &[u8], password: &[u8], salt: &[u8]) -> Option<Vec<u8>> {
     }
     let once = hash(algorithm, &[password]);
     let twice = hash(algorithm, &[&once]);
-    let salted = match is_native {
-        true => hash(algorithm, &[salt, &twice]),
-        false => hash(algorithm, &[&twice, salt]),
+    let salted = if is_native {
+        hash(algorithm, &[salt, &twice])
+    } else {
+        hash(algorithm, &[&twice, salt])
     };
     Some(mixed(&once, &salted))
 }

@@ -30,9 +30,10 @@ impl<'a> Bulk<'a> {
             WITH_TYPES => reader.types(count)?,
             _ => return reader.fail(),
         };
-        match count > 0 && types.len() == count {
-            true => Ok(Self { types, reader }),
-            false => reader.fail(),
+        if count > 0 && types.len() == count {
+            Ok(Self { types, reader })
+        } else {
+            reader.fail()
         }
     }
 

@@ -223,9 +223,10 @@ impl Prepared {
         let columns = reader.number(2)? as u16;
         let parameters = reader.number(2)? as u16;
         reader.take(1)?;
-        let warnings = match reader.is_empty() {
-            true => 0,
-            false => reader.number(2)? as u16,
+        let warnings = if reader.is_empty() {
+            0
+        } else {
+            reader.number(2)? as u16
         };
         Ok(Self {
             statement,

@@ -98,10 +98,11 @@ impl Greeting {
         let extended = reader.number(4)? as u32;
         let rest = reader.take(usize::try_from(salted).unwrap_or(usize::MAX))?;
         salt[8..].copy_from_slice(&rest[..SALT_BYTES - 8]);
-        let plugin = match reader.is_empty() {
-            true => NATIVE.as_bytes(),
+        let plugin = if reader.is_empty() {
+            NATIVE.as_bytes()
+        } else {
             // Old servers leave the zero out.
-            false => reader.rest(),
+            reader.rest()
         };
         let plugin = plugin.split(|byte| *byte == 0).next().unwrap_or_default();
         Ok(Self {

@@ -52,15 +52,19 @@ impl Login {
         } else {
             reader.until_zero()?
         };
-        let mut name = |there_is: bool| match there_is && !reader.is_empty() {
-            true => reader.until_zero(),
-            false => Ok(&[][..]),
+        let mut name = |there_is: bool| {
+            if there_is && !reader.is_empty() {
+                reader.until_zero()
+            } else {
+                Ok(&[][..])
+            }
         };
         let database = name(has(Capabilities::DATABASE))?.to_vec();
         let plugin = name(has(Capabilities::PLUGIN_AUTH))?.to_vec();
-        let attributes = match has(Capabilities::ATTRIBUTES) && !reader.is_empty() {
-            true => reader.counted()?,
-            false => &[],
+        let attributes = if has(Capabilities::ATTRIBUTES) && !reader.is_empty() {
+            reader.counted()?
+        } else {
+            &[]
         };
         Ok(Self {
             capabilities,
@@ -95,9 +99,12 @@ impl Login {
             | Capabilities::PROTOCOL_41
             | Capabilities::SECURE_CONNECTION
             | Capabilities::PLUGIN_AUTH;
-        let mut set = |capability: u32, is_set: bool| match is_set {
-            true => capabilities |= capability,
-            false => capabilities &= !capability,
+        let mut set = |capability: u32, is_set: bool| {
+            if is_set {
+                capabilities |= capability
+            } else {
+                capabilities &= !capability
+            }
         };
         set(Capabilities::DATABASE, !self.database.is_empty());
         set(Capabilities::ATTRIBUTES, !self.attributes.is_empty());
@@ -149,13 +156,15 @@ impl ChangeUser {
         let length = reader.number(1)?;
         reader.take(usize::try_from(length).unwrap_or(usize::MAX))?;
         let database = reader.until_zero()?.to_vec();
-        let charset = match reader.is_empty() {
-            true => None,
-            false => Some(reader.number(2)? as u16),
+        let charset = if reader.is_empty() {
+            None
+        } else {
+            Some(reader.number(2)? as u16)
         };
-        let plugin = match reader.is_empty() {
-            true => &[],
-            false => reader.until_zero()?,
+        let plugin = if reader.is_empty() {
+            &[]
+        } else {
+            reader.until_zero()?
         };
         Ok(Self {
             user,

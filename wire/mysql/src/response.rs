@@ -129,9 +129,10 @@ impl Done {
         write_number(&mut out, self.affected_rows);
         write_number(&mut out, self.insert_id);
         let has_changes = tracks && !self.changes.is_empty();
-        let status = match has_changes {
-            true => self.status | Status::STATE_CHANGED,
-            false => self.status & !Status::STATE_CHANGED,
+        let status = if has_changes {
+            self.status | Status::STATE_CHANGED
+        } else {
+            self.status & !Status::STATE_CHANGED
         };
         out.extend_from_slice(&status.to_le_bytes());
         out.extend_from_slice(&self.warnings.to_le_bytes());

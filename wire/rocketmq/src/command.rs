@@ -228,12 +228,12 @@ impl<'de> Deserialize<'de> for Fields {
                 let mut begin = 0;
                 while map.next_key_seed(Append(text))?.is_some() {
                     let name = text.len();
-                    match map.next_value_seed(Append(text))? {
-                        true if fields.ends.len() == FIELDS_MAX => {
-                            return Err(serde::de::Error::custom("too many fields"));
-                        }
-                        true => fields.ends.push((name, text.len())),
-                        false => text.truncate(begin),
+                    if !map.next_value_seed(Append(text))? {
+                        text.truncate(begin)
+                    } else if fields.ends.len() == FIELDS_MAX {
+                        return Err(serde::de::Error::custom("too many fields"));
+                    } else {
+                        fields.ends.push((name, text.len()))
                     }
                     begin = text.len();
                 }

@@ -55,9 +55,10 @@ impl Compression {
         };
         let mut unpacked = Vec::new();
         reader.take(window + 1).read_to_end(&mut unpacked)?;
-        match unpacked.len() > bytes_max {
-            true => Err(UnpackError::Large(bytes_max)),
-            false => Ok(unpacked),
+        if unpacked.len() > bytes_max {
+            Err(UnpackError::Large(bytes_max))
+        } else {
+            Ok(unpacked)
         }
     }
 }

@@ -34,9 +34,10 @@ pub fn read(text: &[u8]) -> Result<Value, JsonError> {
     };
     let value = reader.value(0)?;
     reader.space();
-    match reader.at == text.len() {
-        true => Ok(value),
-        false => Err(reader.wrong("something behind the value")),
+    if reader.at == text.len() {
+        Ok(value)
+    } else {
+        Err(reader.wrong("something behind the value"))
     }
 }
 

@@ -102,9 +102,10 @@ impl<'a> Message<'a> {
         out.extend(self.prepared_offset.to_be_bytes());
         out.extend((self.body.len() as u32).to_be_bytes());
         out.extend_from_slice(self.body);
-        match is_long {
-            true => out.extend((self.topic.len() as u16).to_be_bytes()),
-            false => out.push(self.topic.len() as u8),
+        if is_long {
+            out.extend((self.topic.len() as u16).to_be_bytes())
+        } else {
+            out.push(self.topic.len() as u8)
         }
         out.extend_from_slice(self.topic.as_bytes());
         out.extend((self.properties.len() as u16).to_be_bytes());
@@ -139,9 +140,10 @@ impl<'a> Message<'a> {
         let (reconsume_times, prepared_offset) = (cursor.int()?, cursor.long()?);
         let body = cursor.int()? as u32 as usize;
         let body = cursor.take(body)?;
-        let topic = match is_long {
-            true => cursor.short()?,
-            false => usize::from(cursor.take(1)?[0]),
+        let topic = if is_long {
+            cursor.short()?
+        } else {
+            usize::from(cursor.take(1)?[0])
         };
         let topic = cursor.text(topic)?;
         let properties = cursor.short()?;
@@ -208,9 +210,10 @@ impl<'a> Cursor<'a> {
     }
 
     fn host(&mut self, is_v6: bool) -> Result<SocketAddr, MessageError> {
-        let ip = match is_v6 {
-            true => IpAddr::from(self.array::<16>()?),
-            false => IpAddr::from(self.array::<4>()?),
+        let ip = if is_v6 {
+            IpAddr::from(self.array::<16>()?)
+        } else {
+            IpAddr::from(self.array::<4>()?)
         };
         Ok(SocketAddr::new(ip, self.int()? as u16))
     }

@@ -58,11 +58,12 @@ fn check(what: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
         let bytes = name.len();
         return Err(NameError::TooLong { what, bytes, limit });
     }
-    match name.bytes().all(known) {
-        true => Ok(()),
-        false => Err(NameError::Characters {
+    if name.bytes().all(known) {
+        Ok(())
+    } else {
+        Err(NameError::Characters {
             what,
             name: name.to_owned(),
-        }),
+        })
     }
 }

@@ -158,9 +158,10 @@ impl<'a> Reader<'a> {
     /// The result code, and after a failure its text.
     fn failure(&mut self) -> Read<Option<String>> {
         let success = self.value("result code", |byte| (byte < 2).then_some(byte == 1))?;
-        match success {
-            true => Ok(None),
-            false => self.short_text().map(Some),
+        if success {
+            Ok(None)
+        } else {
+            self.short_text().map(Some)
         }
     }
 

@@ -336,9 +336,10 @@ impl Inner {
     /// How the call reaches the server.
     fn tell_way(&self, peer: &Peer, laps: &mut PhaseTimings) {
         laps.tell(|details| {
-            details.route = match self.selection.is_discovered() {
-                true => "REGISTRY",
-                false => "DIRECT",
+            details.route = if self.selection.is_discovered() {
+                "REGISTRY"
+            } else {
+                "DIRECT"
             };
             // A call that has to wait for its connection does not know how long.
             let is_connected = peer.state() == PeerState::Connected;

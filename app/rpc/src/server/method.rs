@@ -319,9 +319,10 @@ where
         // All in one place: arguments may be large, and every closure they pass through moves them.
         let mut read = Ok(());
         let may_begin = finish.wait.is_none();
-        let mut first = match may_begin {
-            true => Poll::Ready(None),
-            false => Poll::Pending,
+        let mut first = if may_begin {
+            Poll::Ready(None)
+        } else {
+            Poll::Pending
         };
         let _ = Context::lend(&mut finish.context, || {
             catch_unwind(AssertUnwindSafe(|| {

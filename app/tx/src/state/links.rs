@@ -235,9 +235,10 @@ impl State {
                 self.servers[server].pending.remove(&id);
             }
             let timeout = self.config.request_timeout;
-            let failure = match request.was_sent {
-                true => Failure::TimedOut(timeout),
-                false => Failure::NotConnected(timeout),
+            let failure = if request.was_sent {
+                Failure::TimedOut(timeout)
+            } else {
+                Failure::NotConnected(timeout)
             };
             self.answer(ticket, Err(failure));
         }
@@ -406,9 +407,10 @@ impl State {
         if !self.servers[connection.server].is_current(connection) {
             return;
         }
-        let message = match commit {
-            true => Message::BranchCommitResult(ended),
-            false => Message::BranchRollbackResult(ended),
+        let message = if commit {
+            Message::BranchCommitResult(ended)
+        } else {
+            Message::BranchRollbackResult(ended)
         };
         self.send(connection.server, Kind::Response, id, Some(message), now);
     }
@@ -521,9 +523,10 @@ pub(crate) fn failed(end: &BranchEnd, commit: bool, why: String) -> BranchEnded 
 
 /// Where a branch is that could not do yet as it was told.
 pub(crate) fn retryable(commit: bool) -> BranchStatus {
-    match commit {
-        true => BranchStatus::PhaseTwoCommitFailedRetryable,
-        false => BranchStatus::PhaseTwoRollbackFailedRetryable,
+    if commit {
+        BranchStatus::PhaseTwoCommitFailedRetryable
+    } else {
+        BranchStatus::PhaseTwoRollbackFailedRetryable
     }
 }
 

@@ -286,9 +286,10 @@ fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = match arguments.until_served {
-        true => until_served(&arguments),
-        false => run(arguments),
+    let done = if arguments.until_served {
+        until_served(&arguments)
+    } else {
+        run(arguments)
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

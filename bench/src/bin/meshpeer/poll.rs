@@ -24,9 +24,10 @@ impl Poll {
 
     /// Whether the socket is also to be reported when it can be written.
     pub(crate) fn writes(&self, socket: &impl AsFd, token: u64, wanted: bool) -> io::Result<()> {
-        let events = match wanted {
-            true => EventFlags::IN | EventFlags::OUT,
-            false => EventFlags::IN,
+        let events = if wanted {
+            EventFlags::IN | EventFlags::OUT
+        } else {
+            EventFlags::IN
         };
         Ok(epoll::modify(
             &self.0,

@@ -122,12 +122,13 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Done {
 }
 
 fn open(path: &Path) -> Result<Box<dyn Read>, String> {
-    match path == Path::new("-") {
-        true => Ok(Box::new(io::stdin())),
-        false => match File::open(path) {
+    if path == Path::new("-") {
+        Ok(Box::new(io::stdin()))
+    } else {
+        match File::open(path) {
             Ok(file) => Ok(Box::new(io::BufReader::with_capacity(1 << 20, file))),
             Err(error) => Err(format!("{}: {error}", path.display())),
-        },
+        }
     }
 }
 

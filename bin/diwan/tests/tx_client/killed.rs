@@ -377,9 +377,10 @@ async fn a_participant_that_was_killed_between_the_phases_is_told_when_it_is_bac
         let tried = diwan::tx::in_transaction(&*xid, call.change(String::new(), 0)).await;
         assert_eq!(tried.unwrap(), "");
         process.kill();
-        let (status, done) = match commits {
-            true => (client.commit(&xid).await, GlobalStatus::CommitRetrying),
-            false => (client.rollback(&xid).await, GlobalStatus::RollbackRetrying),
+        let (status, done) = if commits {
+            (client.commit(&xid).await, GlobalStatus::CommitRetrying)
+        } else {
+            (client.rollback(&xid).await, GlobalStatus::RollbackRetrying)
         };
         assert_eq!(status, Ok(done));
         let _again = Process::start(&world, &steps);

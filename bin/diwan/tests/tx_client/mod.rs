@@ -283,9 +283,10 @@ fn calling(url: &str) -> ParticipantClient {
 impl Part {
     async fn change(&self, account: &str, cents: i64) -> Result<(), WorkError> {
         let problem = self.client.change(account.into(), cents).await?;
-        match problem.is_empty() {
-            true => Ok(()),
-            false => Err(WorkError::Other(problem)),
+        if problem.is_empty() {
+            Ok(())
+        } else {
+            Err(WorkError::Other(problem))
         }
     }
 }
@@ -426,9 +427,10 @@ async fn outer(
     };
     let inside = nested.run(client, async {
         let inside = current_xid().unwrap_or_default();
-        match fail {
-            true => Err(WorkError::Other(inside)),
-            false => Ok(inside),
+        if fail {
+            Err(WorkError::Other(inside))
+        } else {
+            Ok(inside)
         }
     });
     let inside = match inside.await {

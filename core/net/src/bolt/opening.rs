@@ -47,11 +47,12 @@ async fn read(stream: &mut Stream, id: u32) -> io::Result<OwnedFrame> {
                 let is_answer = frame.head.id == id
                     && matches!(frame.head.kind, Kind::Response { .. })
                     && end == bytes.len();
-                return match is_answer {
-                    true => Ok(OwnedFrame::copy(&frame)),
-                    false => Err(wrong(
+                return if is_answer {
+                    Ok(OwnedFrame::copy(&frame))
+                } else {
+                    Err(wrong(
                         "something else than the answer to the opening".into(),
-                    )),
+                    ))
                 };
             }
             Ok(Decoded::Incomplete { .. }) => {}

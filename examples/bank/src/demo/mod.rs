@@ -148,9 +148,10 @@ async fn demonstrate(
         println!("      Started {}.", bank.describe());
         println!("      The data is in {}.", folder.display());
     }
-    let reader = match has_notices {
-        true => Some(notices::Reader::start(bank.names_addr()).await?),
-        false => None,
+    let reader = if has_notices {
+        Some(notices::Reader::start(bank.names_addr()).await?)
+    } else {
+        None
     };
     let before = verify::read_books(&bank).await?;
     println!("[2/3] Running the transfers as {}.", mode.name());

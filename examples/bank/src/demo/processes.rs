@@ -472,9 +472,10 @@ fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES]>> {
     });
     let free: Vec<SocketAddr> = free.take(ADDRESSES * nodes).collect();
     let (all, _) = free.as_chunks();
-    match all.len() == nodes {
-        true => Ok(all.to_vec()),
-        false => Err(io::Error::other("there are no free ports below 32,000")),
+    if all.len() == nodes {
+        Ok(all.to_vec())
+    } else {
+        Err(io::Error::other("there are no free ports below 32,000"))
     }
 }
 

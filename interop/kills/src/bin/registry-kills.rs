@@ -159,9 +159,10 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let ports: Vec<u16> = (0..arguments.nodes)
         .map(|node| arguments.port + 10 * node as u16)
         .collect();
-    let mut network = match arguments.partitions {
-        true => Network::of_namespaces(&ports)?,
-        false => Network::loopback(&ports),
+    let mut network = if arguments.partitions {
+        Network::of_namespaces(&ports)?
+    } else {
+        Network::loopback(&ports)
     };
     let mut nodes = nodes(arguments, &network)?;
     for node in &mut nodes {

@@ -156,9 +156,10 @@ impl Participant for Participating {
 }
 
 fn no_problem(said: String) -> Result<(), WorkError> {
-    match said.is_empty() {
-        true => Ok(()),
-        false => Err(WorkError::Other(said)),
+    if said.is_empty() {
+        Ok(())
+    } else {
+        Err(WorkError::Other(said))
     }
 }
 
@@ -240,9 +241,10 @@ struct World {
 }
 
 fn check<T: PartialEq<U> + Debug, U: Debug>(what: &str, seen: T, should: U) -> Result<(), Error> {
-    match seen == should {
-        true => Ok(()),
-        false => Err(format!("{what}: {seen:?}, should be {should:?}").into()),
+    if seen == should {
+        Ok(())
+    } else {
+        Err(format!("{what}: {seen:?}, should be {should:?}").into())
     }
 }
 

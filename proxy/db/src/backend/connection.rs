@@ -356,9 +356,10 @@ impl Backend {
     /// The next row.
     pub(crate) async fn row(&mut self) -> Result<Row, BackendError> {
         let payload = self.next().await?;
-        match Done::ends_rows(&payload) {
-            true => Ok(Row::End(self.done(&payload)?)),
-            false => Ok(Row::Row(payload)),
+        if Done::ends_rows(&payload) {
+            Ok(Row::End(self.done(&payload)?))
+        } else {
+            Ok(Row::Row(payload))
         }
     }
 

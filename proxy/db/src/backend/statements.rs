@@ -33,9 +33,10 @@ impl Statements {
 
     /// Adds one; the number of the one that has to be closed for it.
     pub(crate) fn add(&mut self, sql: &[u8], statement: Statement) -> Option<u32> {
-        let oldest = match self.known.len() >= STATEMENTS_MAX {
-            true => self.known.iter().min_by_key(|(_, (_, used))| *used),
-            false => None,
+        let oldest = if self.known.len() >= STATEMENTS_MAX {
+            self.known.iter().min_by_key(|(_, (_, used))| *used)
+        } else {
+            None
         };
         let oldest = oldest.map(|(sql, _)| sql.clone());
         let closed = oldest.and_then(|sql| self.known.remove(&sql));

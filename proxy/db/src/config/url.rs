@@ -26,9 +26,10 @@ pub(super) fn place(url: &str) -> Option<(String, String)> {
         .rsplit(':')
         .next()
         .is_some_and(|port| port.parse::<u16>().is_ok());
-    let address = match has_port && address.contains(':') {
-        true => address.to_owned(),
-        false => format!("{address}:3306"),
+    let address = if has_port && address.contains(':') {
+        address.to_owned()
+    } else {
+        format!("{address}:3306")
     };
     (!address.starts_with(':')).then(|| (address, database.to_owned()))
 }

@@ -108,9 +108,10 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     plugin: &[u8],
     salt: &[u8; SALT_BYTES],
 ) -> Result<(&'static str, Vec<u8>), LoginError> {
-    let plugin = match plugin == CACHING_SHA2.as_bytes() {
-        true => CACHING_SHA2,
-        false => NATIVE,
+    let plugin = if plugin == CACHING_SHA2.as_bytes() {
+        CACHING_SHA2
+    } else {
+        NATIVE
     };
     let mut switch = vec![0xfe];
     switch.extend_from_slice(plugin.as_bytes());

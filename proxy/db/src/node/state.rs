@@ -38,9 +38,10 @@ impl NodeLog {
 
     /// Does what only the owner of a term may do.
     fn owned(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
-        match self.owner.is_some() && self.seen.term == term {
-            true => change(self),
-            false => Reply::Refused,
+        if self.owner.is_some() && self.seen.term == term {
+            change(self)
+        } else {
+            Reply::Refused
         }
     }
 
@@ -340,15 +341,16 @@ mod tests {
 
     fn ask(logs: &NodeLogs, log: &str, request: &Request) -> Result<Reply, Failure> {
         let data = write_request(log, request);
-        read_reply(match NodeLogs::is_change(&data) {
-            true => logs.machine().apply(Command {
+        read_reply(if NodeLogs::is_change(&data) {
+            logs.machine().apply(Command {
                 index: 1,
                 epoch: 1,
                 time: LogTime(0),
                 version: 1,
                 data: &data,
-            }),
-            false => logs.read(data),
+            })
+        } else {
+            logs.read(data)
         })
     }
 

@@ -69,9 +69,10 @@ impl Reader {
 
     fn bytes(&mut self) -> Read<Bytes> {
         let length = self.short()? as usize;
-        match length <= self.0.len() {
-            true => Ok(self.0.split_to(length)),
-            false => Err(OtherVersion),
+        if length <= self.0.len() {
+            Ok(self.0.split_to(length))
+        } else {
+            Err(OtherVersion)
         }
     }
 
@@ -96,9 +97,10 @@ impl Reader {
     }
 
     fn end<T>(&self, value: T) -> Read<T> {
-        match self.0.is_empty() {
-            true => Ok(value),
-            false => Err(OtherVersion),
+        if self.0.is_empty() {
+            Ok(value)
+        } else {
+            Err(OtherVersion)
         }
     }
 }

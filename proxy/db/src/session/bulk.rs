@@ -26,18 +26,20 @@ impl Session {
         self.visible.begin(Some(&sql));
         self.forget_notes();
         let is_own = self.transaction.is_none() && self.commits_itself;
-        match is_own {
-            true => self.begin(false, false),
-            false => self.save(SAVEPOINT).await?,
+        if is_own {
+            self.begin(false, false)
+        } else {
+            self.save(SAVEPOINT).await?
         }
         self.collect();
         let answered = self.run_rows(&sql, bulk).await;
         let returned = self.collected().await;
         match answered.and_then(|done| Ok((done, returned?))) {
             Ok((done, returned)) => {
-                match is_own {
-                    true => self.commit_or_tell().await?,
-                    false => self.back_to(SAVEPOINT, true).await?,
+                if is_own {
+                    self.commit_or_tell().await?
+                } else {
+                    self.back_to(SAVEPOINT, true).await?
                 }
                 self.finish_bulk(done, returned).await
             }

@@ -86,9 +86,10 @@ impl Session {
     }
 
     async fn query(&mut self, sql: &Bytes) -> Result<Next, CommandError> {
-        let statements = match self.takes_several() && sql.contains(&b';') {
-            true => split(sql, &self.context),
-            false => vec![&sql[..]],
+        let statements = if self.takes_several() && sql.contains(&b';') {
+            split(sql, &self.context)
+        } else {
+            vec![&sql[..]]
         };
         if statements.is_empty() {
             return Err(ServerError::new(1065, b"42000", "Query was empty").into());
@@ -96,9 +97,10 @@ impl Session {
         let last = statements.len() - 1;
         for (at, statement) in statements.into_iter().enumerate() {
             self.visible.begin(Some(statement));
-            match at < last {
-                true => self.client.status |= Status::MORE_RESULTS,
-                false => self.client.status &= !Status::MORE_RESULTS,
+            if at < last {
+                self.client.status |= Status::MORE_RESULTS
+            } else {
+                self.client.status &= !Status::MORE_RESULTS
             }
             let answered = self.statement(statement, None).await;
             self.client.status &= !Status::MORE_RESULTS;

@@ -42,9 +42,10 @@ impl Dialect {
         let version = text.parse::<u32>().unwrap_or(0);
         // MariaDB went other ways from MySQL 5.7 on.
         let is_mysql_alone = (50_700..100_000).contains(&version) && !is_mariadb;
-        let is_for_us = match self.is_mariadb {
-            true => !is_mysql_alone,
-            false => !is_mariadb,
+        let is_for_us = if self.is_mariadb {
+            !is_mysql_alone
+        } else {
+            !is_mariadb
         };
         (is_for_us && version <= self.version, digits)
     }

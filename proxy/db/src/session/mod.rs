@@ -211,9 +211,10 @@ impl Session {
             drop(self.visible.killing.lock().await);
         }
         self.client.packets.flush().await?;
-        match self.visible.is_ended() || self.lost_pin.is_some() {
-            true => Ok(Next::End),
-            false => Ok(next),
+        if self.visible.is_ended() || self.lost_pin.is_some() {
+            Ok(Next::End)
+        } else {
+            Ok(next)
         }
     }
 
@@ -271,9 +272,10 @@ impl Session {
             }
             activity.is_cancelled
         };
-        let mut joined = match is_cancelled {
-            true => Err(ServerError::new(1317, b"70100", "Query execution was interrupted").into()),
-            false => self.join(&mut held).await,
+        let mut joined = if is_cancelled {
+            Err(ServerError::new(1317, b"70100", "Query execution was interrupted").into())
+        } else {
+            self.join(&mut held).await
         };
         if joined.is_ok() && self.shows_autocommit && held.backend.commits_itself {
             joined = held.backend.control(&["SET SESSION autocommit = 0"]).await;

@@ -209,9 +209,10 @@ impl Session {
         let Some(mut held) = sources.first().and_then(|source| self.held.remove(source)) else {
             return Ok(());
         };
-        let learned = match names.is_empty() {
-            true => Ok(()),
-            false => self.learn(&mut held.backend, b"", &names).await,
+        let learned = if names.is_empty() {
+            Ok(())
+        } else {
+            self.learn(&mut held.backend, b"", &names).await
         };
         self.keep(held);
         match learned {

@@ -132,9 +132,10 @@ impl Session {
             TransactionMode::Xa(undecided) => {
                 let branch = undecided.branch(held.backend.id);
                 let start = format!("XA START {branch}");
-                match all.is_empty() && transaction.savepoints.is_empty() {
-                    true => held.backend.begin_with(start),
-                    false => all.push(start.into_bytes()),
+                if all.is_empty() && transaction.savepoints.is_empty() {
+                    held.backend.begin_with(start)
+                } else {
+                    all.push(start.into_bytes())
                 }
                 Some(branch)
             }

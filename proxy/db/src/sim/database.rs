@@ -292,9 +292,10 @@ impl Server for SimConnection {
                 }
             }
             sleep(world.delay()).await;
-            match world.loses() {
-                true => world.database(database).leave(connection, Duration::ZERO),
-                false => drop(answer.send(done)),
+            if world.loses() {
+                world.database(database).leave(connection, Duration::ZERO)
+            } else {
+                drop(answer.send(done))
             }
         });
         Ok(())

@@ -226,13 +226,12 @@ impl Simulation {
 /// What a proxy does until it is killed.
 async fn proxy_lives(world: Arc<Simulation>, proxy: usize, is_shared: bool) {
     let names = (0..DATABASES).map(|number| format!("ds_{number}"));
-    let logs = match is_shared {
-        true => {
-            let world = world.clone();
-            let shared = SharedLogs::new(Way { world, proxy });
-            Logs::shared(shared, names.collect()).await
-        }
-        false => Logs::alone(Decisions::new(store::open(&world, proxy))),
+    let logs = if is_shared {
+        let world = world.clone();
+        let shared = SharedLogs::new(Way { world, proxy });
+        Logs::shared(shared, names.collect()).await
+    } else {
+        Logs::alone(Decisions::new(store::open(&world, proxy)))
     };
     let logs = Arc::new(logs);
     let mut tasks = JoinSet::new();

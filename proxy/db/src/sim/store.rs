@@ -60,9 +60,10 @@ impl LogStore for Way {
         Box::pin(async move {
             self.world.travel(self.proxy).await;
             let place = self.world.place();
-            match place.is_away() {
-                true => Err(lost()),
-                false => Ok(place.logs.contains_key(log)),
+            if place.is_away() {
+                Err(lost())
+            } else {
+                Ok(place.logs.contains_key(log))
             }
         })
     }
@@ -85,15 +86,13 @@ impl LogStore for Way {
                 return Err(lost());
             }
             let is_append = matches!(request, Request::Append { .. });
-            let reply = match world.forgets && is_append && world.between(0, 3) == 0 {
-                true => Ok(Reply::Done),
-                false => world.place().carry_out(log, request),
+            let reply = if world.forgets && is_append && world.between(0, 3) == 0 {
+                Ok(Reply::Done)
+            } else {
+                world.place().carry_out(log, request)
             };
             world.travel(self.proxy).await;
-            match world.loses() {
-                true => Err(lost()),
-                false => reply,
-            }
+            if world.loses() { Err(lost()) } else { reply }
         })
     }
 }

@@ -101,9 +101,10 @@ async fn commit_alone<S: Server>(part: &mut Part<'_, S>) -> Outcome {
                 Ok(()) => true,
                 Err(undone) => undone.number() == Some(ROLLED_BACK),
             };
-            match is_undone || says_rolled_back(&error) {
-                true => rolled_back(error.number, &error),
-                false => unknown(format!("it is not known whether it was committed: {error}")),
+            if is_undone || says_rolled_back(&error) {
+                rolled_back(error.number, &error)
+            } else {
+                unknown(format!("it is not known whether it was committed: {error}"))
             }
         }
         Err(error) => unknown(format!("it is not known whether it was committed: {error}")),
@@ -175,9 +176,10 @@ async fn commit_together<S: Server>(
         );
         return Outcome::Unknown(ServerError::new(ROLLED_BACK, b"08007", text));
     }
-    match late.is_empty() {
-        true => Outcome::Committed,
-        false => Outcome::CommittedLate(late),
+    if late.is_empty() {
+        Outcome::Committed
+    } else {
+        Outcome::CommittedLate(late)
     }
 }
 

@@ -53,9 +53,10 @@ impl Writer {
             Self::Thread(requests) => requests.send(request).is_ok(),
             Self::Task(requests, _) => requests.send(request).is_ok(),
         };
-        match is_sent {
-            true => Ok(()),
-            false => Err(LogError::Refused("it has ended".into())),
+        if is_sent {
+            Ok(())
+        } else {
+            Err(LogError::Refused("it has ended".into()))
         }
     }
 }

@@ -138,9 +138,10 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
                 requests.try_recv().ok()
             };
         }
-        let bytes = match decided.is_empty() && forgotten.is_empty() {
-            true => 0,
-            false => decided.bytes() + forgotten.bytes(),
+        let bytes = if decided.is_empty() && forgotten.is_empty() {
+            0
+        } else {
+            decided.bytes() + forgotten.bytes()
         };
         let outcome = match wal.write(&mut decided) {
             Ok(_) if waiting.is_empty() => Ok(()),

@@ -140,9 +140,10 @@ impl Names {
                 addr,
                 ..one.clone()
             };
-            match new.is_empty() {
-                true => hosts.push(with(None)),
-                false => hosts.extend(new.into_iter().map(Some).map(with)),
+            if new.is_empty() {
+                hosts.push(with(None))
+            } else {
+                hosts.extend(new.into_iter().map(Some).map(with))
             }
         }
         hosts

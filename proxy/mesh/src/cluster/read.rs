@@ -177,15 +177,17 @@ impl Reader<'_> {
                 continue;
             };
             // `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`
-            let with_port = match names.takes_all && !address.contains(':') {
-                true => format!("{address}:80"),
-                false => address.to_owned(),
+            let with_port = if names.takes_all && !address.contains(':') {
+                format!("{address}:80")
+            } else {
+                address.to_owned()
             };
             let address = with_port.as_str();
             let path = address.strip_prefix("unix:").unwrap_or(address);
-            let addr = match path.starts_with('/') || path != address {
-                true => Some(Address::Unix(path.into())),
-                false => address.parse().ok().map(Address::Tcp),
+            let addr = if path.starts_with('/') || path != address {
+                Some(Address::Unix(path.into()))
+            } else {
+                address.parse().ok().map(Address::Tcp)
             };
             if addr.is_none() {
                 match resolve(address) {
@@ -205,9 +207,10 @@ impl Reader<'_> {
             });
         }
         let found = names.hosts(&resolved, &Members::default());
-        match names.hosts.iter().all(|host| host.addr.is_some()) {
-            true => (Source::File, found),
-            false => (Source::Names(names), found),
+        if names.hosts.iter().all(|host| host.addr.is_some()) {
+            (Source::File, found)
+        } else {
+            (Source::Names(names), found)
         }
     }
 }

@@ -336,9 +336,10 @@ impl Attempt {
         let (mut retrying, mut may_be_done) = (None, false);
         loop {
             let Some(host) = self.next_host() else {
-                let cause = match may_be_done {
-                    true => Cause::Lost,
-                    false => Cause::NoHost,
+                let cause = if may_be_done {
+                    Cause::Lost
+                } else {
+                    Cause::NoHost
                 };
                 return Err(Failure::new(cause, problem));
             };

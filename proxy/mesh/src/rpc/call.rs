@@ -329,9 +329,10 @@ impl Call {
         let members = cluster.members();
         let Some(host) = members.choose(cluster, self.group, &choice) else {
             let text = format!("{}: cluster {}: {problem}", self.service, cluster.name);
-            let cause = match self.may_be_done {
-                true => Cause::Lost,
-                false => Cause::NoHost,
+            let cause = if self.may_be_done {
+                Cause::Lost
+            } else {
+                Cause::NoHost
             };
             return self.fail(Failure::new(cause, text));
         };

@@ -280,9 +280,10 @@ fn follow(
         return refuse(call, Cause::NoRoute, text);
     };
     let (worker, codec) = (&caller.worker, caller.codec);
-    let changed = match forward.request_headers.is_empty() {
-        true => None,
-        false => codec.with_headers(frame, &forward.request_headers),
+    let changed = if forward.request_headers.is_empty() {
+        None
+    } else {
+        codec.with_headers(frame, &forward.request_headers)
     };
     let frame = changed.as_deref().unwrap_or(frame);
     if cluster.is_known() {
@@ -292,9 +293,10 @@ fn follow(
     let (worker, cluster) = (worker.clone(), Arc::clone(&cluster));
     let (frame, retry) = (frame.to_vec(), forward.retry.clone());
     tokio::task::spawn_local(async move {
-        let wait_max = match call.is_oneway() {
-            true => Duration::MAX,
-            false => call.timeout,
+        let wait_max = if call.is_oneway() {
+            Duration::MAX
+        } else {
+            call.timeout
         };
         cluster.known(wait_max).await;
         call.send(&worker, codec, &cluster, &frame, retry.as_ref());

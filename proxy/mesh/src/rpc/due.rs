@@ -84,9 +84,10 @@ impl DueSession {
         let Some((began, call)) = id.and_then(|id| self.calls.remove(&id)) else {
             return;
         };
-        let changed = match call.headers.is_empty() {
-            true => None,
-            false => self.codec.with_headers(frame, &call.headers),
+        let changed = if call.headers.is_empty() {
+            None
+        } else {
+            self.codec.with_headers(frame, &call.headers)
         };
         let mut answer = changed.unwrap_or_else(|| frame.to_vec());
         self.codec.set_id(&mut answer, call.reply_to.id);

@@ -52,12 +52,11 @@ impl Pattern {
         let length = self.text.chars().count();
         let value: String = value.chars().take(length).collect();
         let shorter = value.chars().count() < length;
-        let relaxed = match shorter {
-            true => {
-                let text: String = self.text.chars().take(value.chars().count()).collect();
-                Some(Self::read(&text).ok()?)
-            }
-            false => None,
+        let relaxed = if shorter {
+            let text: String = self.text.chars().take(value.chars().count()).collect();
+            Some(Self::read(&text).ok()?)
+        } else {
+            None
         };
         let pattern = relaxed.as_ref().unwrap_or(self);
         if ['H', 'd', 'M']

@@ -58,9 +58,10 @@ impl Expression {
                 right.evaluate(variables)?,
             ),
             Self::Choice(condition, left, right) => {
-                match is_true(&condition.evaluate(variables)?) {
-                    true => left.evaluate(variables),
-                    false => right.evaluate(variables),
+                if is_true(&condition.evaluate(variables)?) {
+                    left.evaluate(variables)
+                } else {
+                    right.evaluate(variables)
                 }
             }
             Self::As(value, kind) => convert(value.evaluate(variables)?, kind),
@@ -281,9 +282,10 @@ fn range(left: &Key, right: &Key, is_open: bool) -> Result<Value, String> {
         return Err(format!("{left}..{right} is too long"));
     }
     let item = |value| Value::Key(Key::integer(value));
-    let mut items: Vec<Value> = match from <= to {
-        true => (from..=to).map(item).collect(),
-        false => (to..=from).rev().map(item).collect(),
+    let mut items: Vec<Value> = if from <= to {
+        (from..=to).map(item).collect()
+    } else {
+        (to..=from).rev().map(item).collect()
     };
     if is_open {
         items.pop();

@@ -42,9 +42,10 @@ impl Expression {
             depth: 0,
         };
         let expression = parser.choice()?;
-        match parser.takes("}") {
-            true => Ok((expression, parser.at)),
-            false => Err(parser.problem("'}' is expected")),
+        if parser.takes("}") {
+            Ok((expression, parser.at))
+        } else {
+            Err(parser.problem("'}' is expected"))
         }
     }
 
@@ -110,28 +111,28 @@ impl<'a> Parser<'a> {
 
     fn deeper(&mut self) -> Result<(), String> {
         self.depth += 1;
-        match self.depth > DEPTH_MAX {
-            true => Err(self.problem("too deep")),
-            false => Ok(()),
+        if self.depth > DEPTH_MAX {
+            Err(self.problem("too deep"))
+        } else {
+            Ok(())
         }
     }
 
     fn choice(&mut self) -> Result<Expression, String> {
         self.deeper()?;
         let condition = self.binary(0)?;
-        let expression = match self.takes("?") {
-            false => condition,
-            true => {
-                let left = self.choice()?;
-                if !self.takes(":") {
-                    return Err(self.problem("':' is expected"));
-                }
-                Expression::Choice(
-                    Box::new(condition),
-                    Box::new(left),
-                    Box::new(self.choice()?),
-                )
+        let expression = if self.takes("?") {
+            let left = self.choice()?;
+            if !self.takes(":") {
+                return Err(self.problem("':' is expected"));
             }
+            Expression::Choice(
+                Box::new(condition),
+                Box::new(left),
+                Box::new(self.choice()?),
+            )
+        } else {
+            condition
         };
         self.depth -= 1;
         Ok(expression)

@@ -164,9 +164,10 @@ impl Decimal {
         let is_up = self.digits[end] >= 5;
         self.digits.truncate(end);
         let rounded = Self::new(self.is_negative, self.digits, scale);
-        match is_up {
-            true => rounded.add(&Self::new(self.is_negative, vec![1], scale)),
-            false => rounded,
+        if is_up {
+            rounded.add(&Self::new(self.is_negative, vec![1], scale))
+        } else {
+            rounded
         }
     }
 

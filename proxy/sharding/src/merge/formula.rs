@@ -246,9 +246,10 @@ impl Operation {
                 else {
                     return Err(malformed());
                 };
-                let range = match is_unsigned {
-                    true => 0..=i128::from(u64::MAX),
-                    false => i128::from(i64::MIN)..=i128::from(i64::MAX),
+                let range = if is_unsigned {
+                    0..=i128::from(u64::MAX)
+                } else {
+                    i128::from(i64::MIN)..=i128::from(i64::MAX)
                 };
                 let value = match self {
                     Self::Add => one.checked_add(*other),

@@ -319,8 +319,8 @@ impl Merger {
 
     fn take(&mut self, bytes: usize) -> Result<(), Rejection> {
         self.bytes += bytes;
-        match self.bytes > self.bytes_max {
-            true => Err(Rejection::new(
+        if self.bytes > self.bytes_max {
+            Err(Rejection::new(
                 1038,
                 b"HY001",
                 format!(
@@ -328,8 +328,9 @@ impl Merger {
                     self.bytes_max
                 ),
                 "Ask for fewer groups or shorter rows, or order by what is grouped",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -521,9 +522,10 @@ pub(crate) fn directed<'v>(
 ) -> Option<Vec<Directed>> {
     let key = |key: &Key| {
         let value = columns[key.at].sortable(value(key.at), format)?;
-        Some(match key.descending {
-            true => Directed::Descending(Reverse(value)),
-            false => Directed::Ascending(value),
+        Some(if key.descending {
+            Directed::Descending(Reverse(value))
+        } else {
+            Directed::Ascending(value)
         })
     };
     keys.iter().map(key).collect()

@@ -206,9 +206,10 @@ impl Column {
 /// The shortest text that reads back as the same number, with an exponent where MariaDB has one.
 fn double_text(value: f64) -> String {
     let size = value.abs();
-    match size == 0.0 || (1e-15..1e15).contains(&size) {
-        true => format!("{value}"),
-        false => format!("{value:e}"),
+    if size == 0.0 || (1e-15..1e15).contains(&size) {
+        format!("{value}")
+    } else {
+        format!("{value:e}")
     }
 }
 

@@ -215,10 +215,12 @@ impl<'s, 'l> Names<'s, 'l> {
             }
             MemberKind::Derived { columns, .. } => {
                 let is_it = |column: &Option<String>| column.as_deref() == Some(name);
-                match columns.iter().any(is_it) {
-                    true => Some(true),
-                    false if columns.iter().any(Option::is_none) => None,
-                    false => Some(false),
+                if columns.iter().any(is_it) {
+                    Some(true)
+                } else if columns.iter().any(Option::is_none) {
+                    None
+                } else {
+                    Some(false)
                 }
             }
         }

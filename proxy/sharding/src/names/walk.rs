@@ -37,13 +37,14 @@ impl<'s> Names<'s, '_> {
                 });
             }
             let blocks = self.query(&common.query, parent, Role::Derived);
-            let columns = match common.columns.is_empty() {
-                true => self.outputs(&blocks),
-                false => common
+            let columns = if common.columns.is_empty() {
+                self.outputs(&blocks)
+            } else {
+                common
                     .columns
                     .iter()
                     .map(|&at| Some(self.lexed.name(at).to_lowercase()))
-                    .collect(),
+                    .collect()
             };
             self.common.push(Common {
                 name,
@@ -147,12 +148,13 @@ impl<'s> Names<'s, '_> {
                 // What stands in a FROM does not see its neighbours.
                 let parent = self.blocks[block].parent;
                 let blocks = self.query(query, parent, Role::Derived);
-                let names = match columns.is_empty() {
-                    true => self.outputs(&blocks),
-                    false => columns
+                let names = if columns.is_empty() {
+                    self.outputs(&blocks)
+                } else {
+                    columns
                         .iter()
                         .map(|&at| Some(self.lexed.name(at).to_lowercase()))
-                        .collect(),
+                        .collect()
                 };
                 let name = alias.map(|at| self.lexed.name(at).to_lowercase());
                 self.derived(

@@ -179,12 +179,13 @@ impl<'s> Request<'s> {
             MemberKind::Derived { .. } => false,
         };
         let has_root = placement.root.is_some_and(|root| targets.contains(&root));
-        match targets.iter().all(|&member| is_divided(member)) && (has_root || targets.len() == 1) {
-            true => Ok(()),
-            false => refuse(
+        if targets.iter().all(|&member| is_divided(member)) && (has_root || targets.len() == 1) {
+            Ok(())
+        } else {
+            refuse(
                 "a table that is not sharded would be changed once for each shard",
                 "Change it by a statement of its own",
-            ),
+            )
         }
     }
 
@@ -220,9 +221,12 @@ impl<'s> Request<'s> {
             constants: self.constants(),
             column: &column,
         };
-        let found = route.nodes(&|key| match key == name {
-            true => vec![Limit::Values(std::slice::from_ref(value))],
-            false => names.limits(member, key),
+        let found = route.nodes(&|key| {
+            if key == name {
+                vec![Limit::Values(std::slice::from_ref(value))]
+            } else {
+                names.limits(member, key)
+            }
         });
         let nodes: Vec<usize> = (0..found.len()).filter(|&at| found[at]).collect();
         let stays = match (&nodes[..], &placement.parts[..]) {
@@ -232,15 +236,16 @@ impl<'s> Request<'s> {
             }
             _ => false,
         };
-        match stays {
-            true => Ok(()),
-            false => refuse(
+        if stays {
+            Ok(())
+        } else {
+            refuse(
                 format!(
                     "{}.{name} decides where a row lies, and the new value belongs to another shard",
                     table.name
                 ),
                 "Delete the row and insert it again, in one transaction",
-            ),
+            )
         }
     }
 

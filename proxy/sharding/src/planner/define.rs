@@ -155,9 +155,10 @@ impl Request<'_> {
                 _ => Merge::Rows(Arc::new(RowMerge::default())),
             };
             // But for this one, servers end a transaction first.
-            let access = match self.lexed.is(0, "CHECKSUM") {
-                true => Access::Lock,
-                false => Access::Define,
+            let access = if self.lexed.is(0, "CHECKSUM") {
+                Access::Lock
+            } else {
+                Access::Define
             };
             return Ok(self.run(parts, merge, access));
         }

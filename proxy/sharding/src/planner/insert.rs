@@ -361,15 +361,16 @@ impl Target<'_, '_> {
         let is_given = given
             .iter()
             .any(|name| name.eq_ignore_ascii_case(&column.name));
-        match is_made || is_given || self.table.nodes.len() == 1 {
-            true => Ok(()),
-            false => refuse(
+        if is_made || is_given || self.table.nodes.len() == 1 {
+            Ok(())
+        } else {
+            refuse(
                 format!(
                     "each shard of {} would count {} on its own",
                     self.table.name, column.name
                 ),
                 "Give it a keyGenerateStrategy, or a value",
-            ),
+            )
         }
     }
 

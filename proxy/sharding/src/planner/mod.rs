@@ -416,13 +416,15 @@ impl<'a> Request<'a> {
     }
 
     fn query(&self, query: &'a Query) -> Result<Plan, Rejection> {
-        let access = match query.locks {
-            true => Access::Lock,
-            false => Access::Read,
+        let access = if query.locks {
+            Access::Lock
+        } else {
+            Access::Read
         };
-        let (parts, merge) = match query.others.is_empty() {
-            true => self.parts(query, 0..self.lexed.end)?,
-            false => self.union(query)?,
+        let (parts, merge) = if query.others.is_empty() {
+            self.parts(query, 0..self.lexed.end)?
+        } else {
+            self.union(query)?
         };
         let parts = parts
             .into_iter()
@@ -463,9 +465,10 @@ impl<'a> Request<'a> {
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
         let may_unite = merging.may_unite && !self.explains;
         let last = self.lexed.bytes(0, self.lexed.tokens.len()).end;
-        let range = match may_unite {
-            true => range.start..range.end.min(last),
-            false => range,
+        let range = if may_unite {
+            range.start..range.end.min(last)
+        } else {
+            range
         };
         let mut parts: Vec<(usize, Written)> = Vec::with_capacity(placement.parts.len());
         for shard in &placement.parts {

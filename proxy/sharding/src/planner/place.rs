@@ -174,9 +174,10 @@ impl<'a> Request<'a> {
                 root: None,
             });
         }
-        match spreads.iter().all(|spread| spread.nodes.len() <= 1) {
-            true => self.together(home, &spreads),
-            false => self.divided(names, home, &spreads),
+        if spreads.iter().all(|spread| spread.nodes.len() <= 1) {
+            self.together(home, &spreads)
+        } else {
+            self.divided(names, home, &spreads)
         }
     }
 

@@ -127,13 +127,14 @@ impl Parser<'_> {
             let is_first = !matches!(value.kind, Compare(..));
             let is_subquery = self.takes_any(&["ALL", "ANY", "SOME"]);
             let other = self.predicate()?;
-            value = match is_first && !is_subquery {
-                true => Expression {
+            value = if is_first && !is_subquery {
+                Expression {
                     span: self.span(from),
                     kind: Compare(*operator, Box::new([value, other])),
-                },
+                }
+            } else {
                 // `a = b = c` compares a truth value.
-                false => self.other(from, vec![value, other]),
+                self.other(from, vec![value, other])
             };
         }
     }
@@ -144,15 +145,14 @@ impl Parser<'_> {
         let is_negated = self.takes("NOT");
         let kind = if self.takes("IN") {
             self.needs("(")?;
-            let kind = match self.is("SELECT") || self.is("WITH") {
-                true => InQuery(Box::new(value), Box::new(self.query()?)),
-                false => {
-                    let mut items = vec![value, self.expression()?];
-                    while self.takes(",") {
-                        items.push(self.expression()?);
-                    }
-                    In(items)
+            let kind = if self.is("SELECT") || self.is("WITH") {
+                InQuery(Box::new(value), Box::new(self.query()?))
+            } else {
+                let mut items = vec![value, self.expression()?];
+                while self.takes(",") {
+                    items.push(self.expression()?);
                 }
+                In(items)
             };
             self.needs(")")?;
             kind
@@ -179,9 +179,10 @@ impl Parser<'_> {
             span: self.span(from),
             kind,
         };
-        Ok(match is_negated {
-            true => self.other(from, vec![predicate]),
-            false => predicate,
+        Ok(if is_negated {
+            self.other(from, vec![predicate])
+        } else {
+            predicate
         })
     }
 
@@ -214,15 +215,14 @@ impl Parser<'_> {
             }
             Some(Kind::Text) => {
                 self.at += 1;
-                match self.kind() == Some(Kind::Text) {
-                    false => Constant(from),
+                if self.kind() == Some(Kind::Text) {
                     // 'a' 'b' is 'ab'.
-                    true => {
-                        while self.kind() == Some(Kind::Text) {
-                            self.at += 1;
-                        }
-                        Other(Vec::new())
+                    while self.kind() == Some(Kind::Text) {
+                        self.at += 1;
                     }
+                    Other(Vec::new())
+                } else {
+                    Constant(from)
                 }
             }
             Some(Kind::UserVariable | Kind::SystemVariable) => {
@@ -243,21 +243,18 @@ impl Parser<'_> {
     fn sign(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         if self.takes("(") {
-            let mut inner = match self.is("SELECT") || self.is("WITH") {
-                true => {
-                    let query = self.deeper(Self::query)?;
-                    Expression {
-                        span: query.span,
-                        kind: ExpressionKind::Query(Box::new(query)),
-                    }
+            let mut inner = if self.is("SELECT") || self.is("WITH") {
+                let query = self.deeper(Self::query)?;
+                Expression {
+                    span: query.span,
+                    kind: ExpressionKind::Query(Box::new(query)),
                 }
-                false => {
-                    let mut items = vec![self.expression()?];
-                    while self.takes(",") {
-                        items.push(self.expression()?);
-                    }
-                    self.joined(from, items, Row)
+            } else {
+                let mut items = vec![self.expression()?];
+                while self.takes(",") {
+                    items.push(self.expression()?);
                 }
+                self.joined(from, items, Row)
             };
             self.needs(")")?;
             inner.span = self.span(from);
@@ -472,25 +469,23 @@ impl Parser<'_> {
         }
         if self.takes("OVER") {
             call.window = true;
-            match self.takes("(") {
-                true => {
-                    // PARTITION BY a ORDER BY b ROWS ..: its columns are read for their tables' names.
-                    while !self.takes(")") {
-                        let is_column = matches!(self.kind(), Some(Kind::Word | Kind::Name))
-                            && !is_reserved(self.lexed.text(self.at));
-                        match is_column
-                            && (self.is_after(1, ".") || self.kind() == Some(Kind::Name))
-                        {
-                            true => call.arguments.push(self.column_or_call()?),
-                            false if self.takes("(") => self.skip_parentheses()?,
-                            false if self.kind().is_none() => return Err(self.unexpected()),
-                            false => self.at += 1,
-                        }
+            if self.takes("(") {
+                // PARTITION BY a ORDER BY b ROWS ..: its columns are read for their tables' names.
+                while !self.takes(")") {
+                    let is_column = matches!(self.kind(), Some(Kind::Word | Kind::Name))
+                        && !is_reserved(self.lexed.text(self.at));
+                    if is_column && (self.is_after(1, ".") || self.kind() == Some(Kind::Name)) {
+                        call.arguments.push(self.column_or_call()?)
+                    } else if self.takes("(") {
+                        self.skip_parentheses()?
+                    } else if self.kind().is_none() {
+                        return Err(self.unexpected());
+                    } else {
+                        self.at += 1
                     }
                 }
-                false => {
-                    self.name()?;
-                }
+            } else {
+                self.name()?;
             }
         }
         Ok(Expression {

@@ -32,9 +32,10 @@ pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
         depth: 0,
     };
     let statement = parser.statement()?;
-    match parser.at == lexed.tokens.len() {
-        true => Ok(statement),
-        false => Err(parser.unexpected()),
+    if parser.at == lexed.tokens.len() {
+        Ok(statement)
+    } else {
+        Err(parser.unexpected())
     }
 }
 
@@ -76,9 +77,10 @@ impl<'a> Parser<'a> {
     }
 
     fn needs(&mut self, word: &str) -> Result<(), Rejection> {
-        match self.takes(word) {
-            true => Ok(()),
-            false => Err(self.unexpected()),
+        if self.takes(word) {
+            Ok(())
+        } else {
+            Err(self.unexpected())
         }
     }
 
@@ -103,15 +105,16 @@ impl<'a> Parser<'a> {
             return Err(self.unexpected());
         }
         let name = self.name()?;
-        match self.takes(".") {
-            true => Ok(TableName {
+        if self.takes(".") {
+            Ok(TableName {
                 database: Some(name),
                 name: self.name()?,
-            }),
-            false => Ok(TableName {
+            })
+        } else {
+            Ok(TableName {
                 database: None,
                 name,
-            }),
+            })
         }
     }
 

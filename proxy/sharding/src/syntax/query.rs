@@ -42,9 +42,10 @@ impl Parser<'_> {
         let mut others = Vec::new();
         loop {
             let set = if self.takes("UNION") {
-                match self.takes("ALL") {
-                    true => Set::UnionAll,
-                    false => Set::Union,
+                if self.takes("ALL") {
+                    Set::UnionAll
+                } else {
+                    Set::Union
                 }
             } else if self.takes_any(&["INTERSECT", "EXCEPT", "MINUS"]) {
                 self.takes("ALL");
@@ -60,12 +61,11 @@ impl Parser<'_> {
         if !others.is_empty() {
             first = alone(from, first);
         }
-        let order = match self.takes("ORDER") {
-            true => {
-                self.needs("BY")?;
-                self.order()?
-            }
-            false => Vec::new(),
+        let order = if self.takes("ORDER") {
+            self.needs("BY")?;
+            self.order()?
+        } else {
+            Vec::new()
         };
         let limit = self.limit()?;
         let mut into = self.into()?;
@@ -85,9 +85,10 @@ impl Parser<'_> {
 
     fn common(&mut self, recursive: bool) -> Result<Common, Rejection> {
         let name = self.name()?;
-        let columns = match self.is("(") {
-            true => self.names()?,
-            false => Vec::new(),
+        let columns = if self.is("(") {
+            self.names()?
+        } else {
+            Vec::new()
         };
         self.needs("AS")?;
         self.needs("(")?;
@@ -227,9 +228,10 @@ impl Parser<'_> {
             let natural = self.takes("NATURAL");
             let mut kind = JoinKind::Inner;
             if self.is("LEFT") || self.is("RIGHT") {
-                kind = match self.is("LEFT") {
-                    true => JoinKind::Left,
-                    false => JoinKind::Right,
+                kind = if self.is("LEFT") {
+                    JoinKind::Left
+                } else {
+                    JoinKind::Right
                 };
                 self.at += 1;
                 self.takes("OUTER");
@@ -237,9 +239,10 @@ impl Parser<'_> {
             } else if self.takes("INNER") || self.takes("CROSS") {
                 self.needs("JOIN")?;
             } else if !self.takes("JOIN") && !self.takes("STRAIGHT_JOIN") {
-                return match natural {
-                    true => Err(self.unexpected()),
-                    false => Ok(source),
+                return if natural {
+                    Err(self.unexpected())
+                } else {
+                    Ok(source)
                 };
             }
             let right = self.source()?;
@@ -267,9 +270,10 @@ impl Parser<'_> {
                 let query = Box::new(self.query()?);
                 self.needs(")")?;
                 let alias = self.alias(false)?;
-                let columns = match self.is("(") {
-                    true => self.names()?,
-                    false => Vec::new(),
+                let columns = if self.is("(") {
+                    self.names()?
+                } else {
+                    Vec::new()
                 };
                 return Ok(Source::Derived {
                     query,
@@ -330,9 +334,10 @@ impl Parser<'_> {
                 count: self.count()?,
             }));
         }
-        let offset = match self.takes("OFFSET") {
-            true => Some(self.count()?),
-            false => None,
+        let offset = if self.takes("OFFSET") {
+            Some(self.count()?)
+        } else {
+            None
         };
         Ok(Some(Limit {
             offset,

@@ -14,9 +14,10 @@ pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Com
     let Some(command) = parser.command(context)? else {
         return Ok(None);
     };
-    match parser.at == lexed.tokens.len() {
-        true => Ok(Some(command)),
-        false => Err(parser.unexpected()),
+    if parser.at == lexed.tokens.len() {
+        Ok(Some(command))
+    } else {
+        Err(parser.unexpected())
     }
 }
 
@@ -116,9 +117,10 @@ impl Parser<'_> {
         }
         let is_kept = self.takes("NO");
         let release = self.takes("RELEASE");
-        match is_kept && !release {
-            true => Err(self.unexpected()),
-            false => Ok((chain, release && !is_kept)),
+        if is_kept && !release {
+            Err(self.unexpected())
+        } else {
+            Ok((chain, release && !is_kept))
         }
     }
 
@@ -146,11 +148,12 @@ impl Parser<'_> {
         }
         if self.is("TRANSACTION") {
             self.at += 1;
-            let target = match is_global {
-                true => Target::Global(b"transaction".to_vec()),
-                false => Target::Transaction {
+            let target = if is_global {
+                Target::Global(b"transaction".to_vec())
+            } else {
+                Target::Transaction {
                     session: is_session,
-                },
+                }
             };
             // ISOLATION LEVEL .., READ ONLY: the comma is part of it.
             let value = self.lexed.bytes(self.at, self.lexed.tokens.len());
@@ -203,18 +206,20 @@ impl Parser<'_> {
     ) -> Result<Assignment, Rejection> {
         let start = self.at;
         while self.kind().is_some() && !self.is(",") {
-            match self.takes("(") {
-                true => self.skip_parentheses()?,
-                false => self.at += 1,
+            if self.takes("(") {
+                self.skip_parentheses()?
+            } else {
+                self.at += 1
             }
         }
         if self.at == start {
             return Err(self.unexpected());
         }
         let is_text = self.at == start + 1 && self.lexed.kind(start) == Some(Kind::Text);
-        let value = match is_text {
-            true => self.lexed.string(start, context),
-            false => self.lexed.sql[self.lexed.bytes(start, self.at)].to_vec(),
+        let value = if is_text {
+            self.lexed.string(start, context)
+        } else {
+            self.lexed.sql[self.lexed.bytes(start, self.at)].to_vec()
         };
         Ok(Assignment {
             target,

@@ -21,9 +21,10 @@ impl Parser<'_> {
             alias: None,
         };
         let has_columns = self.is("(") && !self.is_after(1, "SELECT") && !self.is_after(1, "WITH");
-        let columns = match has_columns {
-            true => Some(self.names()?),
-            false => None,
+        let columns = if has_columns {
+            Some(self.names()?)
+        } else {
+            None
         };
         let rows = if self.takes("VALUES") || self.takes("VALUE") {
             let mut rows = Vec::new();
@@ -129,9 +130,10 @@ impl Parser<'_> {
     }
 
     fn condition(&mut self) -> Result<(Option<Expression>, bool), Rejection> {
-        let condition = match self.takes("WHERE") {
-            true => Some(self.expression()?),
-            false => None,
+        let condition = if self.takes("WHERE") {
+            Some(self.expression()?)
+        } else {
+            None
         };
         if self.takes("ORDER") {
             self.needs("BY")?;

@@ -123,9 +123,10 @@ impl Parameters {
         let labels = [("label", &self.label), ("zone", &self.data_center)];
         let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
         Client {
-            ip: match self.ip.is_empty() {
-                true => peer.ip().to_string(),
-                false => self.ip.clone(),
+            ip: if self.ip.is_empty() {
+                peer.ip().to_string()
+            } else {
+                self.ip.clone()
             },
             application: application.to_owned(),
             labels: labels

@@ -284,10 +284,11 @@ async fn namespaces(
         .iter()
         .map(write)
         .collect();
-    match uri.path().starts_with("/nacos/v1/") {
+    if uri.path().starts_with("/nacos/v1/") {
         // Here the first version has an envelope, too.
-        true => Json(json!({ "code": 200, "message": null, "data": all })).into_response(),
-        false => enveloped(Ok(all.into())),
+        Json(json!({ "code": 200, "message": null, "data": all })).into_response()
+    } else {
+        enveloped(Ok(all.into()))
     }
 }
 

@@ -178,9 +178,10 @@ pub(super) async fn query(
         let content = ConfigContent {
             content: release.content,
             md5: release.md5,
-            content_type: match release.about.kind.is_empty() {
-                true => "text".into(),
-                false => release.about.kind,
+            content_type: if release.about.kind.is_empty() {
+                "text".into()
+            } else {
+                release.about.kind
             },
             encrypted_data_key: release.about.encrypted_data_key,
             last_modified: release.at_ms,

@@ -45,9 +45,10 @@ pub(super) fn read_part(input: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     input.read_exact(&mut length[1..])?;
     let length = u64::from_be_bytes(length);
     let mut part = Vec::new();
-    match input.take(length).read_to_end(&mut part)? as u64 == length {
-        true => Ok(Some(part)),
-        false => Err(io::ErrorKind::UnexpectedEof.into()),
+    if input.take(length).read_to_end(&mut part)? as u64 == length {
+        Ok(Some(part))
+    } else {
+        Err(io::ErrorKind::UnexpectedEof.into())
     }
 }
 

@@ -85,13 +85,14 @@ fn check(part: &'static str, text: &str, bytes_max: usize) -> Result<(), KeyErro
     if let Some(character) = text.chars().find(|it| !is_usual(*it)) {
         return Err(KeyError::Character { part, character });
     }
-    match text.len() > bytes_max {
-        true => Err(KeyError::TooLong {
+    if text.len() > bytes_max {
+        Err(KeyError::TooLong {
             part,
             bytes: text.len(),
             bytes_max,
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

@@ -10,10 +10,11 @@ use super::{Configs, Item, Key};
 
 pub(super) fn write(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
     let head = (configs.revision, &configs.removed, &configs.users);
-    let head = match configs.writes_once {
+    let head = if configs.writes_once {
         // A program that does not know the numbers refuses four parts.
-        true => serde_json::to_vec(&(head.0, head.1, head.2, true))?,
-        false => serde_json::to_vec(&head)?,
+        serde_json::to_vec(&(head.0, head.1, head.2, true))?
+    } else {
+        serde_json::to_vec(&head)?
     };
     write_part(out, &head)?;
     for (key, item) in &*configs.items {

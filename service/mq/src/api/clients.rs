@@ -114,9 +114,10 @@ impl Clients {
     /// A client says goodbye to a group. Whether the group's other members have to know.
     pub(super) fn leave(&self, group: &str, client: &str, is_consumer: bool) -> bool {
         let mut known = self.lock();
-        let groups = match is_consumer {
-            true => &mut known.consumers,
-            false => &mut known.producers,
+        let groups = if is_consumer {
+            &mut known.consumers
+        } else {
+            &mut known.producers
         };
         let Some(members) = groups.get_mut(group) else {
             return false;

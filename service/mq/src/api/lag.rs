@@ -93,9 +93,10 @@ impl Messages {
         let (times, now_ms) = (times.await.unwrap_or_default(), self.now_ms());
         for ((key, is_untouched, _), time) in oldest.iter().zip(times) {
             if let Some((lag, ms)) = all.get_mut(key).zip(time) {
-                let waits = match is_untouched {
-                    false => &mut lag.latency_ms,
-                    true => &mut lag.queueing_ms,
+                let waits = if *is_untouched {
+                    &mut lag.queueing_ms
+                } else {
+                    &mut lag.latency_ms
                 };
                 *waits = now_ms.saturating_sub(ms).max(*waits);
             }

@@ -22,9 +22,10 @@ impl Messages {
     pub(super) fn all(&self) -> Vec<Self> {
         let siblings = self.0.siblings.0.get().into_iter().flatten();
         let all: Vec<Self> = siblings.filter_map(Weak::upgrade).map(Self).collect();
-        match all.is_empty() {
-            true => vec![self.clone()],
-            false => all,
+        if all.is_empty() {
+            vec![self.clone()]
+        } else {
+            all
         }
     }
 }

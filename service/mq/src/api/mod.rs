@@ -393,9 +393,10 @@ impl Messages {
     /// A topic, which is made if it may be.
     async fn topic_to_write(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
         let is_there = self.state().lock().topic(name).is_some();
-        match is_there {
-            true => Ok(()),
-            false => Box::pin(self.make_topic(name, queues)).await,
+        if is_there {
+            Ok(())
+        } else {
+            Box::pin(self.make_topic(name, queues)).await
         }
     }
 

@@ -71,9 +71,10 @@ impl Messages {
                 let answers = matches!(connected, Ok(Ok(_)));
                 let silent = self.0.silent.0.lock();
                 let mut silent = silent.unwrap_or_else(PoisonError::into_inner);
-                match answers {
-                    true => silent.remove(&at.broker),
-                    false => silent.insert(at.broker.clone()),
+                if answers {
+                    silent.remove(&at.broker)
+                } else {
+                    silent.insert(at.broker.clone())
                 };
             }
             let is_alone = self.settings().members.borrow().len() < 2;

@@ -71,9 +71,10 @@ impl Messages {
             messages.len(),
             messages.iter().map(|message| message.body.len()).sum(),
         );
-        let sent = match self.is_full() {
-            true => Err(Rejection::DiskFull.into()),
-            false => self.store(messages, log).await,
+        let sent = if self.is_full() {
+            Err(Rejection::DiskFull.into())
+        } else {
+            self.store(messages, log).await
         };
         match &sent {
             Ok(_) => self.count_in(bytes),

@@ -17,9 +17,10 @@ pub(super) const WAIT_MS_MAX: u64 = 60_000;
 
 /// Where a message stands that somebody was given.
 pub(super) fn topic_of(pop: &Pop, delivery: &Delivery) -> Name {
-    match delivery.is_retry {
-        true => retry_topic(&pop.group),
-        false => pop.topic.clone(),
+    if delivery.is_retry {
+        retry_topic(&pop.group)
+    } else {
+        pop.topic.clone()
     }
 }
 
@@ -152,12 +153,11 @@ impl Messages {
                 continue;
             };
             // Another tag may have the same checksum.
-            match one.is_retry || filter.matches(message.tag()) {
-                true => {
-                    self.count_out(&message);
-                    read.push((one, message));
-                }
-                false => unwanted.push(receipt(pop, &one)),
+            if one.is_retry || filter.matches(message.tag()) {
+                self.count_out(&message);
+                read.push((one, message));
+            } else {
+                unwanted.push(receipt(pop, &one))
             }
         }
         if !unwanted.is_empty() {

@@ -130,9 +130,10 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             .map_err(|error| ConfigError(format!("mq.client_time_zone: {error}")))?,
         None => users,
     };
-    let users = match table.login {
-        true => users.with_others(),
-        false => users,
+    let users = if table.login {
+        users.with_others()
+    } else {
+        users
     };
     Ok(Box::new(Queue { table, users }))
 }

@@ -486,9 +486,10 @@ impl Service for Broker {
                 CommandResult::Done
             }
             Command::Room { node, is_short } => {
-                match is_short {
-                    true => self.head.short_of_room.insert(node),
-                    false => self.head.short_of_room.remove(&node),
+                if is_short {
+                    self.head.short_of_room.insert(node)
+                } else {
+                    self.head.short_of_room.remove(&node)
                 };
                 CommandResult::Done
             }

@@ -147,9 +147,10 @@ impl Group {
     /// # Errors
     /// It is turned off.
     pub fn may_consume(&self) -> Result<(), Rejection> {
-        match self.config.is_enabled {
-            true => Ok(()),
-            false => Err(Rejection::NotReadable(self.config.name.clone())),
+        if self.config.is_enabled {
+            Ok(())
+        } else {
+            Err(Rejection::NotReadable(self.config.name.clone()))
         }
     }
 
@@ -320,12 +321,12 @@ impl Group {
                 let due = handed.due.first().map(|(ms, _)| *ms);
                 let waits = self.config.is_ordered && !handed.flying.is_empty();
                 let last = handed.due.last().map(|(ms, _)| *ms);
-                match waits {
-                    true => last,
-                    false if handed.next < queue.next() && handed.flying.len() < FLYING_MAX => {
-                        Some(0)
-                    }
-                    false => due,
+                if waits {
+                    last
+                } else if handed.next < queue.next() && handed.flying.len() < FLYING_MAX {
+                    Some(0)
+                } else {
+                    due
                 }
             }
             None => progress
@@ -403,9 +404,10 @@ impl Group {
                 return None;
             }
             let first = handed.flying.first_key_value().map(|(offset, _)| *offset);
-            claimed.from = match is_ordered {
-                true => first.unwrap_or(handed.next),
-                false => handed.next,
+            claimed.from = if is_ordered {
+                first.unwrap_or(handed.next)
+            } else {
+                handed.next
             };
             if !is_ordered {
                 let flying = handed.flying.iter();
@@ -468,18 +470,20 @@ impl Group {
 
 /// Where a group begins in a queue of a topic: it wants all again that it has sent back.
 fn beginning(topic: &str, queue: &Queue, now_ms: u64) -> u64 {
-    match topic.starts_with("%RETRY%") {
-        true => queue.first(),
-        false => first_offset(queue, now_ms),
+    if topic.starts_with("%RETRY%") {
+        queue.first()
+    } else {
+        first_offset(queue, now_ms)
     }
 }
 
 /// Where a group begins that nobody has heard of: with the first message of a young queue, else with the next one, as the original does.
 pub fn first_offset(queue: &Queue, now_ms: u64) -> u64 {
     const YOUNG_MS: u64 = 3_600_000;
-    match queue.first() == 0 && now_ms < queue.since_ms + YOUNG_MS {
-        true => 0,
-        false => queue.next(),
+    if queue.first() == 0 && now_ms < queue.since_ms + YOUNG_MS {
+        0
+    } else {
+        queue.next()
     }
 }
 

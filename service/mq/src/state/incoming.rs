@@ -43,9 +43,10 @@ impl Broker {
             return self.deliver(waiter, place, now_ms, output);
         };
         let topic = Arc::make_mut(topic);
-        let queue = match (waiter.queue as usize) < topic.queues.len() {
-            true => waiter.queue,
-            false => 0,
+        let queue = if (waiter.queue as usize) < topic.queues.len() {
+            waiter.queue
+        } else {
+            0
         };
         let record = Record {
             place,
@@ -202,20 +203,17 @@ impl Broker {
             return CommandResult::Refused(Rejection::NoHalf);
         };
         waiting.checks.remove(&(half.check_ms, place));
-        match commit {
-            false => {
-                self.head.totals.rolled_back += 1;
-                self.withdraw(place, now_ms);
-                CommandResult::Done
+        if commit {
+            self.head.totals.committed += 1;
+            if half.due_ms > now_ms {
+                waiting.timed.insert((half.due_ms, place), half.waiter);
+                return CommandResult::Done;
             }
-            true => {
-                self.head.totals.committed += 1;
-                if half.due_ms > now_ms {
-                    waiting.timed.insert((half.due_ms, place), half.waiter);
-                    return CommandResult::Done;
-                }
-                CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
-            }
+            CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
+        } else {
+            self.head.totals.rolled_back += 1;
+            self.withdraw(place, now_ms);
+            CommandResult::Done
         }
     }
 
@@ -226,9 +224,10 @@ impl Broker {
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        match self.copies.len() >= COPIES_MAX {
-            true => too_many_copies(),
-            false => self.back_after(back, 1, now_ms, output),
+        if self.copies.len() >= COPIES_MAX {
+            too_many_copies()
+        } else {
+            self.back_after(back, 1, now_ms, output)
         }
     }
 
@@ -267,9 +266,10 @@ impl Broker {
             is_dead,
         };
         self.copies.insert(number, copy);
-        let topic = match is_dead {
-            true => dead_topic(&back.group),
-            false => retry_topic(&back.group),
+        let topic = if is_dead {
+            dead_topic(&back.group)
+        } else {
+            retry_topic(&back.group)
         };
         self.head.totals.dead += u64::from(is_dead);
         let waiter = Waiter {

@@ -29,11 +29,12 @@ pub(super) fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, String> {
         other => return Err(format!("content encoding {other:?} is not known: gzip is")),
     };
     read.map_err(|error| format!("malformed {encoding}: {error}"))?;
-    match plain.len() > BYTES_MAX {
-        true => Err(format!(
+    if plain.len() > BYTES_MAX {
+        Err(format!(
             "more than {BYTES_MAX} bytes when decompressed: send smaller batches"
-        )),
-        false => Ok(plain.into()),
+        ))
+    } else {
+        Ok(plain.into())
     }
 }
 

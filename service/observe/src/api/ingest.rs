@@ -133,22 +133,20 @@ async fn otlp(State(observe): State<Observe>, headers: HeaderMap, body: Body) ->
     match taken {
         Ok(refusals) => {
             let response = response(refusals);
-            match is_protobuf {
-                true => {
-                    ([(header::CONTENT_TYPE, PROTOBUF)], response.encode_to_vec()).into_response()
-                }
-                false => Json(response).into_response(),
+            if is_protobuf {
+                ([(header::CONTENT_TYPE, PROTOBUF)], response.encode_to_vec()).into_response()
+            } else {
+                Json(response).into_response()
             }
         }
         Err(refused) => {
             let status = refused.status();
-            match is_protobuf {
-                true => {
-                    refused.response(([(header::CONTENT_TYPE, PROTOBUF)], status.encode_to_vec()))
-                }
-                false => refused.response(Json(
+            if is_protobuf {
+                refused.response(([(header::CONTENT_TYPE, PROTOBUF)], status.encode_to_vec()))
+            } else {
+                refused.response(Json(
                     json!({ "code": status.code, "message": status.message }),
-                )),
+                ))
             }
         }
     }
@@ -157,9 +155,10 @@ async fn otlp(State(observe): State<Observe>, headers: HeaderMap, body: Body) ->
 async fn zipkin(State(observe): State<Observe>, headers: HeaderMap, body: Body) -> Response {
     let is_protobuf = is_protobuf(&headers);
     let read = sent(&headers, body).and_then(|body| {
-        let spans = match is_protobuf {
-            true => diwan_otlp::read_zipkin_protobuf(body),
-            false => diwan_otlp::read_zipkin_json(&body),
+        let spans = if is_protobuf {
+            diwan_otlp::read_zipkin_protobuf(body)
+        } else {
+            diwan_otlp::read_zipkin_json(&body)
         };
         spans.map(Batch::new).map_err(|error| error.to_string())
     });

@@ -234,9 +234,10 @@ async fn trace(State(observe): State<Observe>, Path(id): Path<String>) -> Respon
         return refusal(StatusCode::BAD_REQUEST, NO_ID);
     };
     let (traces, away) = observe.asked_for(id).await;
-    match traces.is_empty() {
-        true => away.mark(refusal(StatusCode::NOT_FOUND, "trace not found")),
-        false => show_all(&traces, &away),
+    if traces.is_empty() {
+        away.mark(refusal(StatusCode::NOT_FOUND, "trace not found"))
+    } else {
+        show_all(&traces, &away)
     }
 }
 

@@ -269,9 +269,10 @@ fn reference(of: Expression, op: &str) -> Result<Reference, String> {
                 }
                 _ => return Err(invalid(format_args!("unknown filter level {level:?}"))),
             };
-            match key.is_empty() {
-                true => Err(invalid("attribute reference has no key")),
-                false => Ok(Reference::Attribute(key, level)),
+            if key.is_empty() {
+                Err(invalid("attribute reference has no key"))
+            } else {
+                Ok(Reference::Attribute(key, level))
             }
         }
         Expression::Field(FieldName { name, level }) => Ok(match (level.as_str(), name.as_str()) {

@@ -158,9 +158,10 @@ impl KeptTraces {
         let mut traces = self.lock();
         let applications = &mut traces.applications;
         let is_room = applications.len() < APPLICATIONS_MAX;
-        let name = match is_room || applications.contains_key(&report.application) {
-            true => report.application,
-            false => "other".to_owned(),
+        let name = if is_room || applications.contains_key(&report.application) {
+            report.application
+        } else {
+            "other".to_owned()
         };
         let fates = applications.entry(name).or_default();
         fates.sent = fates.sent.saturating_add(report.sent);
@@ -233,9 +234,10 @@ impl KeptTraces {
 impl Traces {
     fn since(&self, after: u64, epoch: u64, only_of_programs: bool) -> KeptResponse {
         // Before a restart there were others.
-        let after = match epoch == self.epoch {
-            true => after.min(self.last),
-            false => 0,
+        let after = if epoch == self.epoch {
+            after.min(self.last)
+        } else {
+            0
         };
         let new = (self.last - after).min(self.ids.len() as u64) as usize;
         let ids = self.ids.iter().skip(self.ids.len() - new);

@@ -79,9 +79,10 @@ async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) 
     let place = Protocol::Lookout as usize;
     observe.received.requests[place].fetch_add(1, Relaxed);
     let encoding = headers.get(header::CONTENT_ENCODING);
-    let body = match encoding.is_some_and(|encoding| encoding == "snappy") {
-        true => decompress(&body, BYTES_MAX).map(Bytes::from),
-        false => plain(&headers, body),
+    let body = if encoding.is_some_and(|encoding| encoding == "snappy") {
+        decompress(&body, BYTES_MAX).map(Bytes::from)
+    } else {
+        plain(&headers, body)
     };
     match body.and_then(|body| observe.metrics.add(&body)) {
         Ok(()) => StatusCode::OK.into_response(),
@@ -124,9 +125,10 @@ fn fit(name: &str) -> String {
         .chars()
         .map(|char| if fits(char) { char } else { '_' })
         .collect();
-    match name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
-        true => format!("_{name}"),
-        false => name,
+    if name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
+        format!("_{name}")
+    } else {
+        name
     }
 }
 
@@ -242,11 +244,11 @@ impl Families {
                 came: Instant::now(),
             });
         sample.came = Instant::now();
-        match family.is_counter {
-            false => sample.value = value,
+        if !family.is_counter {
+            sample.value = value
+        } else if sample.step != step || step.is_empty() {
             // The same step again is the same numbers again.
-            true if sample.step != step || step.is_empty() => sample.value += value.max(0.0),
-            true => {}
+            sample.value += value.max(0.0)
         }
         step.clone_into(&mut sample.step);
     }

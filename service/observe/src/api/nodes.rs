@@ -107,13 +107,13 @@ impl AnswerGaps {
             said.push(format!("spans were lost: {}", self.lost.join(", ")));
         }
         if !self.nodes.is_empty() {
-            let nodes = self
-                .nodes
-                .iter()
-                .map(|(name, why)| match why.starts_with(name) {
-                    true => why.clone(),
-                    false => format!("{name}: {why}"),
-                });
+            let nodes = self.nodes.iter().map(|(name, why)| {
+                if why.starts_with(name) {
+                    why.clone()
+                } else {
+                    format!("{name}: {why}")
+                }
+            });
             let nodes = nodes.collect::<Vec<_>>().join("; ");
             said.push(format!(
                 "spans may be missing, for not all nodes answer: {nodes}"
@@ -276,9 +276,10 @@ impl Observe {
     /// The newest traces with a span that is as wanted, newest first.
     pub(super) async fn find(&self, query: Query) -> (Vec<TraceId>, AnswerGaps) {
         let limit = query.limit;
-        let question = match query.filters.is_empty() {
-            true => PeerRequest::Find(query.clone()),
-            false => PeerRequest::Filter(query.clone()),
+        let question = if query.filters.is_empty() {
+            PeerRequest::Find(query.clone())
+        } else {
+            PeerRequest::Filter(query.clone())
         };
         let own = self.ask(move |store| store.find(&query));
         let (own, (others, away)) =

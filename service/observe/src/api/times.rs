@@ -33,9 +33,10 @@ pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
         ns += number.parse::<f64>().map_err(|_| wrong())? * unit;
         rest = more;
     }
-    match text.is_empty() {
-        true => Err(wrong()),
-        false => Ok(ns as u64),
+    if text.is_empty() {
+        Err(wrong())
+    } else {
+        Ok(ns as u64)
     }
 }
 

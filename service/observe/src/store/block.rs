@@ -111,9 +111,10 @@ impl Columns {
             columns.scope.len(),
             columns.attributes.len(),
         ];
-        match lengths.iter().all(|length| *length == spans) {
-            true => Ok(columns),
-            false => Err("its columns are not of one length".to_owned()),
+        if lengths.iter().all(|length| *length == spans) {
+            Ok(columns)
+        } else {
+            Err("its columns are not of one length".to_owned())
         }
     }
 

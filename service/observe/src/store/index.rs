@@ -95,9 +95,10 @@ impl BlockLocation {
         let mut bytes = vec![0; self.length as usize];
         let read = self.segment.file.read_exact_at(&mut bytes, self.offset);
         read.map_err(|error| error.to_string())?;
-        match crc32c::crc32c(&bytes) == self.crc {
-            true => Columns::read(&bytes),
-            false => Err("its checksum is another one".to_owned()),
+        if crc32c::crc32c(&bytes) == self.crc {
+            Columns::read(&bytes)
+        } else {
+            Err("its checksum is another one".to_owned())
         }
     }
 }
@@ -145,9 +146,10 @@ impl Index {
         let operations = std::mem::take(&mut summary.operations)
             .into_iter()
             .map(|one| {
-                let share = match one.share > 0.0 {
-                    true => one.share,
-                    false => one.spans as f32 / all,
+                let share = if one.share > 0.0 {
+                    one.share
+                } else {
+                    one.spans as f32 / all
                 };
                 let key = (one.service, one.name, one.kind);
                 let number = match self.numbers.get(&key) {

@@ -168,12 +168,11 @@ impl Store {
             Some(jobs) => jobs.send(job).is_ok(),
             None => false,
         };
-        let result = match sent {
-            true => written.await.unwrap_or(Err(StoreError::Stopped)),
-            false => {
-                self.shared.queued.fetch_sub(bytes, Relaxed);
-                Err(StoreError::Stopped)
-            }
+        let result = if sent {
+            written.await.unwrap_or(Err(StoreError::Stopped))
+        } else {
+            self.shared.queued.fetch_sub(bytes, Relaxed);
+            Err(StoreError::Stopped)
         };
         if let Err(error) = result {
             counters.disk.fetch_add(count, Relaxed);

@@ -126,15 +126,14 @@ pub(super) fn open(
         }
         let mut bytes = vec![0; head as usize];
         file.read_exact_at(&mut bytes, offset + HEADER_BYTES as u64)?;
-        let summary = match crc32c::crc32c(&bytes) == head_crc {
-            true => Summary::decode(&*bytes).ok(),
-            false => {
-                let mut bytes = vec![0; body as usize];
-                file.read_exact_at(&mut bytes, columns)?;
-                let is_whole = crc32c::crc32c(&bytes) == crc;
-                let read = is_whole.then(|| Columns::read(&bytes).ok()).flatten();
-                read.map(|columns| columns.summary(written_ms))
-            }
+        let summary = if crc32c::crc32c(&bytes) == head_crc {
+            Summary::decode(&*bytes).ok()
+        } else {
+            let mut bytes = vec![0; body as usize];
+            file.read_exact_at(&mut bytes, columns)?;
+            let is_whole = crc32c::crc32c(&bytes) == crc;
+            let read = is_whole.then(|| Columns::read(&bytes).ok()).flatten();
+            read.map(|columns| columns.summary(written_ms))
         };
         match summary {
             Some(summary) => blocks.push(Block {

@@ -78,9 +78,10 @@ impl Writer {
             bytes += job.batch.bytes;
             all.push(job.batch);
             waiting.push(job.done);
-            next = match spans < WRITE_SPANS {
-                true => jobs.try_recv().ok(),
-                false => None,
+            next = if spans < WRITE_SPANS {
+                jobs.try_recv().ok()
+            } else {
+                None
             };
         }
         let blocks = blocks(all, spans);

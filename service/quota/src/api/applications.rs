@@ -175,9 +175,10 @@ impl Quota {
         self.give_all_rules(now_ms);
         let (mut dead, mut living) = (Vec::new(), vec![self.inner.advertise.clone()]);
         for peer in lock(&self.inner.peers).values() {
-            match peer.lives(now_ms) {
-                true => living.push(peer.tokens_at.clone()),
-                false => dead.push(peer.tokens_at.clone()),
+            if peer.lives(now_ms) {
+                living.push(peer.tokens_at.clone())
+            } else {
+                dead.push(peer.tokens_at.clone())
             }
         }
         if dead.is_empty() {

@@ -422,10 +422,11 @@ impl Quota {
             let answer = json!({ "success": false, "code": -1, "msg": "app and port are needed" });
             return Ok(answer.to_string());
         };
-        let ip = match self.inner.trusts_addresses {
-            true => get("ip").parse().unwrap_or(from.ip()),
+        let ip = if self.inner.trusts_addresses {
+            get("ip").parse().unwrap_or(from.ip())
+        } else {
             // Whoever names another machine's would have this node call there.
-            false => from.ip(),
+            from.ip()
         };
         self.registered(Application {
             app: get("app").chars().take(200).collect(),

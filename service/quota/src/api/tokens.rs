@@ -124,9 +124,10 @@ impl Client {
             });
         }
         debug_assert!(bytes.len() - used <= FRAME_MAX + 2);
-        let grants = match asks.is_empty() {
-            true => Vec::new(),
-            false => self.quota.decide(asks).await,
+        let grants = if asks.is_empty() {
+            Vec::new()
+        } else {
+            self.quota.decide(asks).await
         };
         let mut grants = grants.into_iter();
         for answer in answers {

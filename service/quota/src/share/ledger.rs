@@ -147,14 +147,16 @@ impl Ledger {
             });
             // What is given out without a question counts as one, too.
             let left = config.max_allowed_qps - questions.sum().pass as f64;
-            extra_max = match config.max_allowed_qps >= EXTRA_FROM {
-                true => (left / 4.0) as u32,
-                false => 0,
+            extra_max = if config.max_allowed_qps >= EXTRA_FROM {
+                (left / 4.0) as u32
+            } else {
+                0
             };
         }
-        let clients = match rule.is_per_client {
-            true => (at.clients)(namespace) as f64,
-            false => 1.0,
+        let clients = if rule.is_per_client {
+            (at.clients)(namespace) as f64
+        } else {
+            1.0
         };
         let counter = self.counter(rule);
         counter.window.turn(at.now_ms);
@@ -242,9 +244,10 @@ impl Counter {
         let seconds = rule.window_ms as f64 / 1_000.0;
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
         if remaining >= 0.0 {
-            let extra = match limit >= EXTRA_FROM && may_borrow.is_none() {
-                true => ask.wish.min((remaining / 4.0) as u32).min(extra_max),
-                false => 0,
+            let extra = if limit >= EXTRA_FROM && may_borrow.is_none() {
+                ask.wish.min((remaining / 4.0) as u32).min(extra_max)
+            } else {
+                0
             };
             window.add(Part {
                 pass: count + u64::from(extra),

@@ -37,9 +37,10 @@ pub(super) fn add(secrets: &mut Secrets, key: &str, secret: &str) -> Result<(), 
         return Err(AccessKeysError::TooShort);
     }
     secrets.insert(key.to_owned(), secret.to_owned());
-    match secrets.len() > KEYS_MAX {
-        true => Err(AccessKeysError::Many),
-        false => Ok(()),
+    if secrets.len() > KEYS_MAX {
+        Err(AccessKeysError::Many)
+    } else {
+        Ok(())
     }
 }
 

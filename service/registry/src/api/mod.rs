@@ -389,10 +389,7 @@ impl Shared {
             self.push(push);
         }
         self.tell_nodes();
-        match more {
-            true => Some(now.monotonic),
-            false => deadline,
-        }
+        if more { Some(now.monotonic) } else { deadline }
     }
 
     fn push(self: &Rc<Self>, push: Outgoing) {

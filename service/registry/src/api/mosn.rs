@@ -171,9 +171,10 @@ impl Port {
 
 /// Names are SOFARPC's: `interface:version`, and the group of its services.
 fn named(name: &str) -> ServiceName {
-    let data_id = match name.contains('@') {
-        true => name.to_owned(),
-        false => format!("{name}@DEFAULT"),
+    let data_id = if name.contains('@') {
+        name.to_owned()
+    } else {
+        format!("{name}@DEFAULT")
     };
     ServiceName::new(&data_id, None, Some("SOFA"))
 }
@@ -259,9 +260,10 @@ async fn subscribe(State(api): State<Api>, Json(wanted): Json<Service>) -> Respo
 }
 
 async fn unsubscribe(State(api): State<Api>, Json(wanted): Json<Service>) -> Response {
-    match wanted.service_name.is_empty() {
-        true => refused(NO_NAME),
-        false => answer(api.services.unsubscribe(wanted.service_name).await),
+    if wanted.service_name.is_empty() {
+        refused(NO_NAME)
+    } else {
+        answer(api.services.unsubscribe(wanted.service_name).await)
     }
 }
 
@@ -273,9 +275,10 @@ async fn publish(State(api): State<Api>, Json(provider): Json<Provider>) -> Resp
         return refused("port is none");
     };
     let meta = provider.provider_meta_info;
-    let application = match meta.app_name.is_empty() {
-        true => api.application().app_name.clone(),
-        false => meta.app_name,
+    let application = if meta.app_name.is_empty() {
+        api.application().app_name.clone()
+    } else {
+        meta.app_name
     };
     let provider = LocalProvider {
         service: provider.service_name,
@@ -289,9 +292,10 @@ async fn publish(State(api): State<Api>, Json(provider): Json<Provider>) -> Resp
 }
 
 async fn unpublish(State(api): State<Api>, Json(wanted): Json<Service>) -> Response {
-    match wanted.service_name.is_empty() {
-        true => refused(NO_NAME),
-        false => answer(api.services.unpublish(wanted.service_name).await),
+    if wanted.service_name.is_empty() {
+        refused(NO_NAME)
+    } else {
+        answer(api.services.unpublish(wanted.service_name).await)
     }
 }
 

@@ -74,9 +74,10 @@ fn done_everywhere(said: &NodeAnswers) -> Response {
         Some(format!("{node}: {why}"))
     });
     let failures: Vec<String> = failures.collect();
-    match failures.is_empty() {
-        true => done(),
-        false => failed(StatusCode::BAD_GATEWAY, failures.join("; ")),
+    if failures.is_empty() {
+        done()
+    } else {
+        failed(StatusCode::BAD_GATEWAY, failures.join("; "))
     }
 }
 

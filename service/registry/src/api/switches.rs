@@ -121,12 +121,13 @@ impl Http {
         value: Option<String>,
     ) -> Result<(), Unchanged> {
         let answer = self.submit(Change::new(name, value)?).await?;
-        match answer.is_empty() {
-            true => Ok(()),
-            false => Err(Unchanged::new(
+        if answer.is_empty() {
+            Ok(())
+        } else {
+            Err(Unchanged::new(
                 StatusCode::INSUFFICIENT_STORAGE,
                 String::from_utf8_lossy(&answer),
-            )),
+            ))
         }
     }
 
@@ -320,9 +321,10 @@ fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, String> {
         address.map_err(|_| format!("{ip:?} is no address"))
     });
     let parsed: BTreeSet<IpAddr> = parsed.collect::<Result<_, _>>()?;
-    match parsed.is_empty() {
-        true => Err("ips is empty".into()),
-        false => Ok(parsed),
+    if parsed.is_empty() {
+        Err("ips is empty".into())
+    } else {
+        Ok(parsed)
     }
 }
 
@@ -381,9 +383,10 @@ struct CheckVersion {
 
 /// Whether this node obeys the setting of a version, or of a later one.
 async fn check_version(State(http): State<Http>, Query(asked): Query<CheckVersion>) -> Response {
-    match http.version_of_clients_off() >= asked.version {
-        true => done(),
-        false => failed(StatusCode::OK, ""),
+    if http.version_of_clients_off() >= asked.version {
+        done()
+    } else {
+        failed(StatusCode::OK, "")
     }
 }
 

@@ -17,11 +17,10 @@ impl Clocks {
     /// Looks at all nodes, and says once when a clock goes ahead and once when it is not any more.
     pub(super) fn look(&self, nodes: &[NodeState]) {
         for (node, ahead_ms, begins) in self.news(nodes) {
-            match begins {
-                true => {
-                    tracing::warn!(%node, ahead_ms, "the clock of a node is ahead of this one's: versions follow it")
-                }
-                false => tracing::info!(%node, ahead_ms, "the clock of a node is ahead no more"),
+            if begins {
+                tracing::warn!(%node, ahead_ms, "the clock of a node is ahead of this one's: versions follow it")
+            } else {
+                tracing::info!(%node, ahead_ms, "the clock of a node is ahead no more")
             }
         }
     }

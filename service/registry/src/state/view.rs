@@ -144,9 +144,10 @@ impl Registry {
 
     /// The services that a person may mean: by the whole name, or by the data id alone, with or without SOFARPC's `@DEFAULT`.
     pub fn meant(&self, text: &str) -> Vec<ServiceName> {
-        let is = |name: &ServiceName| match text.contains("#@#") {
-            true => name.to_string() == text,
-            false => {
+        let is = |name: &ServiceName| {
+            if text.contains("#@#") {
+                name.to_string() == text
+            } else {
                 let data_id = name.data_id.as_str();
                 data_id == text || data_id.strip_suffix("@DEFAULT") == Some(text)
             }

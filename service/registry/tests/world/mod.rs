@@ -130,9 +130,12 @@ fn node_name(node: usize) -> String {
 impl World {
     pub fn new(seed: u64, nodes: usize, clients: usize, services: usize, faults: Faults) -> Self {
         let mut random = Random::new(seed);
-        let clock = |random: &mut Random| match faults.clocks {
-            true => random.below(10_000) as i64 - 5_000,
-            false => 0,
+        let clock = |random: &mut Random| {
+            if faults.clocks {
+                random.below(10_000) as i64 - 5_000
+            } else {
+                0
+            }
         };
         let mut world = Self {
             now_ms: 1_000_000,

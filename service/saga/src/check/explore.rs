@@ -132,9 +132,10 @@ impl Explorer<'_, '_> {
 
     pub fn names(&self, nodes: &[Node]) -> String {
         let names: Vec<String> = nodes.iter().map(|node| self.program.name(*node)).collect();
-        match names.is_empty() {
-            true => "nothing".into(),
-            false => names.join(", "),
+        if names.is_empty() {
+            "nothing".into()
+        } else {
+            names.join(", ")
         }
     }
 
@@ -203,9 +204,10 @@ impl Explorer<'_, '_> {
             return;
         };
         // In which order branches are done matters only if some take what others pay out.
-        let orders = match self.program.mixes_money(open.node) {
-            true => open.left.len(),
-            false => 1,
+        let orders = if self.program.mixes_money(open.node) {
+            open.left.len()
+        } else {
+            1
         };
         for (index, branch) in open.left.iter().enumerate().take(orders) {
             let StateKind::Fork(fork) = &self.program.state(open.node).kind else {
@@ -286,12 +288,13 @@ impl Explorer<'_, '_> {
         again: bool,
     ) {
         let copy = self.program.copy_of(node);
-        let by = match outcome.status == Status::Succeeded
+        let by = if outcome.status == Status::Succeeded
             && outcome.exception.is_none()
             && outcome.how == "succeeds"
         {
-            true => self.program.name(node),
-            false => format!("{} {}", self.program.name(node), outcome.how),
+            self.program.name(node)
+        } else {
+            format!("{} {}", self.program.name(node), outcome.how)
         };
         let money = self.program.money(node);
         // For good only as long as nothing is paid out: from there on it is answered some day.
@@ -409,9 +412,10 @@ impl Explorer<'_, '_> {
             world.leave_branch(false, None, false);
             return self.add(world, by);
         }
-        let status = match world.runs[copy].is_compensated {
-            true => Status::Unknown,
-            false => world.status(self.program, copy, false),
+        let status = if world.runs[copy].is_compensated {
+            Status::Unknown
+        } else {
+            world.status(self.program, copy, false)
         };
         world.runs[copy].status = Some(status);
         if copy == 0 {
@@ -456,9 +460,10 @@ impl Explorer<'_, '_> {
         world.runs[copy].last = Some(node);
         if threw {
             let exception = Exception::business("com.example.EngineFailed", "");
-            let status = match task.is_for_update {
-                true => Status::Unknown,
-                false => Status::Failed,
+            let status = if task.is_for_update {
+                Status::Unknown
+            } else {
+                Status::Failed
             };
             world.marks[node].record = Some(status);
             return self.route(world, node, task, Some(&exception), by);

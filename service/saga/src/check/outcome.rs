@@ -102,9 +102,10 @@ fn not_reached() -> Exception {
 /// What the rules say of an exception, and whether the engine gives up over them.
 fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
     let changes = task.is_for_update || task.is_for_compensation;
-    let unclear = match task.is_for_update {
-        true => Status::Unknown,
-        false => Status::Failed,
+    let unclear = if task.is_for_update {
+        Status::Unknown
+    } else {
+        Status::Failed
     };
     let is_async = matches!(&task.work, Work::Service(service) if service.is_async);
     if !is_async {
@@ -121,9 +122,10 @@ fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
             }
         }
     }
-    match changes && exception.kind != Kind::Connect {
-        true => (Status::Unknown, false),
-        false => (Status::Failed, false),
+    if changes && exception.kind != Kind::Connect {
+        (Status::Unknown, false)
+    } else {
+        (Status::Failed, false)
     }
 }
 
@@ -134,9 +136,10 @@ pub(super) fn of_no_answer(task: &Task) -> Status {
 
 /// What the rules make of a result: the status, or an engine's error.
 fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, bool) {
-    let unclear = match task.is_for_update {
-        true => Status::Unknown,
-        false => Status::Failed,
+    let unclear = if task.is_for_update {
+        Status::Unknown
+    } else {
+        Status::Failed
     };
     for rule in &task.status {
         let StatusWhen::Expr(expression) = &rule.when else {

@@ -171,9 +171,10 @@ impl Sagas {
         let is_used = !self.machines.is_empty() || !self.is_empty();
         let known = self.logs.or(is_used.then_some(1)).unwrap_or(logs);
         self.logs = Some(known);
-        match known == logs {
-            true => Ok(Reply::Done),
-            false => Err(Refused::Spread(known)),
+        if known == logs {
+            Ok(Reply::Done)
+        } else {
+            Err(Refused::Spread(known))
         }
     }
 

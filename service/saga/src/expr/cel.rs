@@ -22,9 +22,10 @@ impl Parser {
             return Ok(Some((Node::List(parts), self.check(depth + 1)?)));
         }
         if self.take("#") {
-            return match self.take_word("root") {
-                true => Ok(Some((Node::Root, 1))),
-                false => Err(self.error("`#` is not of CEL")),
+            return if self.take_word("root") {
+                Ok(Some((Node::Root, 1)))
+            } else {
+                Err(self.error("`#` is not of CEL"))
             };
         }
         let Some(Token::Word(word)) = self.peek() else {
@@ -77,12 +78,13 @@ impl<'a> Scope<'a, '_> {
     }
 
     pub(super) fn has(self, of: &'a Node, name: &str) -> Result2<'a> {
-        let has = match self.is_root(of) {
-            true => self.entry(name)?.is_some(),
-            false => match &*self.eval(of)? {
+        let has = if self.is_root(of) {
+            self.entry(name)?.is_some()
+        } else {
+            match &*self.eval(of)? {
                 Value::Object(map) => map.contains_key(name),
                 other => return Err(EvalError::Type("has", kind(other))),
-            },
+            }
         };
         Ok(Cow::Owned(has.into()))
     }

@@ -153,9 +153,10 @@ pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
     if pairs(&of).is_some() {
         let key = Value::from(name);
         let has = pairs(&of).is_some_and(|pairs| entry(pairs, &key).is_some());
-        return match has {
-            true => Ok(take(of, |of| entry(pairs(of)?, &key))),
-            false => Err(missing()),
+        return if has {
+            Ok(take(of, |of| entry(pairs(of)?, &key)))
+        } else {
+            Err(missing())
         };
     }
     let size = match &*of {
@@ -175,9 +176,10 @@ pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     let flag = format!("is{}{}", first.unwrap_or_default(), letters.as_str());
-    match is_object(&of) && is_it(&flag) {
-        true => Ok(take(of, |of| of.get(&flag))),
-        false => Err(missing()),
+    if is_object(&of) && is_it(&flag) {
+        Ok(take(of, |of| of.get(&flag)))
+    } else {
+        Err(missing())
     }
 }
 

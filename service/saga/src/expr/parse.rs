@@ -143,9 +143,10 @@ impl Parser {
         }
         let is_relation =
             operators.len() == RELATIONS && matches!(self.peek(), Some(Token::Word(_)));
-        match is_relation && self.has_java && self.mode == Mode::Spring {
-            true => self.relation(left, depth),
-            false => Ok((left, depth)),
+        if is_relation && self.has_java && self.mode == Mode::Spring {
+            self.relation(left, depth)
+        } else {
+            Ok((left, depth))
         }
     }
 
@@ -238,9 +239,10 @@ impl Parser {
 
     fn postfix(&mut self, outer: usize) -> Result<Deep, ParseError> {
         let mut is_method = self.begins_with_method();
-        let (mut node, mut depth) = match is_method {
-            true => (Node::This, 1),
-            false => self.primary(outer)?,
+        let (mut node, mut depth) = if is_method {
+            (Node::This, 1)
+        } else {
+            self.primary(outer)?
         };
         loop {
             let of = |node| Box::new(node);

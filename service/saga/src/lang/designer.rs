@@ -15,9 +15,10 @@ pub(super) fn is_drawn(root: &Value) -> bool {
 /// A machine's text as plain JSON, and whether it is a drawing.
 pub(crate) fn as_plain(text: &str) -> Option<(Value, bool)> {
     let root = super::parse::json(text).ok()?.0;
-    match is_drawn(&root) {
-        true => Some((plain(&root).ok()?, true)),
-        false => Some((root, false)),
+    if is_drawn(&root) {
+        Some((plain(&root).ok()?, true))
+    } else {
+        Some((root, false))
     }
 }
 

@@ -164,10 +164,7 @@ fn read(
             dialect: dialect(&object)?,
             has_java,
         },
-        services: match has_java {
-            true => services(&object)?,
-            false => None,
-        },
+        services: if has_java { services(&object)? } else { None },
     };
     let mut all = Vec::with_capacity(states.map.len());
     for (name, value) in states.map {

@@ -115,12 +115,13 @@ fn ending_in<'a>(bean: &str, services: &'a [String]) -> Vec<&'a String> {
     };
     let is_it = |service: &&String| simple(service) == class || simple(service) == bean;
     let exact: Vec<&String> = services.iter().filter(is_it).collect();
-    match exact.is_empty() {
-        true => services
+    if exact.is_empty() {
+        services
             .iter()
             .filter(|it| simple(it).ends_with(&class))
-            .collect(),
-        false => exact,
+            .collect()
+    } else {
+        exact
     }
 }
 

@@ -65,9 +65,10 @@ impl ConcurrencyLimit {
             let answer = attempt().await;
             let kind = answer.as_ref().err().and_then(RpcError::kind);
             let busy = matches!(kind, Some(ErrorKind::Busy | ErrorKind::TooManyCalls));
-            match busy {
-                true => self.narrow(narrowed),
-                false => self.widen(),
+            if busy {
+                self.narrow(narrowed)
+            } else {
+                self.widen()
             }
             self.leave(place);
             if !busy || Instant::now() + pause >= until {

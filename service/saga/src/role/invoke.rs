@@ -307,9 +307,10 @@ fn business(thrown: &Throwable) -> Exception {
     ]
     .iter()
     .any(|class| cause == *class || message.starts_with(class));
-    let kind = match is_of_network {
-        true => Kind::ReadTimeout,
-        false => Kind::Business,
+    let kind = if is_of_network {
+        Kind::ReadTimeout
+    } else {
+        Kind::Business
     };
     exception(&thrown.class, message.to_owned(), kind)
 }

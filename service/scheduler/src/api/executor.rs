@@ -61,9 +61,10 @@ impl Caller {
         let request = Request::post(path);
         let answer = self.client.exchange(&place, request, body, LOG_BYTES_MAX);
         let (status, _) = answer.await?;
-        match status.is_success() {
-            true => Ok(()),
-            false => Err(CallError::NoAnswer(format!("{url}: HTTP {status}"))),
+        if status.is_success() {
+            Ok(())
+        } else {
+            Err(CallError::NoAnswer(format!("{url}: HTTP {status}")))
         }
     }
 
@@ -111,9 +112,10 @@ impl Caller {
         reply(&answer).ok_or_else(|| {
             self.wrong_answers.fetch_add(1, Relaxed);
             let why = format!("{address}: HTTP {status}, and no answer of an executor");
-            match status.is_client_error() {
-                true => CallError::NotSent(why),
-                false => CallError::NoAnswer(why),
+            if status.is_client_error() {
+                CallError::NotSent(why)
+            } else {
+                CallError::NoAnswer(why)
             }
         })
     }
@@ -277,11 +279,10 @@ mod tests {
                     count += 1;
                     let is_known =
                         request[..length].starts_with(format!("POST {path} ").as_bytes());
-                    let answer = match is_known {
-                        true => r#"{"code":200}"#,
-                        false => {
-                            r#"{"code":500,"msg":"invalid request, uri-mapping(/run) not found."}"#
-                        }
+                    let answer = if is_known {
+                        r#"{"code":200}"#
+                    } else {
+                        r#"{"code":500,"msg":"invalid request, uri-mapping(/run) not found."}"#
                     };
                     let head = format!(
                         "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n",

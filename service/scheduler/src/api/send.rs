@@ -81,9 +81,10 @@ async fn deliver(
 ) -> bool {
     let due = Instant::now();
     // Where the one before has looked for an executor in vain, this one has waited as long.
-    let looks_since = match mark.turn().await {
-        true => due,
-        false => Instant::now(),
+    let looks_since = if mark.turn().await {
+        due
+    } else {
+        Instant::now()
     };
     let Some(current) = host.state().lock().to_send(run) else {
         return false;

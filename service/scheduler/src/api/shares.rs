@@ -48,9 +48,10 @@ impl Calls {
             return;
         };
         let waits = self.waiting.remove(&(peer.calls, name.clone()));
-        match begins {
-            true => (peer.calls, self.all) = (peer.calls + 1, self.all + 1),
-            false => (peer.calls, self.all) = (peer.calls - 1, self.all - 1),
+        if begins {
+            (peer.calls, self.all) = (peer.calls + 1, self.all + 1)
+        } else {
+            (peer.calls, self.all) = (peer.calls - 1, self.all - 1)
         }
         if waits && !peer.waiting.is_empty() {
             self.waiting.insert((peer.calls, name.clone()));

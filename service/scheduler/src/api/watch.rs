@@ -52,10 +52,7 @@ impl SentRun {
 
     /// Java's executor sends a result again after 30 s that found no node: while another one led, say.
     fn first_pause(&self) -> Duration {
-        match self.is_repeated {
-            true => PAUSE_MAX,
-            false => PAUSE,
-        }
+        if self.is_repeated { PAUSE_MAX } else { PAUSE }
     }
 }
 

@@ -124,9 +124,10 @@ fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
         return Err("registryKey, registryValue: up to 255 bytes, and not empty".into());
     }
     Endpoint::new(&address).map_err(|why| format!("registryValue: {why}"))?;
-    Ok(match is_there {
-        true => Command::Register { app, address },
-        false => Command::Deregister { app, address },
+    Ok(if is_there {
+        Command::Register { app, address }
+    } else {
+        Command::Deregister { app, address }
     })
 }
 

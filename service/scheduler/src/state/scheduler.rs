@@ -288,9 +288,10 @@ impl Scheduler {
         self.take_back(id);
         if let Some(job) = self.jobs.get_mut(id) {
             job.is_paused = is_paused;
-            match is_paused {
-                true => job.begin_gap(now_ms, None, Reason::Paused),
-                false => job.end_pause(now_ms),
+            if is_paused {
+                job.begin_gap(now_ms, None, Reason::Paused)
+            } else {
+                job.end_pause(now_ms)
             }
             // What was due in the meantime was not missed.
             job.count_from(now_ms);

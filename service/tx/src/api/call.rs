@@ -146,9 +146,10 @@ impl Channel {
     pub(super) fn call(&self, commit: bool, end: BranchEnd, done: Done) {
         let id = self.id();
         let branch = end.branch_id;
-        let message = match commit {
-            true => Message::BranchCommit(end),
-            false => Message::BranchRollback(end),
+        let message = if commit {
+            Message::BranchCommit(end)
+        } else {
+            Message::BranchRollback(end)
         };
         self.write(Kind::Request, self.speech.get(), id, &message);
         let pending = Pending {
@@ -256,12 +257,13 @@ impl Resources {
     pub(super) fn of(&self, end: &BranchEnd, client: &str) -> Option<Rc<Channel>> {
         let all = self.all.borrow();
         // A list of resources does not say which commas are a name's own: such a resource came in parts.
-        let (first, more) = match all.contains_key(&*end.resource_id) {
-            true => (&*end.resource_id, None),
-            false => match end.resource_id.split_once(',') {
+        let (first, more) = if all.contains_key(&*end.resource_id) {
+            (&*end.resource_id, None)
+        } else {
+            match end.resource_id.split_once(',') {
                 Some((first, more)) => (first, Some(more)),
                 None => return None,
-            },
+            }
         };
         let has_all = |channel: &Rc<Channel>| {
             let known = channel.resources.borrow();

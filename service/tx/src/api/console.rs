@@ -257,9 +257,10 @@ fn session(global: &Global, with_branches: bool) -> Value {
             "applicationData": one.application_data,
         })
     };
-    let branches: Vec<Value> = match with_branches {
-        true => global.branches.iter().map(branch).collect(),
-        false => Vec::new(),
+    let branches: Vec<Value> = if with_branches {
+        global.branches.iter().map(branch).collect()
+    } else {
+        Vec::new()
     };
     json!({
         "xid": global.xid(),

@@ -234,10 +234,12 @@ struct Seata {
 impl Protocol for Seata {
     fn recognize(&self, first: &[u8]) -> Recognition {
         let known = first.len().min(MAGIC.len());
-        match first[..known] == MAGIC[..known] {
-            false => Recognition::No,
-            true if known < MAGIC.len() => Recognition::More,
-            true => Recognition::Yes,
+        if first[..known] != MAGIC[..known] {
+            Recognition::No
+        } else if known < MAGIC.len() {
+            Recognition::More
+        } else {
+            Recognition::Yes
         }
     }
 

@@ -284,9 +284,10 @@ impl RequestQueue {
             ),
             PeerOperation::Read(_) | PeerOperation::Call(_) | PeerOperation::Ports(_) => true,
         };
-        match unknown && !harmless {
-            true => self.refuse(request.reply_to, why, true),
-            false => self.later(question, request, why),
+        if unknown && !harmless {
+            self.refuse(request.reply_to, why, true)
+        } else {
+            self.later(question, request, why)
         }
     }
 
@@ -421,12 +422,11 @@ impl RequestQueue {
             LogReply::Read(number, sure) => {
                 let reads = self.reading.borrow_mut().remove(&number);
                 for (read, request) in reads.unwrap_or_default() {
-                    match sure {
-                        true => {
-                            let answer = self.answer_read(&read);
-                            self.finish(request.reply_to, answer);
-                        }
-                        false => self.later(PeerOperation::Read(read), request, "nobody leads"),
+                    if sure {
+                        let answer = self.answer_read(&read);
+                        self.finish(request.reply_to, answer);
+                    } else {
+                        self.later(PeerOperation::Read(read), request, "nobody leads")
                     }
                 }
             }

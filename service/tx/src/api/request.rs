@@ -258,9 +258,10 @@ pub(super) fn message(shape: &Shape, answer: &CommandResult, label: &str) -> Spo
     let succeeded = outcome.failure.is_none();
     match shape {
         Shape::Begin => Spoken::GlobalBeginResult {
-            xid: match succeeded {
-                true => format!("{label}{}", answer.id),
-                false => String::new(),
+            xid: if succeeded {
+                format!("{label}{}", answer.id)
+            } else {
+                String::new()
             },
             outcome,
             extra_data: String::new(),

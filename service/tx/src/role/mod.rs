@@ -188,9 +188,10 @@ impl Running for Handle {
 
 /// Who leads is said by whoever is asked; all else is to be known.
 async fn ask_console(State(groups): State<Groups>, request: Request, next: Next) -> Response {
-    match request.uri().path().starts_with("/api/v1/console/") {
-        true => current(State(groups), request, next).await,
-        false => next.run(request).await,
+    if request.uri().path().starts_with("/api/v1/console/") {
+        current(State(groups), request, next).await
+    } else {
+        next.run(request).await
     }
 }
 

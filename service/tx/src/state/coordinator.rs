@@ -366,9 +366,10 @@ impl Coordinator {
                 | GlobalStatus::TimeoutRollbacking
                 | GlobalStatus::TimeoutRollbackRetrying
         );
-        let code = match rolls_back && !commits_by_itself(application_data) {
-            true => ExceptionCode::LockKeyConflictFailFast,
-            false => ExceptionCode::LockKeyConflict,
+        let code = if rolls_back && !commits_by_itself(application_data) {
+            ExceptionCode::LockKeyConflictFailFast
+        } else {
+            ExceptionCode::LockKeyConflict
         };
         CommandResult::refusal(code, why)
     }
@@ -426,13 +427,13 @@ impl Coordinator {
 
     fn decide_and_wait(&mut self, id: i64, status: GlobalStatus) -> CommandResult {
         self.decide(id, status);
-        match self.globals.get(&id).is_some() {
-            true => CommandResult::waiting(status),
+        if self.globals.get(&id).is_some() {
+            CommandResult::waiting(status)
+        } else if status == GlobalStatus::Committing {
             // Nobody had to be told.
-            false if status == GlobalStatus::Committing => {
-                CommandResult::status(GlobalStatus::Committed)
-            }
-            false => CommandResult::status(GlobalStatus::Rollbacked),
+            CommandResult::status(GlobalStatus::Committed)
+        } else {
+            CommandResult::status(GlobalStatus::Rollbacked)
         }
     }
 

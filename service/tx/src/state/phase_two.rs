@@ -51,9 +51,10 @@ impl Coordinator {
         };
         self.due.remove(&(global.due_us, id));
         global.due_us = 0;
-        global.status = match commit {
-            true => GlobalStatus::CommitRetrying,
-            false => GlobalStatus::RollbackRetrying,
+        global.status = if commit {
+            GlobalStatus::CommitRetrying
+        } else {
+            GlobalStatus::RollbackRetrying
         };
         begin_round(global);
         self.go_on(id);
@@ -100,9 +101,10 @@ impl Coordinator {
             Next::Wait => {}
             Next::Call => {
                 let all_at_once = status == GlobalStatus::AsyncCommitting;
-                let places: Vec<usize> = match commit {
-                    true => (0..global.branches.len()).collect(),
-                    false => (0..global.branches.len()).rev().collect(),
+                let places: Vec<usize> = if commit {
+                    (0..global.branches.len()).collect()
+                } else {
+                    (0..global.branches.len()).rev().collect()
                 };
                 for place in places {
                     if global.branches[place].call == TO_BE_CALLED {
@@ -177,9 +179,10 @@ impl Coordinator {
     /// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java
     /// (`stopGlobalRetry`).
     pub(super) fn stop(&mut self, id: i64, commits: bool) {
-        let stopped = match commits {
-            true => GlobalStatus::StopCommitOrCommitRetry,
-            false => GlobalStatus::StopRollbackOrRollbackRetry,
+        let stopped = if commits {
+            GlobalStatus::StopCommitOrCommitRetry
+        } else {
+            GlobalStatus::StopRollbackOrRollbackRetry
         };
         self.fail(id, stopped);
     }
@@ -215,9 +218,10 @@ impl Coordinator {
             branch.status = BranchStatus::Registered;
             branch.call = TO_BE_CALLED;
         }
-        match global.due_us > 0 {
-            true => self.try_again(id),
-            false => self.on_branch_done(id),
+        if global.due_us > 0 {
+            self.try_again(id)
+        } else {
+            self.on_branch_done(id)
         }
     }
 
@@ -301,18 +305,20 @@ impl Coordinator {
             }
             Some(BranchStatus::PhaseTwoRollbackFailedUnretryable) if !ended.commit => {
                 branch.call = IN_VAIN;
-                let failed = match is_timeout(global.status) {
-                    true => GlobalStatus::TimeoutRollbackFailed,
-                    false => GlobalStatus::RollbackFailed,
+                let failed = if is_timeout(global.status) {
+                    GlobalStatus::TimeoutRollbackFailed
+                } else {
+                    GlobalStatus::RollbackFailed
                 };
                 return self.fail(id, failed);
             }
             _ => false,
         };
         if done {
-            branch.status = match ended.commit {
-                true => BranchStatus::PhaseTwoCommitted,
-                false => BranchStatus::PhaseTwoRollbacked,
+            branch.status = if ended.commit {
+                BranchStatus::PhaseTwoCommitted
+            } else {
+                BranchStatus::PhaseTwoRollbacked
             };
             unlock(&mut self.locks, global, |branch| branch.id == ended.branch);
             global.tell_no_more(|branch| branch.id == ended.branch);
@@ -349,9 +355,10 @@ impl Coordinator {
             (Some(BranchStatus::PhaseTwoRollbackFailedUnretryable), false) => {
                 self.fail(
                     id,
-                    match timed_out {
-                        true => GlobalStatus::TimeoutRollbackFailed,
-                        false => GlobalStatus::RollbackFailed,
+                    if timed_out {
+                        GlobalStatus::TimeoutRollbackFailed
+                    } else {
+                        GlobalStatus::RollbackFailed
                     },
                 );
             }
@@ -365,9 +372,10 @@ impl Coordinator {
             (_, true) => self.saga_waits(id, GlobalStatus::CommitRetrying),
             (_, false) => self.saga_waits(
                 id,
-                match timed_out {
-                    true => GlobalStatus::TimeoutRollbackRetrying,
-                    false => GlobalStatus::RollbackRetrying,
+                if timed_out {
+                    GlobalStatus::TimeoutRollbackRetrying
+                } else {
+                    GlobalStatus::RollbackRetrying
                 },
             ),
         }

@@ -62,9 +62,10 @@ fn commits_are_told_in_order_and_rollbacks_backwards() {
             seen.push(call.resource.clone());
             world.end(&call, if commit { COMMITTED } else { ROLLBACKED });
         }
-        let (order, end) = match commit {
-            true => (["a", "b"], GlobalStatus::Committed),
-            false => (["b", "a"], GlobalStatus::Rollbacked),
+        let (order, end) = if commit {
+            (["a", "b"], GlobalStatus::Committed)
+        } else {
+            (["b", "a"], GlobalStatus::Rollbacked)
         };
         assert_eq!(seen, order);
         assert_eq!(

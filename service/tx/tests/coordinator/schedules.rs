@@ -110,10 +110,11 @@ proptest! {
                         let at = at % world.calls.len();
                         let call = world.calls.remove(at);
                         let did = if call.commit { COMMITTED } else { ROLLBACKED };
-                        let failed = match call.commit {
-                            true => BranchStatus::PhaseTwoCommitFailedRetryable,
-                            false => BranchStatus::PhaseTwoRollbackFailedRetryable,
-                        };
+                        let failed = if call.commit {
+BranchStatus::PhaseTwoCommitFailedRetryable
+} else {
+BranchStatus::PhaseTwoRollbackFailedRetryable
+};
                         let result = match how {
                             0 => None,
                             1 => Some(failed),

@@ -57,15 +57,16 @@ impl Model {
                 owner: self.owner.clone(),
                 snapshot: self.snapshot.clone(),
             }),
-            Request::Take { seen, owner } => match seen == self.seen() {
-                true => {
+            Request::Take { seen, owner } => {
+                if seen == self.seen() {
                     self.term += 1;
                     self.beat += 1;
                     self.owner = Some(owner);
                     Reply::Taken { term: self.term }
+                } else {
+                    Reply::Refused
                 }
-                false => Reply::Refused,
-            },
+            }
             Request::Beat { term } => self.owned(term, |model| {
                 model.beat += 1;
                 Reply::Done
@@ -82,13 +83,12 @@ impl Model {
             } => {
                 let owns = self.owns(term) || self.flaw == Some(Flaw::AppendsOfFormerOwners);
                 let follows = number == self.next || self.flaw == Some(Flaw::AppendsAnywhere);
-                match owns && follows {
-                    true => {
-                        self.blocks.insert(number, block);
-                        self.next = number + 1;
-                        Reply::Done
-                    }
-                    false => Reply::Refused,
+                if owns && follows {
+                    self.blocks.insert(number, block);
+                    self.next = number + 1;
+                    Reply::Done
+                } else {
+                    Reply::Refused
                 }
             }
             Request::Read { from, bytes_max } => {
@@ -116,12 +116,13 @@ impl Model {
                 snapshot,
             } => {
                 let stands = over == self.snapshot || self.flaw == Some(Flaw::SealsOverAny);
-                self.owned(term, |model| match stands {
-                    true => {
+                self.owned(term, |model| {
+                    if stands {
                         model.snapshot = Some(snapshot);
                         Reply::Done
+                    } else {
+                        Reply::Refused
                     }
-                    false => Reply::Refused,
                 })
             }
             Request::GetPiece { snapshot, piece } => {
@@ -146,9 +147,10 @@ impl Model {
     }
 
     fn owned(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
-        match self.owns(term) {
-            true => change(self),
-            false => Reply::Refused,
+        if self.owns(term) {
+            change(self)
+        } else {
+            Reply::Refused
         }
     }
 

@@ -500,9 +500,10 @@ impl Simulation {
 
     /// How many in a thousand messages something happens to.
     fn trouble(&self) -> u64 {
-        match self.disturbed_until > self.now {
-            true => 150,
-            false => 10,
+        if self.disturbed_until > self.now {
+            150
+        } else {
+            10
         }
     }
 
@@ -523,9 +524,10 @@ impl Simulation {
         let appends = matches!(request, Request::Append { .. });
         let hints = appends || matches!(request, Request::Take { .. } | Request::Resign { .. });
         let sealed = matches!(request, Request::Seal { .. });
-        let mut reply = match look && self.options.flaw == Some(Flaw::OldLooks) {
-            true => self.old.carry_out(request),
-            false => self.model.carry_out(request),
+        let mut reply = if look && self.options.flaw == Some(Flaw::OldLooks) {
+            self.old.carry_out(request)
+        } else {
+            self.model.carry_out(request)
         };
         match &reply {
             Ok(Reply::Refused) if appends => self.counts.add("appends refused"),

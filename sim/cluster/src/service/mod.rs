@@ -171,9 +171,10 @@ impl<P: Script> Simulation<P> {
             script.check(&state.lock())?;
             snapshots.push(snapshot);
         }
-        match snapshots.windows(2).all(|pair| pair[0] == pair[1]) {
-            true => Ok(()),
-            false => Err("replicas of one log differ".into()),
+        if snapshots.windows(2).all(|pair| pair[0] == pair[1]) {
+            Ok(())
+        } else {
+            Err("replicas of one log differ".into())
         }
     }
 
@@ -256,10 +257,13 @@ impl<P: Script> Simulation<P> {
             self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
         let leader = self.group.leader()?;
-        let fate = match self.is_faulty() {
-            true if self.random.permille(30) => ProposalOutcome::Lost,
-            true if self.random.permille(30) => ProposalOutcome::Unknown,
-            _ => ProposalOutcome::Answered,
+        let is_faulty = self.is_faulty();
+        let fate = if is_faulty && self.random.permille(30) {
+            ProposalOutcome::Lost
+        } else if is_faulty && self.random.permille(30) {
+            ProposalOutcome::Unknown
+        } else {
+            ProposalOutcome::Answered
         };
         let answer = self.group.propose(self.now_us, entry, fate);
         if fate == ProposalOutcome::Answered {

@@ -28,12 +28,11 @@ impl Simulation {
             let later_us = self.random.below(20 * SECOND_US);
             self.after(later_us, Event::Request(token, order.clone()));
         }
-        let delay_us = match faulty && self.random.permille(60) {
-            true => {
-                self.counts.add("orders that come late");
-                self.random.below(30 * SECOND_US)
-            }
-            false => self.random.between(500, 50_000),
+        let delay_us = if faulty && self.random.permille(60) {
+            self.counts.add("orders that come late");
+            self.random.below(30 * SECOND_US)
+        } else {
+            self.random.between(500, 50_000)
         };
         self.after(delay_us, Event::Request(token, order));
     }

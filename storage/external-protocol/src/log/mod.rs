@@ -496,9 +496,10 @@ impl Log {
             }
         }
         // Whatever could be asked for has been asked for: an earlier time means that a reply is awaited.
-        match next > self.now {
-            true => next,
-            false => self.now + self.config.poll,
+        if next > self.now {
+            next
+        } else {
+            self.now + self.config.poll
         }
     }
 

@@ -46,12 +46,13 @@ impl Reads {
 impl Log {
     /// Wants to read; [`Step::Read`] with the `ticket` tells when the state is recent enough.
     pub fn read(&mut self, ticket: u64) {
-        match self.failed || self.reads.len() >= self.config.reads_max {
-            true => self.steps.push(Step::Read {
+        if self.failed || self.reads.len() >= self.config.reads_max {
+            self.steps.push(Step::Read {
                 ticket,
                 confirmed: false,
-            }),
-            false => self.reads.waiting.push(ticket),
+            })
+        } else {
+            self.reads.waiting.push(ticket)
         }
     }
 

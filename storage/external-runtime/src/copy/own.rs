@@ -128,9 +128,10 @@ async fn copy_in(
                         term: block.term,
                         index,
                     },
-                    payload: match command.is_empty() {
-                        true => Payload::NoOp,
-                        false => Payload::Data(command.clone()),
+                    payload: if command.is_empty() {
+                        Payload::NoOp
+                    } else {
+                        Payload::Data(command.clone())
                     },
                 });
                 own.append(log, entries.collect())?;
@@ -347,11 +348,12 @@ fn sum_of_node(log: &StoppedLog) -> Result<Copied, CopyError> {
 fn same(wanted: Copied, found: Copied) -> Result<Copied, CopyError> {
     let blocks = wanted.blocks.max(found.blocks);
     let (wanted, found) = (Copied { blocks, ..wanted }, Copied { blocks, ..found });
-    match wanted == found {
-        true => Ok(found),
-        false => Err(CopyError::Digest {
+    if wanted == found {
+        Ok(found)
+    } else {
+        Err(CopyError::Digest {
             wanted: wanted.digest,
             found: found.digest,
-        }),
+        })
     }
 }

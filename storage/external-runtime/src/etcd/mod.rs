@@ -104,14 +104,13 @@ impl Etcd {
             ],
         };
         let new = self.wire.txn(txn).await?.succeeded;
-        let found = match new {
-            true => text,
-            false => {
-                let found = self.get(format).await?;
-                found.map_or(String::new(), |found| {
-                    String::from_utf8_lossy(&found.value).into_owned()
-                })
-            }
+        let found = if new {
+            text
+        } else {
+            let found = self.get(format).await?;
+            found.map_or(String::new(), |found| {
+                String::from_utf8_lossy(&found.value).into_owned()
+            })
         };
         let base = match found.strip_prefix(FORMAT) {
             Some("") => Some(0),
@@ -233,9 +232,10 @@ impl Etcd {
             compare: stands,
             success: changes,
         };
-        Ok(match self.wire.txn(txn).await?.succeeded {
-            true => Reply::Done,
-            false => Reply::Refused,
+        Ok(if self.wire.txn(txn).await?.succeeded {
+            Reply::Done
+        } else {
+            Reply::Refused
         })
     }
 

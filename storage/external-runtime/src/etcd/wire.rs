@@ -41,9 +41,10 @@ impl Wire {
         let tls = address.tls.as_ref().map(tls).transpose()?;
         let mut members = Vec::new();
         for (host, port) in &address.endpoints {
-            let host = match host.contains(':') {
-                true => format!("[{host}]"),
-                false => host.clone(),
+            let host = if host.contains(':') {
+                format!("[{host}]")
+            } else {
+                host.clone()
             };
             let scheme = if tls.is_some() { "https" } else { "http" };
             let wrong = |error: tonic::transport::Error| Failure::Denied(causes(&error));

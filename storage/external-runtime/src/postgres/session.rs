@@ -59,9 +59,10 @@ impl Dialer {
     }
 
     fn text(&self, sql: &Sql) -> String {
-        let notify = match self.notifies() {
-            true => format!("pg_notify('{}', $1)", self.channel()),
-            false => "NULL".to_owned(),
+        let notify = if self.notifies() {
+            format!("pg_notify('{}', $1)", self.channel())
+        } else {
+            "NULL".to_owned()
         };
         sql.0
             .replace("$SCHEMA", &self.schema)
@@ -137,9 +138,10 @@ impl Dialer {
         let (second, third) = (process(&other).await?, process(&session.client).await?);
         // Where there are no processes all have the same number.
         let has_processes = first > 0 && second > 0;
-        match has_processes && (first == second || first != third) {
-            true => Err(Failure::Denied(SHARED.to_owned())),
-            false => Ok(()),
+        if has_processes && (first == second || first != third) {
+            Err(Failure::Denied(SHARED.to_owned()))
+        } else {
+            Ok(())
         }
     }
 

@@ -235,13 +235,12 @@ impl Postgres {
     fn tool(&self, name: &str, arguments: &[&str]) -> String {
         let path = Path::new("/usr/lib/postgresql/15/bin").join(name);
         let path = if path.exists() { path } else { name.into() };
-        let mut command = match is_root() {
-            true => {
-                let mut command = Command::new("runuser");
-                command.args(["-u", "postgres", "--"]).arg(path);
-                command
-            }
-            false => Command::new(path),
+        let mut command = if is_root() {
+            let mut command = Command::new("runuser");
+            command.args(["-u", "postgres", "--"]).arg(path);
+            command
+        } else {
+            Command::new(path)
         };
         let log = std::fs::File::create(self.directory.path().join(format!("{name}.out"))).unwrap();
         // pg_ctl leaves the server behind, which must not hold a pipe of ours.

@@ -498,14 +498,13 @@ impl World {
                 }
             }
             if let Some(fetch) = ready.fetch {
-                match member.holds_fetch {
-                    true => member.fetch = Some(fetch),
-                    false => {
-                        let mut said = String::new();
-                        member.fetched(&fetch, None, &mut said);
-                        for line in said.lines() {
-                            writeln!(out, "{now_ms:>6} {line}").unwrap();
-                        }
+                if member.holds_fetch {
+                    member.fetch = Some(fetch)
+                } else {
+                    let mut said = String::new();
+                    member.fetched(&fetch, None, &mut said);
+                    for line in said.lines() {
+                        writeln!(out, "{now_ms:>6} {line}").unwrap();
                     }
                 }
             }

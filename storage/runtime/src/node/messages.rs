@@ -231,9 +231,10 @@ impl Node {
 
     /// A request of another member.
     pub(crate) fn receive(&self, request: wire::Request, mut reply: Reply) {
-        let place = match request.to == self.id {
-            true => self.place_for_members(&request.group),
-            false => None,
+        let place = if request.to == self.id {
+            self.place_for_members(&request.group)
+        } else {
+            None
         };
         let Some(place) = place else {
             count(&self.counts.unknown_groups);

@@ -75,9 +75,10 @@ impl Node {
             };
             let mut budget = self.budget.borrow_mut();
             let leads = hosted.group.raft().role() == Role::Leader;
-            let proposed = match leads && !budget.has_room(entry.len()) {
-                true => Err(ProposeError::Busy),
-                false => hosted.group.propose(entry, ticket),
+            let proposed = if leads && !budget.has_room(entry.len()) {
+                Err(ProposeError::Busy)
+            } else {
+                hosted.group.propose(entry, ticket)
             };
             budget.set(place, hosted.held());
             match proposed {

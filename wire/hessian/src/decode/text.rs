@@ -129,9 +129,10 @@ impl<'de> Decoder<'de> {
     fn plain_text(&mut self, units: usize) -> Option<&'de str> {
         let left = self.input.get(self.position..)?;
         let ascii = left.get(..units)?;
-        let text = match is_ascii(ascii) {
-            true => ascii.as_ascii_str().ok()?.as_str(),
-            false => std::str::from_utf8(&left[..plain_len(left, units)?]).ok()?,
+        let text = if is_ascii(ascii) {
+            ascii.as_ascii_str().ok()?.as_str()
+        } else {
+            std::str::from_utf8(&left[..plain_len(left, units)?]).ok()?
         };
         self.position += text.len();
         Some(text)
@@ -174,9 +175,10 @@ impl<'de> Decoder<'de> {
             });
         }
         let mut surrogates = false;
-        let len = match is_ascii(&left[..units]) {
-            true => units,
-            false => self.measure(left, units, &mut surrogates)?,
+        let len = if is_ascii(&left[..units]) {
+            units
+        } else {
+            self.measure(left, units, &mut surrogates)?
         };
         self.position += len;
         self.charge_replayed(len)?;

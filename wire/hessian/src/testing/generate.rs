@@ -303,9 +303,10 @@ impl Generator {
 
     fn object(&mut self, depth: usize) -> NodeId {
         let node = self.begin();
-        let index = match self.readable {
-            true => CLASSES_READABLE[self.random.below(CLASSES_READABLE.len())],
-            false => self.random.below(CLASSES.len()),
+        let index = if self.readable {
+            CLASSES_READABLE[self.random.below(CLASSES_READABLE.len())]
+        } else {
+            self.random.below(CLASSES.len())
         };
         let (class, names) = CLASSES[index];
         let fields: Vec<_> = names

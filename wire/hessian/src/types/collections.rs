@@ -75,13 +75,14 @@ fn decode_proxy<'de, T: Decode<'de>>(
     }
     let found = d.class_name(head);
     d.object_end(head)?;
-    match is_proxy {
-        true => Ok(()),
-        false => Err(Error::Class {
+    if is_proxy {
+        Ok(())
+    } else {
+        Err(Error::Class {
             offset,
             expected: "java.util.Collection",
             found: found.into(),
-        }),
+        })
     }
 }
 

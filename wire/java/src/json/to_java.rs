@@ -245,13 +245,16 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
             1 => plain(),
             _ => Err(problem()),
         },
-        "java.math.BigDecimal" => match is_decimal(text) {
-            true => Ok(Value::object(
-                class,
-                [("value", Value::str(text.to_owned()))],
-            )),
-            false => Err(problem()),
-        },
+        "java.math.BigDecimal" => {
+            if is_decimal(text) {
+                Ok(Value::object(
+                    class,
+                    [("value", Value::str(text.to_owned()))],
+                ))
+            } else {
+                Err(problem())
+            }
+        }
         "java.math.BigInteger" => {
             let number: BigInteger = text.parse().map_err(|_| problem())?;
             let mut bytes = Vec::new();

@@ -142,9 +142,10 @@ pub(super) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     for block in bytes.chunks(1 << (LEVEL_ZERO_BITS + LEVEL)) {
         let compressed = lz4_flex::block::compress(block);
-        let (method, content) = match compressed.len() < block.len() {
-            true => (LZ4, &compressed[..]),
-            false => (RAW, block),
+        let (method, content) = if compressed.len() < block.len() {
+            (LZ4, &compressed[..])
+        } else {
+            (RAW, block)
         };
         let checksum = XxHash32::oneshot(SEED, block) & CHECKSUM_BITS;
         head(out, method, content.len(), block.len(), checksum);

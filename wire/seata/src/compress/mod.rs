@@ -103,9 +103,10 @@ pub(crate) fn decompress(
         Compressor::Lz4Blocks => return lz4::decompress(bytes).map(Cow::Owned),
     };
     let plain = read.map_err(|why| CompressionError::Broken { compressor, why })?;
-    match plain.len() > BODY_BYTES_MAX {
-        true => Err(CompressionError::TooLarge),
-        false => Ok(Cow::Owned(plain)),
+    if plain.len() > BODY_BYTES_MAX {
+        Err(CompressionError::TooLarge)
+    } else {
+        Ok(Cow::Owned(plain))
     }
 }
 

@@ -196,9 +196,10 @@ fn constant<T: FromStr>(
     };
     let mut constant = String::new();
     for index in 0..d.field_count(head) {
-        match d.field_bytes(head, index) == b"name" {
-            true => constant = text(d)?,
-            false => d.skip()?,
+        if d.field_bytes(head, index) == b"name" {
+            constant = text(d)?
+        } else {
+            d.skip()?
         }
     }
     d.object_end(head)?;

@@ -76,9 +76,10 @@ fn message(d: &mut Decoder<'_>, inner: Inner) -> Result<(Message, Names), Hessia
         message,
         Message::Merge { .. } | Message::MergeResult(_) | Message::BatchResult { .. }
     );
-    match is_merged && inner == Inner::Yes {
-        true => Err(class(&full)),
-        false => Ok((message, names)),
+    if is_merged && inner == Inner::Yes {
+        Err(class(&full))
+    } else {
+        Ok((message, names))
     }
 }
 

@@ -172,9 +172,10 @@ pub(crate) fn run(arguments: RaftArguments) -> Result<ExitCode, Box<dyn std::err
         }
         _ => runtime.block_on(execute(arguments))?,
     };
-    match is_json {
-        true => println!("{:#}", outcome.json),
-        false => print!("{}", outcome.text),
+    if is_json {
+        println!("{:#}", outcome.json)
+    } else {
+        print!("{}", outcome.text)
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -329,8 +330,9 @@ fn describe_change(what: &str, before: &[String], after: &[String]) -> String {
             vec![name.clone(), change.to_owned()]
         })
         .collect();
-    match rows.is_empty() {
-        true => format!("{what}: none\n"),
-        false => table(&[&what.to_uppercase(), "CHANGE"], &rows),
+    if rows.is_empty() {
+        format!("{what}: none\n")
+    } else {
+        table(&[&what.to_uppercase(), "CHANGE"], &rows)
     }
 }

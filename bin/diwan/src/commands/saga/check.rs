@@ -52,9 +52,10 @@ pub(super) fn run(arguments: &CheckArguments) -> Result<ExitCode, Box<dyn std::e
     let files = arguments.files.iter().zip(&texts);
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
     let findings = check(&sources, arguments.strict);
-    match arguments.json {
-        true => println!("{}", serde_json::to_string_pretty(&report(&findings))?),
-        false => print!("{}", text(&findings, sources.len())),
+    if arguments.json {
+        println!("{}", serde_json::to_string_pretty(&report(&findings))?)
+    } else {
+        print!("{}", text(&findings, sources.len()))
     }
     Ok(match count(&findings, Severity::Error) {
         0 => ExitCode::SUCCESS,

@@ -33,9 +33,10 @@ pub(super) fn run(arguments: &DrawArguments) -> Result<ExitCode, Box<dyn std::er
         }
     };
     let machine = load_named(Some(&arguments.file), &text)?;
-    match arguments.svg {
-        true => print!("{}", draw::svg(&machine)),
-        false => print!("{}", draw::text(&machine)),
+    if arguments.svg {
+        print!("{}", draw::svg(&machine))
+    } else {
+        print!("{}", draw::text(&machine))
     }
     Ok(ExitCode::SUCCESS)
 }

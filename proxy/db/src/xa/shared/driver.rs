@@ -343,9 +343,10 @@ mod tests {
             request: diwan_external_protocol::Request,
         ) -> LogFuture<'a, Reply> {
             let data = write_request(log, &request);
-            let reply = match NodeLogs::is_change(&data) {
-                true => apply(&self.0, &data),
-                false => self.0.read(data),
+            let reply = if NodeLogs::is_change(&data) {
+                apply(&self.0, &data)
+            } else {
+                self.0.read(data)
             };
             Box::pin(async { read_reply(reply) })
         }

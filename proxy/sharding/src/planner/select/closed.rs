@@ -44,13 +44,13 @@ pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection>
             );
             member.block == at && !is_whole
         });
-        let what = match has_tables {
-            true => undivided(names, query, select, at, root),
+        let what = if has_tables {
+            undivided(names, query, select, at, root)
+        } else if query.limit.is_some() && query.order.is_empty() {
             // Each copy of a table may give other rows.
-            false if query.limit.is_some() && query.order.is_empty() => {
-                Some("LIMIT without ORDER BY")
-            }
-            false => None,
+            Some("LIMIT without ORDER BY")
+        } else {
+            None
         };
         if let Some(what) = what {
             return refuse(

@@ -40,9 +40,10 @@ impl<'r> Builder<'r, '_, '_> {
         let count = self.derived.len();
         let fix = |place: &mut ColumnPosition| {
             if let ColumnPosition::End(at) = place {
-                *at = match *at > usize::MAX / 2 {
-                    true => count - 1 - (usize::MAX - *at),
-                    false => *at + count,
+                *at = if *at > usize::MAX / 2 {
+                    count - 1 - (usize::MAX - *at)
+                } else {
+                    *at + count
                 };
             }
         };
@@ -157,9 +158,10 @@ impl<'r> Builder<'r, '_, '_> {
         let copy = Bit::Copy(self.bytes(value.span));
         // In a group all keys are equal; with ONLY_FULL_GROUP_BY a server must be told so.
         let is_grouped = self.splits_groups || !self.select.group.is_empty() && !self.drops_group;
-        let (start, end) = match is_grouped && !has_aggregate(self.names.lexed, value) {
-            true => (format!("MAX({start}"), format!("{end})")),
-            false => (start.to_owned(), end.to_owned()),
+        let (start, end) = if is_grouped && !has_aggregate(self.names.lexed, value) {
+            (format!("MAX({start}"), format!("{end})"))
+        } else {
+            (start.to_owned(), end.to_owned())
         };
         let value = vec![Bit::Text(start), copy, Bit::Text(end)];
         Ok(Some(Weight {
@@ -197,9 +199,10 @@ impl<'r> Builder<'r, '_, '_> {
         let is_column = own
             .as_ref()
             .is_some_and(|(member, name)| self.names.definition(*member, name).is_some());
-        let named = match is_group && is_column {
-            true => by_column,
-            false => alias.or(by_column),
+        let named = if is_group && is_column {
+            by_column
+        } else {
+            alias.or(by_column)
         };
         named.or_else(|| {
             let text = self.text(value.span);
@@ -356,14 +359,15 @@ impl<'r> Builder<'r, '_, '_> {
         };
         let called = self.select.items.iter().filter(is_called);
         let is_unclear = called.count() > 1 || is_group && self.is_two_things(column);
-        match column.table.is_none() && is_unclear {
-            true => refuse(
+        if column.table.is_none() && is_unclear {
+            refuse(
                 format!(
                     "several columns are called {name}, by which the answers of several shards are to be put in order"
                 ),
                 "Give each another name, or order by a column's number",
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 

@@ -267,10 +267,11 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
     let keys = properties.get(key::KEYS).unwrap_or_default();
     let user = properties.iter().filter(|(name, _)| !is_reserved(name));
     Message {
-        topic: resource(match delivered.topic.starts_with("%RETRY%") {
+        topic: resource(if delivered.topic.starts_with("%RETRY%") {
             // Clients know nothing of the topic where it waits for them.
-            true => &message.topic,
-            false => &delivered.topic,
+            &message.topic
+        } else {
+            &delivered.topic
         }),
         user_properties: user
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -75,12 +75,13 @@ fn name_of(resource: Option<&proto::Resource>) -> Name {
     let Some(resource) = resource else {
         return Name::from("");
     };
-    match resource.resource_namespace.is_empty() {
-        true => Name::from(&*resource.name),
-        false => Name::from(&*format!(
+    if resource.resource_namespace.is_empty() {
+        Name::from(&*resource.name)
+    } else {
+        Name::from(&*format!(
             "{}%{}",
             resource.resource_namespace, resource.name
-        )),
+        ))
     }
 }
 
@@ -166,16 +167,15 @@ async fn renew(messages: &Messages, client: &Client, group: Name, ms: u64) -> St
         let now_ms = state.timeout_ms(messages.now_ms());
         known.is_some_and(|known| known.is_renewed(client.number(), now_ms))
     };
-    let renewed = match has_some {
-        true => {
-            let renew = Command::Renew {
-                group,
-                client: client.number(),
-                ms,
-            };
-            messages.change(renew).await.map(drop)
-        }
-        false => Ok(()),
+    let renewed = if has_some {
+        let renew = Command::Renew {
+            group,
+            client: client.number(),
+            ms,
+        };
+        messages.change(renew).await.map(drop)
+    } else {
+        Ok(())
     };
     let status = renewed.map_or_else(Status::from, |()| ok());
     StatusResponse {

@@ -19,9 +19,10 @@ pub(super) async fn send(
     client: &Client,
     request: SendMessageRequest,
 ) -> SendMessageResponse {
-    let mut outcome = match request.messages.is_empty() {
-        true => status(Code::BadRequest, "no message"),
-        false => ok(),
+    let mut outcome = if request.messages.is_empty() {
+        status(Code::BadRequest, "no message")
+    } else {
+        ok()
     };
     let (mut entries, mut accepted) = (Vec::new(), Vec::<Outgoing>::new());
     for message in request.messages {

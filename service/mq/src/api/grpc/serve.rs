@@ -34,10 +34,12 @@ impl Protocol for Grpc {
     fn recognize(&self, first: &[u8]) -> Recognition {
         const PREFACE: &[u8] = b"PRI * HTTP/2.0";
         let known = first.len().min(PREFACE.len());
-        match first[..known] == PREFACE[..known] {
-            false => Recognition::No,
-            true if known < PREFACE.len() => Recognition::More,
-            true => Recognition::Yes,
+        if first[..known] != PREFACE[..known] {
+            Recognition::No
+        } else if known < PREFACE.len() {
+            Recognition::More
+        } else {
+            Recognition::Yes
         }
     }
 

@@ -109,12 +109,13 @@ async fn queues(
             queues.extend(all);
         }
     }
-    match queues.is_empty() {
-        true => Err(status(
+    if queues.is_empty() {
+        Err(status(
             Code::TopicNotFound,
             format!("there is no topic {name}"),
-        )),
-        false => Ok(queues),
+        ))
+    } else {
+        Ok(queues)
     }
 }
 
@@ -146,9 +147,10 @@ pub(super) async fn assignment(
     let own = |log: &Messages, config: &TopicConfig| {
         let state = log.state().lock();
         let group = state.group(&group);
-        match group.is_some_and(|group| group.config.is_ordered) {
-            true => 0..config.read_queues as i32,
-            false => -1..0,
+        if group.is_some_and(|group| group.config.is_ordered) {
+            0..config.read_queues as i32
+        } else {
+            -1..0
         }
     };
     match queues(messages, &name, request.endpoints, own).await {
@@ -174,9 +176,10 @@ pub(super) async fn assignment(
 /// How long a group's consumers wait before each repetition.
 fn backoff(group: &GroupConfig) -> RetryPolicy {
     let usual = || LEVELS_MS[2..].to_vec();
-    let delays = match group.retry_ms.is_empty() {
-        true => usual(),
-        false => group.retry_ms.clone(),
+    let delays = if group.retry_ms.is_empty() {
+        usual()
+    } else {
+        group.retry_ms.clone()
     };
     let next = delays.into_iter().map(Duration::of_ms).collect();
     RetryPolicy {

@@ -126,9 +126,12 @@ pub(super) async fn set_group(messages: &Messages, request: &Request) -> Outcome
     };
     let mut attributes = known.unwrap_or_default();
     let changes = body["attributes"].as_object().into_iter().flatten();
-    let changes = changes.map(|(name, value)| match name.starts_with('-') {
-        true => name.clone(),
-        false => format!("{name}={}", value.as_str().unwrap_or_default()),
+    let changes = changes.map(|(name, value)| {
+        if name.starts_with('-') {
+            name.clone()
+        } else {
+            format!("{name}={}", value.as_str().unwrap_or_default())
+        }
     });
     set_attributes(&mut attributes, &changes.collect::<Vec<_>>().join(","));
     let config = GroupConfig {

@@ -87,9 +87,10 @@ fn receipt(request: &Request) -> Result<Receipt, Reply> {
     };
     let is_retry = *parts.get(4).ok_or_else(wrong)? != "0";
     Ok(Receipt {
-        topic: match is_retry {
-            true => retry_topic(&group),
-            false => request.name("topic")?,
+        topic: if is_retry {
+            retry_topic(&group)
+        } else {
+            request.name("topic")?
         },
         group,
         queue: request.number("queueId")?,

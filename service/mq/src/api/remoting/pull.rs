@@ -217,10 +217,12 @@ fn look(messages: &Messages, pull: &Pull, offset: u64) -> Look {
         }
         next = offset + 1;
     }
-    match found.is_empty() {
-        false => Look::Found(found, next),
-        true if next < queue.next() => Look::Skipped(next),
-        true => Look::Nothing(next),
+    if !found.is_empty() {
+        Look::Found(found, next)
+    } else if next < queue.next() {
+        Look::Skipped(next)
+    } else {
+        Look::Nothing(next)
     }
 }
 

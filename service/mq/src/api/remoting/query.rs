@@ -97,9 +97,12 @@ async fn find(
         let message = messages
             .message(&topic.into(), queue, offset, place)
             .await?;
-        let is_wanted = |message: &Delivered| match by_id {
-            true => message.properties.get(key::UNIQUE_ID) == Some(wanted),
-            false => keys(&message.properties).any(|key| key == wanted),
+        let is_wanted = |message: &Delivered| {
+            if by_id {
+                message.properties.get(key::UNIQUE_ID) == Some(wanted)
+            } else {
+                keys(&message.properties).any(|key| key == wanted)
+            }
         };
         found.extend(message.filter(is_wanted));
         if found.len() == count {

@@ -19,9 +19,10 @@ pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply>
         request.command.code,
         code::GET_ROUTEINFO_BY_TOPIC | code::GET_BROKER_CLUSTER_INFO
     );
-    match is_route {
-        true => Ok(()),
-        false => check_all(messages, request, || wanted(request)),
+    if is_route {
+        Ok(())
+    } else {
+        check_all(messages, request, || wanted(request))
     }
 }
 

@@ -82,9 +82,10 @@ fn message(
         topic: header.topic.clone(),
         queue: u32::try_from(header.queue).ok(),
         flag,
-        sys_flag: match is_half {
-            true => header.sys_flag & !sys_flag::TRANSACTION | sys_flag::PREPARED,
-            false => header.sys_flag & !sys_flag::TRANSACTION,
+        sys_flag: if is_half {
+            header.sys_flag & !sys_flag::TRANSACTION | sys_flag::PREPARED
+        } else {
+            header.sys_flag & !sys_flag::TRANSACTION
         },
         born_ms: header.born_ms,
         born_host: peer.link.peer,

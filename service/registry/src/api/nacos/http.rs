@@ -121,9 +121,10 @@ impl Http {
         if !instance.ephemeral {
             return self.keep(&name, &instance, stays).await;
         }
-        let taken = self.registry.ask(move |edge| match stays {
-            true => edge.beats(&name, instance),
-            false => {
+        let taken = self.registry.ask(move |edge| {
+            if stays {
+                edge.beats(&name, instance)
+            } else {
                 edge.silent(&name.to_service(), &names::id(&instance), true);
                 Ok(())
             }

@@ -178,9 +178,10 @@ impl Name {
                 parameters.push((name, None));
             }
         }
-        let host = match instance.ip.contains(':') {
-            true => format!("[{}]", instance.ip.trim_matches(['[', ']'])),
-            false => instance.ip.clone(),
+        let host = if instance.ip.contains(':') {
+            format!("[{}]", instance.ip.trim_matches(['[', ']']))
+        } else {
+            instance.ip.clone()
         };
         let mut text = format!("{host}:{}", instance.port);
         for (place, (name, value)) in parameters.into_iter().enumerate() {

@@ -28,12 +28,13 @@ pub(super) async fn set(
         .submit_repeatedly(Some(change), SUBMIT_TIMEOUT)
         .await;
     let answer = answer.map_err(|error| Failure::new(Code::ServerError, error))?;
-    match answer.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if answer.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(
             Code::ServerError,
             String::from_utf8_lossy(&answer),
-        )),
+        ))
     }
 }
 

@@ -234,9 +234,10 @@ fn detail(name: &Name, about: &About, clusters: &BTreeSet<String>, is_first: boo
 async fn list(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) -> Response {
     let parameters = Parameters::new(uri.query(), &[]);
     let number = |name: &str, or: usize| parameters.get(name).parse().unwrap_or(or);
-    let (page, size) = match is_first(&uri) {
-        true => (number("pageNo", 1), number("pageSize", 10)),
-        false => (number("pageNo", 1), number("pageSize", 20).min(PAGE_MAX)),
+    let (page, size) = if is_first(&uri) {
+        (number("pageNo", 1), number("pageSize", 10))
+    } else {
+        (number("pageNo", 1), number("pageSize", 20).min(PAGE_MAX))
     };
     let group = Name::new(
         parameters.get("namespaceId"),

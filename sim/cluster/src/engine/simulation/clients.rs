@@ -20,9 +20,10 @@ impl Simulation {
                 called,
             },
         );
-        let node = match self.random.permille(if put.is_some() { 900 } else { 500 }) {
-            true => self.last_leader,
-            false => self.random.below(NODES as u64) as usize,
+        let node = if self.random.permille(if put.is_some() { 900 } else { 500 }) {
+            self.last_leader
+        } else {
+            self.random.below(NODES as u64) as usize
         };
         let delay = self.random.between(100, 2_000);
         self.after(delay, Event::Put { ask, node });
