@@ -5,18 +5,18 @@
 
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Json, Router};
+use diwan_admin::ApiError;
 use diwan_limits::{TooManyElements, check_estimate, json_tree_bytes};
 use diwan_nacos::{Parameters, TooManyParameters};
 use diwan_net::admission::{BodyError, CLIENT_CONNECTIONS, CLIENT_MEMORY, Reservation, read_body};
 use http_body_util::BodyExt as _;
-use serde_json::json;
 use tokio::net::TcpListener;
 
 /// The limit of most routes, which is also axum's default.
@@ -89,7 +89,7 @@ async fn read(State(rules): State<BodyRules>, request: Request, next: Next) -> R
         CLIENT_MEMORY.count_too_large();
         StatusCode::PAYLOAD_TOO_LARGE
     };
-    let mut response = (status, Json(json!({ "error": rejection.to_string() }))).into_response();
+    let mut response = ApiError::with_status(status, &rejection).into_response();
     if status == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::RETRY_AFTER, 1.into());
     }
