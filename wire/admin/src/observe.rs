@@ -209,3 +209,21 @@ pub struct SpanEvent {
     pub time_ns: u64,
     pub name: String,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_statuses_of_nodes_add_up() {
+        let status = |text| serde_json::from_str::<ObserveStatus>(text).unwrap();
+        let mut sum = status(r#"{"nodes": 1, "stored": 1, "services": {"a": {"spans": 2}}}"#);
+        sum.add_node(status(
+            r#"{"stored": 3, "services": {"a": {"spans": 4}, "b": {"spans": 5}},
+                "programs": {"p": {"dropped": {"unsent": 6}}}}"#,
+        ));
+        assert_eq!((sum.nodes, sum.stored), (2, 4));
+        assert_eq!((sum.services["a"].spans, sum.services["b"].spans), (6, 5));
+        assert_eq!(sum.programs["p"].dropped["unsent"], 6);
+    }
+}

@@ -407,23 +407,3 @@ async fn goes_unanswered(probe: Option<PendingCall>) -> bool {
 fn json<T: DeserializeOwned>(answer: &[u8]) -> Result<T, String> {
     serde_json::from_slice(answer).map_err(|error| error.to_string())
 }
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn numbers_are_added_by_name() {
-        let mut all = json!({ "stored": 2, "dropped": { "busy": 1 } });
-        add(
-            &mut all,
-            &json!({ "stored": 3, "dropped": { "busy": 4, "disk": 5 }, "new": {} }),
-        );
-        assert_eq!(
-            all,
-            json!({ "stored": 5, "dropped": { "busy": 5, "disk": 5 }, "new": {} })
-        );
-    }
-}
