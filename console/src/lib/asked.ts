@@ -1,8 +1,7 @@
 // Questions that more than one page asks.
 
-import type { SagaList, ServiceList, TransactionList } from "./api";
+import type { ClusterStatus, SagaList, ServiceList, TransactionList } from "./api";
 import { read } from "./live.svelte";
-import type { Cluster } from "./types";
 
 export const CLUSTER = "/cluster";
 export const SERVICES = "/registry/v1/services?everywhere=true";
@@ -21,7 +20,7 @@ export function ofNodes<T>(path: string): { said: (T & { node: string })[]; sile
 /** Whether a list has more than the node has sent. */
 export const hasMore = (path: string) => read<{ more?: boolean }>(path)?.more === true;
 
-export const cluster = () => read<Cluster>(CLUSTER);
+export const cluster = () => read<ClusterStatus>(CLUSTER);
 export const services = () => read<ServiceList>(SERVICES)?.services ?? [];
 export const stuckSagas = () => read<SagaList>(STUCK_SAGAS)?.sagas ?? [];
 export const stuckTransactions = () => read<TransactionList>(STUCK_TRANSACTIONS)?.transactions ?? [];
