@@ -19,12 +19,12 @@ type Part = fn(&mut CallDetails) -> &mut Option<Duration>;
 impl PhaseTimings {
     /// Begins the first part. `invoke_type` is asked only if somebody wants to know.
     pub(crate) fn begin(invoke_type: impl FnOnce() -> Cow<'static, str>) -> Self {
-        let mut laps = Self::default();
+        let mut timings = Self::default();
         if Tracer::global().has_logs() {
-            laps.details = Some(Box::new(CallDetails::here(invoke_type())));
-            laps.restart();
+            timings.details = Some(Box::new(CallDetails::here(invoke_type())));
+            timings.restart();
         }
-        laps
+        timings
     }
 
     /// What has passed since the last part belongs to none.

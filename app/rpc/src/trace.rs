@@ -52,14 +52,14 @@ impl Traced {
         has_thrown: bool,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
-        laps: PhaseTimings,
+        timings: PhaseTimings,
     ) {
         let names = guarded.names();
         let result = match failure {
             None if has_thrown => ResultCode::Exception,
             failure => result_of(failure),
         };
-        self.report(names, guarded.end(), result, remote, laps);
+        self.report(names, guarded.end(), result, remote, timings);
     }
 
     /// A request that nobody answers was sent, or not.
@@ -69,9 +69,15 @@ impl Traced {
         record: Record,
         failure: Option<ErrorKind>,
         remote: Option<SocketAddr>,
-        laps: PhaseTimings,
+        timings: PhaseTimings,
     ) {
-        self.report(resources.names(), record, result_of(failure), remote, laps);
+        self.report(
+            resources.names(),
+            record,
+            result_of(failure),
+            remote,
+            timings,
+        );
     }
 
     fn report(
@@ -80,7 +86,7 @@ impl Traced {
         record: Record,
         result: ResultCode,
         remote: Option<SocketAddr>,
-        laps: PhaseTimings,
+        timings: PhaseTimings,
     ) {
         let ended = Ended {
             context: self.0,
@@ -91,7 +97,7 @@ impl Traced {
             result,
             remote,
         };
-        Tracer::global().ended_in_detail(ended, laps.into_details());
+        Tracer::global().ended_in_detail(ended, timings.into_details());
     }
 }
 
@@ -133,7 +139,7 @@ pub(crate) fn ended_at_server<R: AsRef<Resources>>(
     guarded: Guarded<R>,
     outcome: CallResult,
     remote: SocketAddr,
-    laps: PhaseTimings,
+    timings: PhaseTimings,
 ) {
     if !Tracer::global().is_on() {
         return drop(guarded);
@@ -145,7 +151,7 @@ pub(crate) fn ended_at_server<R: AsRef<Resources>>(
         CallResult::Exception => ResultCode::Exception,
         CallResult::Failed => ResultCode::RpcError,
     };
-    report(context, names, record, result, remote, laps);
+    report(context, names, record, result, remote, timings);
 }
 
 /// A limit has refused it.
@@ -158,8 +164,15 @@ pub(crate) fn refused_by_server<R: AsRef<Resources>>(
         return;
     }
     let (names, record) = (guarded.names(), guarded.refusal());
-    let laps = PhaseTimings::default();
-    report(context, names, record, ResultCode::RpcError, remote, laps);
+    let timings = PhaseTimings::default();
+    report(
+        context,
+        names,
+        record,
+        ResultCode::RpcError,
+        remote,
+        timings,
+    );
 }
 
 fn report(
@@ -168,7 +181,7 @@ fn report(
     record: Record,
     result: ResultCode,
     remote: SocketAddr,
-    laps: PhaseTimings,
+    timings: PhaseTimings,
 ) {
     let Some(context) = context else {
         return;
@@ -182,5 +195,5 @@ fn report(
         result,
         remote: Some(remote),
     };
-    Tracer::global().ended_in_detail(ended, laps.into_details());
+    Tracer::global().ended_in_detail(ended, timings.into_details());
 }

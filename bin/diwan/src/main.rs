@@ -36,7 +36,7 @@ use diwan_bank::demo::{Programs, Verdict};
 use diwan_bank::{account, demo, gateway};
 use diwan_node::logging;
 
-/// Threads free what others allocated, all the time, at which this one is cheaper than glibc's (docs/benchmarks.md).
+/// The log's thread frees what client threads allocate, which is slow with glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

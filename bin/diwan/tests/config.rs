@@ -179,6 +179,17 @@ fn some_clients_get_a_new_value_and_give_it_back() {
         server.done(&["get", "copy/DEFAULT_GROUP/limits.properties"]),
         "limit=100"
     );
+    // The name of another namespace ends with the exported one's.
+    server.done(&["import", zip, "--namespace", "precopy"]);
+    server.done(&["export", zip, "--namespace", "copy"]);
+    let imported = server.done(&["import", zip, "--namespace", "third"]);
+    assert_eq!(imported, "1 published, 0 were there\n");
+    assert_eq!(
+        diwan_zip::entries(&std::fs::read(zip).unwrap())
+            .unwrap()
+            .len(),
+        2
+    );
     put("limit=7", &[]);
     let (code, difference, _) = server.config(&["diff", "--namespaces", "copy", "public"]);
     assert_eq!(

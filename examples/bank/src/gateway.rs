@@ -121,12 +121,12 @@ impl Maker {
         &self,
         transfer: &Transfer,
         (from, to): (Shard, Shard),
-        patience: Duration,
+        wait_max: Duration,
     ) -> Ending {
         match self {
-            Self::Sagas(sagas) => sagas.make(transfer, from, to, patience).await,
+            Self::Sagas(sagas) => sagas.make(transfer, from, to, wait_max).await,
             Self::Transactions(transactions) => {
-                transactions.make(transfer, from, to, patience).await
+                transactions.make(transfer, from, to, wait_max).await
             }
         }
     }
@@ -137,7 +137,7 @@ struct Gateway {
     maker: Maker,
     limit: Limit,
     notices: Option<Notices>,
-    patience: Duration,
+    wait_max: Duration,
 }
 
 impl Gateway {
@@ -195,7 +195,7 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
         maker,
         limit: Limit::none(),
         notices,
-        patience: Duration::from_millis(options.patience_ms),
+        wait_max: Duration::from_millis(options.patience_ms),
     });
     let router = Router::new()
         .route("/transfers", post(transfer))
@@ -244,7 +244,7 @@ async fn transfer(
                 };
                 let refusal = gateway.limit.refusal(amount);
                 // It is large: boxed, it is not moved from one function to the next.
-                let made = Box::pin(gateway.maker.make(&transfer, shards, gateway.patience));
+                let made = Box::pin(gateway.maker.make(&transfer, shards, gateway.wait_max));
                 match &gateway.notices {
                     // One that was begun under another limit is ended as it was begun.
                     _ if refusal.is_some() && !gateway.maker.knows(&transfer.id).await => {

@@ -132,9 +132,9 @@ impl Sagas {
         transfer: &Transfer,
         from: Shard,
         to: Shard,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Ending {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         let start = json!({
             "id": transfer.id,
             "machine": name(from, to),

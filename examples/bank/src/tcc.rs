@@ -275,9 +275,9 @@ impl Transactions {
         transfer: &Transfer,
         from: Shard,
         to: Shard,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Ending {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         loop {
             let why = match self.once(transfer, from, to).await {
                 Ok(()) => return Ending::Done,

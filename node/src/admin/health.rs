@@ -39,7 +39,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     }
     let later = admin.roles.iter().filter(|role| role.role.came_later);
     let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
-    // While a cluster is upgraded node by node, the others do not know such a log yet: nobody leads it.
+    // During a rolling upgrade, older nodes do not have such a log, so it has no leader yet.
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
         let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
@@ -75,7 +75,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     let id = metrics.id.to_string();
     for log in &logs {
         match &log.status.owner {
-            None => waiting.push(format!("{}: nobody owns the log", log.name)),
+            None => waiting.push(format!("{}: the log has no owner", log.name)),
             Some(owner) if *owner == id && !log.leading => waiting.push(format!(
                 "{}: its new owner reads what was appended before",
                 log.name
@@ -90,7 +90,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     }
 }
 
-/// Why a group cannot be worked with here, if it cannot.
+/// Returns the reason why a group is not ready on this node.
 fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
     let status = &group.status;
     if !status.configuration.contains(node) {

@@ -36,7 +36,7 @@ use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, limits};
 use access::authorize;
 
-/// What the handlers work with.
+/// The state that the handlers share.
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub(crate) node: NodeHandle,
@@ -44,7 +44,7 @@ pub(crate) struct Admin {
     /// The group of the node's own store.
     pub(crate) meta_group: String,
     pub(crate) registers: Registers,
-    /// Those that an engine keeps, if one does.
+    /// The logs in etcd or PostgreSQL, if the node uses them.
     pub(crate) logs: Option<Logs>,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) roles: Arc<[Role]>,
@@ -56,12 +56,12 @@ pub(crate) struct Admin {
     pub(crate) users: Authenticator,
 }
 
-/// A role as the administration knows it.
+/// A role's state for the admin API.
 pub(crate) struct Role {
     role: &'static RoleDescriptor,
-    /// The groups of which its answers tell; none if it is off.
+    /// The logs that its routes read. It is `None` if the role is off.
     reads: Option<Vec<&'static str>>,
-    /// Once it has begun.
+    /// It is set when the role has started.
     pub(crate) running: OnceLock<Box<dyn Running>>,
 }
 
@@ -105,7 +105,7 @@ POST /log/NAME/snapshot           a snapshot of one of them, at its owner
 GET  /meta/KEY, PUT /meta/KEY     the cluster's own small store
 ";
 
-/// Serves this machine until the process ends.
+/// Serves the loopback port until the process ends.
 pub(crate) async fn serve(listener: TcpListener, admin: Admin) {
     let router = router(admin)
         .layer(Extension(Principal::unrestricted()))

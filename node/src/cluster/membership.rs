@@ -15,7 +15,7 @@ use crate::raft_operation::Operation;
 /// Maximum wait for a group that has no leader or is busy with another change.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What an operator changes in all groups.
+/// A change to the members of all groups.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Add(PeerId),
@@ -49,7 +49,7 @@ impl Change {
         }
     }
 
-    /// Who leaves, and who comes.
+    /// Returns the node that is removed and the node that is added.
     fn peers(&self) -> (Option<&PeerId>, Option<&PeerId>) {
         match self {
             Self::Add(new) => (None, Some(new)),
@@ -58,7 +58,7 @@ impl Change {
         }
     }
 
-    /// What has to be done in a group with these voters; None if it is done.
+    /// Returns the operation for a group with these voters, or `None` if it needs none.
     fn operation(&self, voters: &[String]) -> Option<Operation> {
         let votes = |peer: &PeerId| voters.contains(&peer.to_string());
         match self {
@@ -97,7 +97,7 @@ pub(crate) async fn apply(
         .collect();
     for (group, known) in &groups {
         let result = match change {
-            // A slip of the pen would leave the lost node in, beside the new one.
+            // A mistyped name would add the new node without removing the lost one.
             Change::Replace(old, new) if !votes(old) && !votes(new) => {
                 Err(format!("{old} is no member"))
             }
@@ -146,7 +146,7 @@ async fn change_group(
             .any(|peer| peer.to_string() == **voter)
     });
     let mut staying: Vec<bool> = others.map(|voter| !gone.contains(voter)).collect();
-    // Who comes votes only once it has caught up.
+    // A new member votes only once it has caught up.
     staying.extend(comes.map(|_| true));
     let answering = staying.iter().filter(|answers| **answers).count();
     if !staying.is_empty() && may_fail(staying.len(), answering).is_none() {

@@ -28,7 +28,7 @@ use crate::settings::Settings;
 pub(crate) use membership::{Change, apply};
 pub(crate) use status::{status, status_in_engine};
 
-/// What nodes ask the leader of a group.
+/// The class of these requests.
 const CLASS: &str = "diwan.Cluster";
 /// A new member has to catch up within it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -37,10 +37,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A status does not wait longer for a node's word on itself.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const NO_LEADER: &str = "no leader is known";
-/// What is said where no group is in use.
+/// The message of a node that has no working group.
 const NO_MEMBER: &str = "this node is in no cluster that works: it has not been added yet, or most of the members do not answer";
 
-/// What a leader is asked.
+/// A request to a group's leader, or to a node about itself.
 #[derive(Default, Serialize, Deserialize)]
 struct LeaderRequest {
     /// Empty for how the node itself does.
@@ -66,7 +66,7 @@ impl LeaderRequest {
     }
 }
 
-/// A leader's answer.
+/// The response to a [`LeaderRequest`].
 #[derive(Serialize, Deserialize)]
 struct LeaderResponse {
     /// Zero if all is well.
@@ -102,7 +102,7 @@ impl LeaderResponse {
     }
 }
 
-/// Answers the other nodes of the cluster.
+/// Serves the requests of the other nodes.
 pub(crate) fn serve(node: &NodeHandle) {
     let own = node.clone();
     let handler = move |content: Bytes, reply: ServiceReply| {
@@ -129,7 +129,7 @@ pub(crate) async fn has_twin(settings: &Settings) -> bool {
     }
     let (node, security) = (&settings.node, &settings.security);
     let name = async {
-        // Most often nobody is there, which is no reason for the client's warning.
+        // Usually nothing listens there, and the client would log a warning.
         let host = node.host().trim_matches(['[', ']']);
         TcpStream::connect((host, node.port())).await.ok()?;
         let client = CliClient::new(ASK_TIMEOUT, security.token.clone(), security.tls.as_ref());
@@ -150,7 +150,7 @@ pub(crate) async fn has_twin(settings: &Settings) -> bool {
     matches!(tokio::time::timeout(ASK_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
 }
 
-/// What this node says of a group that it leads.
+/// Handles a request from another node or from this one.
 fn answer(
     node: &NodeHandle,
     question: LeaderRequest,
@@ -199,7 +199,7 @@ fn answer(
     });
 }
 
-/// Asks the leader of a group, whoever that is, until one answers.
+/// Sends a request to the group's current leader, and retries for up to `wait_max`.
 async fn at_leader(
     node: &NodeHandle,
     question: &LeaderRequest,

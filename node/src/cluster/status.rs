@@ -12,10 +12,10 @@ use super::{
     conflict, groups, may_fail, probe,
 };
 
-/// What is known of a member.
+/// A member's state, combined from the reports of all leaders.
 #[derive(Default)]
 struct Member {
-    /// None while nobody knows.
+    /// It is `None` until a leader or the member itself has reported.
     is_alive: Option<bool>,
     leads: Vec<String>,
     behind: u64,
@@ -24,7 +24,7 @@ struct Member {
     acknowledges_nothing: bool,
 }
 
-/// What each group's leader says of it, all asked at once.
+/// Queries the leaders of all groups concurrently.
 async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
     let mut asked = JoinSet::new();
     for (group, known) in groups(node).await.0 {
@@ -185,7 +185,8 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
     }
 }
 
-/// The same where an engine has the logs: nobody votes, and nodes are known by what they own.
+/// Returns the status of a cluster with external logs. It has no voters, so only the owners of logs
+/// are listed.
 pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatus {
     let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
     for log in logs {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_mesh::Applications;
-use diwan_registry::api::{Answered, LocalProvider, LocalServices, local_api};
+use diwan_registry::api::{LocalError, LocalProvider, LocalResult, LocalServices, local_api};
 use diwan_rpc::client::Discovery as _;
 use diwan_rpc::registry::{Announcement, Publication, RegistryClient};
 use tokio::time::timeout;
@@ -95,7 +95,7 @@ impl Services {
 }
 
 impl LocalServices for Services {
-    fn subscribe(&self, service: String, _: Option<String>) -> Answered<Vec<String>> {
+    fn subscribe(&self, service: String, _: Option<String>) -> LocalResult<Vec<String>> {
         let mut list = self.registry.subscribe(&name(service));
         Box::pin(async move {
             // Nobody offers it, if nobody says anything.
@@ -111,17 +111,17 @@ impl LocalServices for Services {
         })
     }
 
-    fn unsubscribe(&self, _: String) -> Answered<()> {
+    fn unsubscribe(&self, _: String) -> LocalResult<()> {
         // The proxy may still carry calls of it.
         Box::pin(async { Ok(()) })
     }
 
-    fn publish(&self, provider: LocalProvider, _: Option<String>) -> Answered<()> {
+    fn publish(&self, provider: LocalProvider, _: Option<String>) -> LocalResult<()> {
         let announced = self.announce(provider);
-        Box::pin(async { announced })
+        Box::pin(async { announced.map_err(LocalError::Rejected) })
     }
 
-    fn unpublish(&self, service: String) -> Answered<()> {
+    fn unpublish(&self, service: String) -> LocalResult<()> {
         let published = self.published().remove(&name(service));
         self.keep();
         Box::pin(async move {

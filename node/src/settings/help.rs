@@ -150,7 +150,7 @@ pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
                 {
                     "(not shown)".to_owned()
                 }
-                // As it is printed elsewhere, too: without a password.
+                // The parsed address omits the password.
                 "engine.url" => settings
                     .engine_at
                     .as_ref()
@@ -174,7 +174,7 @@ pub struct Effective {
     pub kept_local: Vec<(String, String)>,
 }
 
-/// A text without its quotes.
+/// Formats a value, without quotes if it is a string.
 fn plain(value: &Value) -> String {
     value
         .as_str()
@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    /// What is printed is a file that a node takes, and every default in it is one that a node takes, too.
+    /// A node accepts the printed file, with and without its defaults.
     #[test]
     fn what_is_printed_can_be_read() {
         let printed = print();

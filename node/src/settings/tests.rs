@@ -146,3 +146,13 @@ fn the_host_is_a_key_too() {
             .contains("that they reach")
     );
 }
+
+#[test]
+fn the_released_name_of_a_key_sets_the_same_value() {
+    for key in ["check_forms", "validate_format"] {
+        let settings = read(&format!("[config]\n{key} = false")).unwrap();
+        let roles = format!("{:?}", settings.roles);
+        assert!(roles.contains("validate_format: false"), "{key}");
+    }
+    assert!(read("[config]\ncheck_forms = false\nvalidate_format = true").is_err());
+}

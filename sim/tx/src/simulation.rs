@@ -12,7 +12,7 @@ use diwan_saga::host::{self, Shared as Sagas, Signal as SagaSignal};
 use diwan_sim::service::{Group, NODES, ProposalOutcome, Replicated};
 use diwan_sim::{Counts, Random, Report, Violation};
 use diwan_tx::state::{
-    Answers, Batch, CommandResult, Config as TxConfig, Coordinator as TxState, Effect, Kind,
+    Batch, CommandResult, CommandResults, Config as TxConfig, Coordinator as TxState, Effect, Kind,
     Shared as Coordinator, Signal as TxSignal,
 };
 use prost::Message as _;
@@ -505,7 +505,7 @@ impl Simulation {
             operations: vec![kind.into()],
         };
         let answer = self.propose(Which::Transactions, batch.encode_to_vec().into())?;
-        Answers::decode(answer).ok()?.answers.pop()
+        CommandResults::decode(answer).ok()?.answers.pop()
     }
 
     fn start_saga(&mut self, transfer: usize, machine: &str) {

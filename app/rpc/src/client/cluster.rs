@@ -13,10 +13,10 @@ use diwan_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
 use diwan_sofarpc::{RequestHead, write_request};
 use tokio::sync::watch;
 
-use super::answer::{Failure, MethodReply, read, read_typed};
 use super::block_on::on_worker;
 use super::consumer::{CallOptions, Cluster, ConsumerOptions, TIMEOUT_DEFAULT, TIMEOUT_UNSET};
 use super::endpoint::Endpoint;
+use super::response::{Failure, MethodReply, read, read_typed};
 use super::select::Selection;
 use super::{CallInfo, ClientMethod, Provider};
 use crate::codec::Codecs;
@@ -181,9 +181,9 @@ impl Inner {
         read: &Read<'_, T, E>,
     ) -> Result<MethodReply<T, E>, Failure> {
         let began = Instant::now();
-        let mut laps = PhaseTimings::begin(|| "sync".into());
+        let mut timings = PhaseTimings::begin(|| "sync".into());
         let mut entries = self.before(call)?;
-        laps.end(|details| &mut details.filters);
+        timings.end(|details| &mut details.filters);
         let began_ns = diwan_call::at_ns(began);
         let traced = Traced::begin(&mut entries, began_ns);
         let resources = Shared(call.resources.clone());
@@ -195,7 +195,7 @@ impl Inner {
             }
             return Err(refused);
         }
-        let outcome = self.attempts(call, &entries, read, &mut laps).await;
+        let outcome = self.attempts(call, &entries, read, &mut timings).await;
         let has_thrown =
             matches!(&outcome, Ok((_, answered)) if !matches!(answered, MethodReply::Value(_)));
         guarded.has_failed = has_thrown || outcome.is_err();
@@ -204,7 +204,7 @@ impl Inner {
             Err(failure) => (failure.addr, Some(failure.kind)),
         };
         match traced {
-            Some(traced) => traced.end(guarded, has_thrown, failure, addr, laps),
+            Some(traced) => traced.end(guarded, has_thrown, failure, addr, timings),
             None => drop(guarded),
         }
         for filter in self.options.filters.iter().rev() {
@@ -243,7 +243,7 @@ impl Inner {
         call: &Outgoing<'_>,
         entries: &Entries,
         read: &Read<'_, T, E>,
-        laps: &mut PhaseTimings,
+        timings: &mut PhaseTimings,
     ) -> Result<(SocketAddr, MethodReply<T, E>), Failure> {
         if let Some(limit) = self.selection.awaits_first_list() {
             let left = caller_waits().unwrap_or(limit);
@@ -255,16 +255,16 @@ impl Inner {
         let mut tried = Vec::new();
         let mut last: Option<Failure> = None;
         loop {
-            laps.restart();
+            timings.restart();
             let selected = self.select(call, &tried);
-            laps.end(|details| &mut details.selection);
+            timings.end(|details| &mut details.selection);
             let endpoint = match (selected, last) {
                 (Ok(endpoint), _) => endpoint,
                 // Nobody is left to try: what the last one said is of more use.
                 (Err(_), Some(failure)) | (Err(failure), None) => return Err(failure),
             };
             let addr = endpoint.provider.addr;
-            let outcome = self.attempt(&endpoint, call, entries, read, laps).await;
+            let outcome = self.attempt(&endpoint, call, entries, read, timings).await;
             self.selection.judge(
                 &self.options,
                 &endpoint,
@@ -305,37 +305,37 @@ impl Inner {
         call: &Outgoing<'_>,
         entries: &Entries,
         read: &Read<'_, T, E>,
-        laps: &mut PhaseTimings,
+        timings: &mut PhaseTimings,
     ) -> Result<MethodReply<T, E>, Failure> {
         let timeout = self.time_left(call.options, &endpoint.provider)?;
         let timeout_ms = as_ms(timeout);
         let head = self.head(call, timeout_ms, entries);
         let (peer, calls) = (endpoint.client.peer(), call.resources.calls());
-        self.tell_way(peer, laps);
+        self.tell_way(peer, timings);
         let answer = peer.call(timeout, |out, id| {
             let frame = Head::request(id, call.codec, timeout_ms);
             let written = (call.write)(out, frame, &head).map_err(CallError::Unsendable);
-            laps.end(|details| &mut details.serialization);
-            laps.tell(|details| details.request_bytes = Some(out.len()));
+            timings.end(|details| &mut details.serialization);
+            timings.tell(|details| details.request_bytes = Some(out.len()));
             calls.sizes(out.len(), 0);
             written
         });
         let frame = answer.await?;
         let bytes = frame.bytes();
         calls.sizes(0, bytes);
-        laps.tell(|details| details.response_bytes = Some(bytes));
-        laps.restart();
+        timings.tell(|details| details.response_bytes = Some(bytes));
+        timings.restart();
         if let Some(baggage) = &call.options.response_baggage {
             baggage.fill(frame.frame().header);
         }
         let answered = read(&frame);
-        laps.end(|details| &mut details.deserialization);
+        timings.end(|details| &mut details.deserialization);
         answered
     }
 
     /// How the call reaches the server.
-    fn tell_way(&self, peer: &Peer, laps: &mut PhaseTimings) {
-        laps.tell(|details| {
+    fn tell_way(&self, peer: &Peer, timings: &mut PhaseTimings) {
+        timings.tell(|details| {
             details.route = if self.selection.is_discovered() {
                 "REGISTRY"
             } else {
@@ -346,7 +346,7 @@ impl Inner {
             details.connection = is_connected.then_some(Duration::ZERO);
             details.local = peer.local_addr();
         });
-        laps.restart();
+        timings.restart();
     }
 
     fn oneway(&self, call: &Outgoing<'_>) -> Result<(), Failure> {
@@ -355,11 +355,11 @@ impl Inner {
             return Err(Failure::new(ErrorKind::NoList, why));
         }
         let began_ns = diwan_call::now_ns();
-        let mut laps = PhaseTimings::begin(|| "oneway".into());
+        let mut timings = PhaseTimings::begin(|| "oneway".into());
         let mut entries = self.before(call)?;
-        laps.end(|details| &mut details.filters);
+        timings.end(|details| &mut details.filters);
         let traced = Traced::begin(&mut entries, began_ns);
-        let sent = self.send_oneway(call, &entries, &mut laps);
+        let sent = self.send_oneway(call, &entries, &mut timings);
         let (addr, failure) = match &sent {
             Ok(addr) => (Some(*addr), None),
             Err(failure) => (failure.addr, Some(failure.kind)),
@@ -367,7 +367,7 @@ impl Inner {
         let record = Record::until_now(began_ns, failure.is_some());
         call.resources.calls().record(&record);
         if let Some(traced) = traced {
-            traced.sent(&call.resources, record, failure, addr, laps);
+            traced.sent(&call.resources, record, failure, addr, timings);
         }
         sent.map(drop)
     }
@@ -377,15 +377,15 @@ impl Inner {
         &self,
         call: &Outgoing<'_>,
         entries: &Entries,
-        laps: &mut PhaseTimings,
+        timings: &mut PhaseTimings,
     ) -> Result<SocketAddr, Failure> {
-        laps.restart();
+        timings.restart();
         let endpoint = self.select(call, &[])?;
-        laps.end(|details| &mut details.selection);
+        timings.end(|details| &mut details.selection);
         let timeout_ms = as_ms(self.time_left(call.options, &endpoint.provider)?);
         let head = self.head(call, timeout_ms, entries);
         let peer = endpoint.client.peer();
-        self.tell_way(peer, laps);
+        self.tell_way(peer, timings);
         let sent = peer.oneway(|out, id| {
             let kind = Kind::Oneway { timeout_ms };
             let frame = Head {
@@ -393,8 +393,8 @@ impl Inner {
                 ..Head::request(id, call.codec, timeout_ms)
             };
             let written = (call.write)(out, frame, &head).map_err(CallError::Unsendable);
-            laps.end(|details| &mut details.serialization);
-            laps.tell(|details| details.request_bytes = Some(out.len()));
+            timings.end(|details| &mut details.serialization);
+            timings.tell(|details| details.request_bytes = Some(out.len()));
             call.resources.calls().sizes(out.len(), 0);
             written
         });

@@ -1,6 +1,5 @@
 //! Calling services.
 
-mod answer;
 mod baggage;
 mod balance;
 mod block_on;
@@ -11,6 +10,7 @@ mod endpoint;
 mod filter;
 mod method;
 mod provider;
+mod response;
 mod ring;
 mod router;
 mod select;

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::answer::Failure;
 use super::balance::Balance;
 use super::block_on::on_worker;
 use super::consumer::ConsumerOptions;
 use super::endpoint::{Endpoint, shared_client};
+use super::response::Failure;
 use super::{CallInfo, Provider};
 use crate::{ErrorKind, SetupError};
 

@@ -53,7 +53,7 @@ impl Handler for Dispatcher {
             ..
         } = incoming;
         let now = responder.connection().now();
-        let mut laps = PhaseTimings::begin(|| "".into());
+        let mut timings = PhaseTimings::begin(|| "".into());
         let mut decoder = Decoder::with(frame.content, None, self.limits);
         let request = match Request::read(&frame, &mut decoder) {
             Ok(request) => request,
@@ -85,8 +85,8 @@ impl Handler for Dispatcher {
             write_entry(header.to_mut(), key, value);
         }
         let context = Context::new(&header, now, deadline);
-        laps.end(|details| &mut details.deserialization);
-        laps.tell(|details| {
+        timings.end(|details| &mut details.deserialization);
+        timings.tell(|details| {
             details.queue = Some(now.elapsed());
             details.invoke_type = context.entry("type").unwrap_or("sync").to_owned().into();
             let parts = [frame.class, frame.header, frame.content].map(<[u8]>::len);
@@ -94,7 +94,7 @@ impl Handler for Dispatcher {
         });
         let mut finish = Finish {
             responder,
-            laps,
+            timings,
             context: Some(context),
             watched: None,
             guarded: None,
@@ -104,7 +104,7 @@ impl Handler for Dispatcher {
         if let Err(refusal) = self.before(&request, &mut finish) {
             return finish.error(&refusal);
         }
-        finish.laps.end(|details| &mut details.filters);
+        finish.timings.end(|details| &mut details.filters);
         // The words and numbers of the original's messages (`sofastack/sofa-rpc:.../log-codes.properties`).
         let Some(entry) = self.find_service(&request.service) else {
             return finish.error(&format!(

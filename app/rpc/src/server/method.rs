@@ -68,7 +68,7 @@ pub trait MethodWorker {
 pub struct Finish {
     pub(super) responder: Responder,
     pub(super) context: Option<Arc<Context>>,
-    pub(super) laps: PhaseTimings,
+    pub(super) timings: PhaseTimings,
     pub(super) watched: Option<Box<Watched>>,
     /// The call, for limits and breakers.
     pub(super) guarded: Option<Guarded<Shared<Rc<Resources>>>>,
@@ -128,14 +128,14 @@ impl Finish {
         write: impl FnOnce(&mut FrameWriter<'_>) -> Result<(), String>,
     ) {
         let mut problem = None;
-        let (class, laps) = (RESPONSE_CLASS.as_bytes(), &mut self.laps);
-        laps.end(|details| &mut details.method);
+        let (class, timings) = (RESPONSE_CLASS.as_bytes(), &mut self.timings);
+        timings.end(|details| &mut details.method);
         let sent = self.responder.send(Status::Success, class, |writer| {
             let before = writer.content().len();
             problem = write(writer).err();
             let bytes = writer.content().len() - before + class.len() + RESPONSE_HEAD_BYTES;
-            laps.end(|details| &mut details.serialization);
-            laps.tell(|details| details.response_bytes = Some(bytes));
+            timings.end(|details| &mut details.serialization);
+            timings.tell(|details| details.response_bytes = Some(bytes));
         });
         match sent {
             Ok(()) if problem.is_none() => self.report(outcome),
@@ -178,8 +178,8 @@ impl Finish {
         if let Some(mut guarded) = self.guarded.take() {
             guarded.has_failed = outcome != Outcome::Value;
             let remote = self.responder.connection().remote();
-            let laps = std::mem::take(&mut self.laps);
-            trace::ended_at_server(self.context.as_deref(), guarded, outcome, remote, laps);
+            let timings = std::mem::take(&mut self.timings);
+            trace::ended_at_server(self.context.as_deref(), guarded, outcome, remote, timings);
         }
         let (Some(watched), Some(context)) = (self.watched.take(), &self.context) else {
             return;
@@ -327,7 +327,7 @@ where
         let _ = Context::lend(&mut finish.context, || {
             catch_unwind(AssertUnwindSafe(|| {
                 read = self.read(arguments, |arguments| {
-                    finish.laps.end(|details| &mut details.deserialization);
+                    finish.timings.end(|details| &mut details.deserialization);
                     slot.set(Some((self.run)(arguments, blocking)));
                     if may_begin && let Some(future) = slot.as_mut().as_pin_mut() {
                         first = future.poll(&mut cx).map(Some);

@@ -40,7 +40,7 @@ Exit codes: 0 stopped as asked; 1 the node failed, most often its disk; 2 comman
 that 3 another process uses, 4 belongs to another node, 5 is of another version, 6 is none or lacks its log; 7 its data
 are damaged; 8 an address, file, room or thread is not to be had; 9 the engine that keeps its logs is not to be had, or not fit.";
 
-/// What the command line says. It counts more than the file.
+/// The command line takes precedence over the settings file.
 #[derive(Args, Debug, Default)]
 pub(crate) struct ServerArguments {
     /// Directory of this node's log and snapshots; made if it is not there; $STATE_DIRECTORY or diwan-data if left out
@@ -81,7 +81,7 @@ pub(crate) struct ServerArguments {
     /// Print a configuration file with every key, its default and what it means, and end
     #[arg(long)]
     print_config: bool,
-    /// Print what this node would be told, and by what, and end; secrets are not shown
+    /// Print each effective setting with its source, and exit; secrets are not shown
     #[arg(long, conflicts_with = "print_config")]
     check_config: bool,
     /// Stop when standard input is closed, as it is when the process that started this one ends

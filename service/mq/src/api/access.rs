@@ -43,7 +43,7 @@ impl Users {
     /// Access keys, each with its secret and what it may do: `admin`, or words such as `send:orders-*`, `consume:orders`, `group:billing`.
     /// # Errors
     /// What is wrong with one of them.
-    pub fn new(lines: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
+    pub(crate) fn new(lines: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
         Ok(Self {
             known: Arc::new(Self::read(lines)?),
             others: None,
@@ -69,7 +69,7 @@ impl Users {
     /// Whoever may do something beside those that were there from the beginning.
     /// # Errors
     /// What is wrong with one of them; then nothing changes.
-    pub fn set_others(
+    pub(crate) fn set_others(
         &self,
         lines: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(), String> {

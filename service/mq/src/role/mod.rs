@@ -63,7 +63,7 @@ role_section! { mq: Config {
     broker: SocketAddr = SocketAddr::new(LOOPBACK, 10911),
     /// RocketMQ's clients of the second generation
     grpc: SocketAddr = SocketAddr::new(LOOPBACK, 8081),
-    /// where clients are sent to, if it is not where it listens
+    /// address that clients are given, if it differs from the listening address
     advertise: Option<String> = None,
     /// number of logs over which queues are spread; each further log uses the next ports
     logs: u16 = 1,

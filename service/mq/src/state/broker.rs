@@ -24,7 +24,7 @@ use super::retention::{Batch, Retention};
 use super::shared_map::{self, SharedMap};
 use super::store_times::StoreTimes;
 use super::topic::Topic;
-use super::{answer, entry, snapshot};
+use super::{entry, result, snapshot};
 
 /// The newest version of the log. From 3 on:
 /// - messages that no group reads do not go before their time, which counts from when they came into their queue;
@@ -386,11 +386,11 @@ impl Service for Broker {
     }
 
     fn encode_answers(answers: &[CommandResult]) -> Bytes {
-        answer::encode(answers).into()
+        result::encode(answers).into()
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
-        answer::decode(content)
+        result::decode(content)
     }
 
     fn apply(

@@ -1,6 +1,5 @@
 //! Topics, queues and groups, as a state machine on the log.
 
-mod answer;
 mod arrivals;
 mod broker;
 mod clock;
@@ -15,6 +14,7 @@ mod position;
 mod queue;
 mod recent;
 mod restore;
+mod result;
 mod retention;
 mod shared_map;
 mod snapshot;

@@ -69,7 +69,7 @@ role_section! { quota: Config {
     listen: SocketAddr = LISTEN,
     /// Sentinel's applications and dashboard, over HTTP
     commands: SocketAddr = COMMANDS,
-    /// where other nodes send its clients
+    /// address that other nodes give to clients for this node
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),

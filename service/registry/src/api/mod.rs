@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use self::access::Access;
 pub use http::{Http, Operators};
-pub use mosn::{Answered, LocalProvider, LocalServices, local_api, mosn};
+pub use mosn::{LocalError, LocalProvider, LocalResult, LocalServices, local_api, mosn};
 pub use nacos::Push as NacosPush;
 pub use nodes::Nodes;
 pub use operate::{OPERATE_CLASS, Status};

@@ -50,17 +50,26 @@ impl Shared {
 /// Who looks after the services of this machine's applications: a node, or somebody who speaks to one.
 pub trait LocalServices: Send + Sync + 'static {
     /// An application wants to know who offers a service, now and until it says otherwise.
-    fn subscribe(&self, service: String, zone: Option<String>) -> Answered<Vec<String>>;
+    fn subscribe(&self, service: String, zone: Option<String>) -> LocalResult<Vec<String>>;
     /// It does not want to know any more.
-    fn unsubscribe(&self, service: String) -> Answered<()>;
+    fn unsubscribe(&self, service: String) -> LocalResult<()>;
     /// An application offers a service.
-    fn publish(&self, provider: LocalProvider, zone: Option<String>) -> Answered<()>;
+    fn publish(&self, provider: LocalProvider, zone: Option<String>) -> LocalResult<()>;
     /// It offers it no longer.
-    fn unpublish(&self, service: String) -> Answered<()>;
+    fn unpublish(&self, service: String) -> LocalResult<()>;
 }
 
-/// What is answered, or why not.
-pub type Answered<T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
+/// An application's request to its local API has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LocalError {
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the registry has stopped")]
+    Stopped,
+}
+
+/// The eventual result of a request to the local API.
+pub type LocalResult<T> = Pin<Box<dyn Future<Output = Result<T, LocalError>> + Send>>;
 
 /// A service that an application of this machine offers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,7 +242,7 @@ impl Api {
 
 const NO_NAME: &str = "serviceName is missing";
 
-fn answer(result: Result<(), String>) -> Response {
+fn answer(result: Result<(), LocalError>) -> Response {
     match result {
         Ok(()) => done(),
         Err(why) => refused(why),
@@ -307,18 +316,20 @@ impl OfNode {
     async fn act(
         &self,
         act: impl FnOnce(&Rc<Shared>, ConnectionId) -> Result<(), String> + Send + 'static,
-    ) -> Result<(), String> {
+    ) -> Result<(), LocalError> {
         let acted = self.registry.ask(move |edge| {
             let connection = edge.local();
             act(edge, connection)
         });
-        let acted = acted.await;
-        acted.unwrap_or_else(|| Err("the registry has stopped".into()))
+        acted
+            .await
+            .ok_or(LocalError::Stopped)?
+            .map_err(LocalError::Rejected)
     }
 }
 
 impl LocalServices for OfNode {
-    fn subscribe(&self, service: String, zone: Option<String>) -> Answered<Vec<String>> {
+    fn subscribe(&self, service: String, zone: Option<String>) -> LocalResult<Vec<String>> {
         let (node, name) = (self.clone(), named(&service));
         Box::pin(async move {
             let subscription = Subscription {
@@ -342,7 +353,7 @@ impl LocalServices for OfNode {
         })
     }
 
-    fn unsubscribe(&self, service: String) -> Answered<()> {
+    fn unsubscribe(&self, service: String) -> LocalResult<()> {
         let (node, name) = (self.clone(), named(&service));
         let id = node.id("sub", &name);
         Box::pin(async move {
@@ -354,7 +365,7 @@ impl LocalServices for OfNode {
         })
     }
 
-    fn publish(&self, provider: LocalProvider, zone: Option<String>) -> Answered<()> {
+    fn publish(&self, provider: LocalProvider, zone: Option<String>) -> LocalResult<()> {
         let (node, name) = (self.clone(), named(&provider.service));
         let publication = Publication {
             id: node.id("pub", &name),
@@ -376,7 +387,7 @@ impl LocalServices for OfNode {
         })
     }
 
-    fn unpublish(&self, service: String) -> Answered<()> {
+    fn unpublish(&self, service: String) -> LocalResult<()> {
         let (node, name) = (self.clone(), named(&service));
         let id = node.id("pub", &name);
         let edition = (1, i64::try_from(super::unix_ms()).unwrap_or(i64::MAX));

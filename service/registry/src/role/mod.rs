@@ -57,9 +57,9 @@ role_section! { registry: Registry {
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9600)),
     /// clients that ask where the registry is, over HTTP
     session_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9603)),
-    /// SOFARegistry's administration over HTTP
+    /// SOFARegistry's meta server API over HTTP
     meta_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9615)),
-    /// where clients are sent to, if it is not where it listens
+    /// address that clients are given, if it differs from the listening address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),

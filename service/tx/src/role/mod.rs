@@ -58,7 +58,7 @@ role_section! { tx: Tx {
     enabled: bool = true,
     /// Seata's clients
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8091)),
-    /// where clients are sent to, if it is not where it listens
+    /// address that clients are given, if it differs from the listening address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),

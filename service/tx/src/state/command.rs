@@ -218,7 +218,7 @@ impl Decision {
 
 /// The answers to a batch, in its order.
 #[derive(Clone, PartialEq, Message)]
-pub struct Answers {
+pub struct CommandResults {
     /// One for each operation.
     #[prost(message, repeated, tag = "1")]
     pub answers: Vec<CommandResult>,

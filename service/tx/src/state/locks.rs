@@ -37,7 +37,7 @@ pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
 ///
 /// # Errors
 /// It begins without a table: nobody knows which rows those are.
-pub fn whole_lock_key(lock_key: &str) -> Result<String, String> {
+pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
     let mut whole = String::with_capacity(lock_key.len());
     for part in lock_key.split(';').filter(|part| !part.trim().is_empty()) {
         let table = part.split_once(':').map(|(table, _)| table);

@@ -8,7 +8,7 @@ use diwan_seata::GlobalStatus;
 use diwan_service_host::{Context, Ended, Output, Service, State};
 use prost::Message;
 
-use super::command::{Answers, Batch, CommandResult, Kind, Operation};
+use super::command::{Batch, CommandResult, CommandResults, Kind, Operation};
 use super::coordinator::{Coordinator, Effect};
 use super::global::Global;
 
@@ -17,7 +17,7 @@ pub type Shared = State<Coordinator>;
 /// What the edge is told, on the log's thread.
 pub type Signal = diwan_service_host::Signal<Coordinator>;
 
-/// Encodes messages as those of the one field that a [`Batch`] and [`Answers`] have: they would have to own them.
+/// Encodes messages as those of the one field that a [`Batch`] and [`CommandResults`] have: they would have to own them.
 fn encode_field(messages: &[impl Message]) -> Bytes {
     const KEY: u8 = 1 << 3 | 2;
     let bytes = messages.iter().map(|message| {
@@ -72,7 +72,7 @@ impl Service for Coordinator {
     }
 
     fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
-        Answers::decode(content).unwrap_or_default().answers
+        CommandResults::decode(content).unwrap_or_default().answers
     }
 
     fn apply(

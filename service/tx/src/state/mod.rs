@@ -17,7 +17,7 @@ pub use coordinator::{Config, Coordinator, Effect, LockView};
 pub use frozen::Frozen;
 pub use global::{Branch, Global, Origin};
 pub(crate) use global::{has_failed, is_stopped};
-pub use locks::whole_lock_key;
+pub(crate) use locks::whole_lock_key;
 pub use machine::{Shared, Signal};
 
 /// The branch that stands for a saga as a whole.

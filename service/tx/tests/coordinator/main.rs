@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod operator;
-mod refusals;
+mod rejections;
 mod schedules;
 mod world;
 

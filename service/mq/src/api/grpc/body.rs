@@ -72,16 +72,16 @@ impl Responder {
 }
 
 /// The body of an answer.
-pub(super) struct Answers {
+pub(super) struct ResponseBody {
     parts: mpsc::Receiver<Bytes>,
     failure: Arc<OnceLock<(u8, String)>>,
     ended: bool,
 }
 
-pub(super) fn answers(refused: Arc<AtomicU64>) -> (Responder, Answers) {
+pub(super) fn answers(refused: Arc<AtomicU64>) -> (Responder, ResponseBody) {
     let (answer, parts) = mpsc::channel(UNREAD_MAX);
     let failure = Arc::new(OnceLock::new());
-    let answers = Answers {
+    let answers = ResponseBody {
         parts,
         failure: failure.clone(),
         ended: false,
@@ -94,7 +94,7 @@ pub(super) fn answers(refused: Arc<AtomicU64>) -> (Responder, Answers) {
     (answer, answers)
 }
 
-impl Body for Answers {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 

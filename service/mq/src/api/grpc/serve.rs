@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
 
-use super::body::{Answers, Requests, Responder, UNIMPLEMENTED, answers};
+use super::body::{Requests, Responder, ResponseBody, UNIMPLEMENTED, answers};
 use super::clients::{Client, Lease};
 use super::{call, telemetry};
 use crate::api::Messages;
@@ -101,7 +101,7 @@ fn serve(messages: Messages, socket: Socket) -> Serving {
     })
 }
 
-fn response(answers: Answers) -> Response<Answers> {
+fn response(answers: ResponseBody) -> Response<ResponseBody> {
     let mut response = Response::new(answers);
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert("content-type", kind);
