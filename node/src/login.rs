@@ -21,9 +21,18 @@ pub(crate) fn is_configured(settings: &Settings) -> bool {
     needs_users(settings) || any_set(settings, |role| role.own_logins)
 }
 
-/// Returns true if any port of the node requires a user, an access key or a shared secret.
+/// Returns true if the settings contain a login or a shared secret for any port. Roles that are off
+/// count, because other members of the cluster may run them.
 pub(crate) fn has_credentials(settings: &Settings) -> bool {
-    is_configured(settings) || any_set(settings, |role| role.secrets)
+    let has_key = |role: &&RoleDescriptor| {
+        let mut keys = role
+            .shared_logins
+            .iter()
+            .chain(role.own_logins)
+            .chain(role.secrets);
+        keys.any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
+    };
+    is_set(&settings.table, "console.listen") || crate::ROLES.iter().any(has_key)
 }
 
 /// Returns true if the node needs the `config` log for its users, even with `--no-config`.
@@ -45,5 +54,26 @@ pub(crate) fn read_metrics(readings: &Readings) {
             &[("reason", reason)],
             count as f64,
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_count_whether_or_not_their_role_runs() {
+        for (text, expected) in [
+            ("", false),
+            ("config.login = false\njob.access_token = ''", false),
+            ("config.login = true", true),
+            ("tx.login = true\ntx.enabled = false", true),
+            ("job.access_token = 'secret'", true),
+        ] {
+            let mut settings = Settings::from(&Default::default(), text).unwrap();
+            // The node takes the roles out of the settings before it opens its port.
+            settings.roles.clear();
+            assert_eq!(has_credentials(&settings), expected, "{text}");
+        }
     }
 }
