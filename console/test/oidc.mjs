@@ -159,7 +159,7 @@ try {
   server = createServer({ cert, key }, (request, response) => handler(request, response)).listen(8443, providerHost);
   await once(server, "listening");
   for (const [broken, logged] of [
-    [(_, response) => response.end(" ".repeat(1 << 20)), "length limit"],
+    [(_, response) => response.end(" ".repeat(1 << 20)), "response too large"],
     [() => {}, "no response within"],
     [(_, response) => response.end('{"issuer":"https://other.test","authorization_endpoint":"","token_endpoint":"","jwks_uri":""}'), "names the issuer"],
   ]) {

@@ -111,8 +111,10 @@ fn a_full_disk_refuses_changes_until_there_is_room() {
 
     let node = disk.node(&host);
     keeps_all(&node);
-    let refused = node.ask("PUT /meta/more", &value(0));
-    assert!(refused.is_some_and(|(code, _)| code != 200));
+    // A few writes may still fit into the end of the current segment.
+    let mut responses = (0..CHANGES_MAX).map(|_| node.ask("PUT /meta/more", &value(0)).unwrap());
+    let (code, why) = responses.find(|(code, _)| *code != 200).unwrap();
+    assert!(code == 507 || why.contains("unknown"), "{code} {why}");
     fs::remove_file(disk.file("filler")).unwrap();
     node.until("PUT /meta/more", "after all");
     assert_eq!(node.until("GET /meta/more", ""), "after all");

@@ -23,7 +23,8 @@
     isBusy = true;
     refused = (await run()) ?? "";
     isBusy = false;
-    if (!refused) dialog.close();
+    // The change may already have removed this component from the page.
+    if (!refused) dialog?.close();
   }
 </script>
 
