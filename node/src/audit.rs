@@ -359,38 +359,10 @@ fn is_form(headers: &HeaderMap) -> bool {
 
 /// Whether a request at a role's own port changes what others rely on.
 fn is_change(method: &Method, path: &str) -> bool {
-    // These routes make changes with any method.
-    const COMMANDS: [&str; 5] = [
-        "/stopPushDataSwitch/",
-        "/setRules",
-        "/setParamFlowRules",
-        "/cluster/server/modify",
-        "/cluster/client/modify",
-    ];
-    const CHANGED: [&str; 10] = [
-        "/api/clientManager/",
-        "/api/clients/off",
-        "/blacklist/",
-        "/datainfoid/",
-        "/persistentData/",
-        "/saga/v1/machines",
-        // What an operator decides of one.
-        "/saga/v1/sagas/",
-        "/api/v1/console/",
-        "/job/v1/jobs/",
-        "/nacos/",
-    ];
-    // Instances that come and go, questions that wait, and logins.
-    const NACOS_CALLS: [&str; 4] = ["/ns/", "/client/", "/listener", "/login"];
-    let begins = |all: &[&str]| all.iter().any(|begin| path.starts_with(begin));
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    let is_call = if path.starts_with("/nacos/") {
-        NACOS_CALLS.iter().any(|call| path.contains(call))
-    } else {
-        // Programs ask for runs.
-        path.ends_with("/trigger") || path.ends_with("/queryClientOff")
-    };
-    begins(&COMMANDS) || !is_read && begins(&CHANGED) && !is_call
+    crate::ROLES
+        .iter()
+        .any(|role| (role.is_audited)(is_read, path))
 }
 
 #[cfg(test)]

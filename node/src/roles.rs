@@ -1,4 +1,4 @@
-//! The table of roles. A new role needs one line here and nothing else in this crate.
+//! The table of roles.
 
 use bytes::Bytes;
 use diwan_role::RoleDescriptor;

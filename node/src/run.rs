@@ -24,7 +24,7 @@ use crate::{
     service_manager, summary,
 };
 
-/// A node whose roles wait for longer is said to run, and to wait.
+/// After this time, the node reports that it runs although some roles are still waiting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's own last spans are kept within this, or lost.

@@ -16,16 +16,18 @@ use crate::{NODE_CLASS, NodeLogs};
 
 const GROUP: &str = "db";
 
+const ROUTES: &str = "\
+GET  /db/v1/proxies               database proxies that keep their decisions in this cluster, by their numbers
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a keeper of database proxies' decisions",
     off: ("no-db", "Keep no decisions of database proxies"),
     logs: &[GROUP],
-after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
-    routes: "\
-GET  /db/v1/proxies               database proxies that keep their decisions in this cluster, by their numbers
-",
-..RoleDescriptor::new("db", Config::KEYS, read)
+    after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
+    routes: ROUTES,
+    ..RoleDescriptor::new("db", Config::KEYS, read)
 };
 
 role_section! { db: Config {

@@ -34,6 +34,9 @@ pub struct RoleDescriptor {
     /// Returns the body limit and syntax of an HTTP request to one of the role's routes, if they
     /// are not the defaults. Roles can share a port, so the path must identify the role.
     pub body_rules: fn(&Parts) -> Option<(usize, Syntax)>,
+    /// Returns true if a request to one of the role's HTTP ports belongs in the audit log. The
+    /// arguments are whether its method is GET or HEAD, and its path.
+    pub is_audited: fn(bool, &str) -> bool,
     /// All logs that the role can have.
     pub logs: &'static [&'static str],
     /// The role reads its data from log entries, which an external log store does not keep.
@@ -64,6 +67,7 @@ impl RoleDescriptor {
             own_logins: &[],
             ports: &[],
             body_rules: |_| None,
+            is_audited: |_, _| false,
             logs: &[],
             keeps_entries: false,
             came_later: true,

@@ -46,25 +46,30 @@ const APOLLO_PATHS: [&str; 4] = [
 
 const NAMING_PATHS: [&str; 3] = ["/nacos/v1/ns/", "/nacos/v2/ns/", "/nacos/v3/client/ns/"];
 
+const ROUTES: &str = "\
+GET  /config/v1/items             configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
+PUT  /config/v1/items/{namespace}/{group}/{data id}    a new value; DELETE; POST /rollback, /rollout, /promote, /halt
+GET  /config/v1/users             who may log in; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a configuration service",
     off: ("no-config", "Serve no configuration"),
     logs: &[GROUP],
-strict_defaults: &[("login", true)],
-shared_logins: &["login"],
-ports: &[
-PortKind::new("config.nacos", TlsSupport::Full, &[&["config.login"]]).on_loopback_unless(&["login", "open"]),
-PortKind::new("config.apollo", TlsSupport::Full, &[&["config.login"]]).on_loopback_unless(&["login", "open"]),
-],
-body_rules,
-after_restore: Some(|wall_ms| Configs::encode(&[Command::Restored { wall_ms }])),
-    routes: "\
-GET  /config/v1/items             configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
-PUT  /config/v1/items/{namespace}/{group}/{data id}    a new value; DELETE; POST /rollback, /rollout, /promote, /halt
-GET  /config/v1/users             who may log in; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
-",
-..RoleDescriptor::new("config", Config::KEYS, read)
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    ports: &[
+        PortKind::new("config.nacos", TlsSupport::Full, &[&["config.login"]])
+            .on_loopback_unless(&["login", "open"]),
+        PortKind::new("config.apollo", TlsSupport::Full, &[&["config.login"]])
+            .on_loopback_unless(&["login", "open"]),
+    ],
+    body_rules,
+    after_restore: Some(|wall_ms| Configs::encode(&[Command::Restored { wall_ms }])),
+    is_audited,
+    routes: ROUTES,
+    ..RoleDescriptor::new("config", Config::KEYS, read)
 };
 
 /// A long poll keeps its memory for up to a minute. This fits the 10,000 keys that it may have.
@@ -83,6 +88,12 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
         _ => return None,
     };
     Some((bytes_max, Syntax::Form))
+}
+
+fn is_audited(is_read: bool, path: &str) -> bool {
+    // Registrations, long polls and logins are not audited.
+    const CALLS: [&str; 4] = ["/ns/", "/client/", "/listener", "/login"];
+    !is_read && path.starts_with("/nacos/") && !CALLS.iter().any(|call| path.contains(call))
 }
 
 role_section! { config: Config {

@@ -27,23 +27,25 @@ use crate::state::{Addresses, Broker, Checks, Command};
 const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
+const ROUTES: &str = "\
+GET  /mq/v1/topics                topics, if this node queues messages; /{topic}; PUT, DELETE; /{topic}/messages; POST sends one
+GET  /mq/v1/groups                groups of consumers; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
+GET  /mq/v1/messages/{id}         what has become of a message; /mq/v1/transactions?stuck=true
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a message queue",
     off: ("no-mq", "Queue no messages"),
     logs: &GROUPS,
-strict_defaults: &[("login", true)],
-shared_logins: &["login"],
-own_logins: &["users_file"],
-ports: &[port("mq.name_server"), port("mq.broker"), port("mq.grpc")],
-keeps_entries: true,
-after_restore: Some(|_| Broker::encode(&[Command::Restored])),
-    routes: "\
-GET  /mq/v1/topics                topics, if this node queues messages; /{topic}; PUT, DELETE; /{topic}/messages; POST sends one
-GET  /mq/v1/groups                groups of consumers; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
-GET  /mq/v1/messages/{id}         what has become of a message; /mq/v1/transactions?stuck=true
-",
-..RoleDescriptor::new("mq", Config::KEYS, read)
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    own_logins: &["users_file"],
+    ports: &[port("mq.name_server"), port("mq.broker"), port("mq.grpc")],
+    keeps_entries: true,
+    after_restore: Some(|_| Broker::encode(&[Command::Restored])),
+    routes: ROUTES,
+    ..RoleDescriptor::new("mq", Config::KEYS, read)
 };
 
 const fn port(key: &'static str) -> PortKind {

@@ -44,27 +44,33 @@ const ZIPKIN: SocketAddr = local(9411);
 const JAEGER: SocketAddr = local(16686);
 const LOOKOUT: SocketAddr = local(7200);
 
+const ROUTES: &str = "\
+GET  /observe/v1/status           traces of all nodes, if this one keeps any: what came, what was dropped and why
+GET  /observe/v1/services         what services did in the last minute: calls, errors, how long they took
+GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: its spans in order
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a store of traces",
     off: ("no-observe", "Take and show no traces"),
-strict_defaults: &[("login", true)],
-shared_logins: &["login"],
-ports: &[
-PortKind::new("observe.otlp_grpc", TlsSupport::Full, &[WRITE_TOKEN]),
-PortKind::new("observe.otlp_http", TlsSupport::Full, &[WRITE_TOKEN]),
-PortKind::new("observe.zipkin", TlsSupport::Full, &[WRITE_TOKEN]),
-PortKind::new("observe.jaeger", TlsSupport::Full, &[&["observe.login"]]),
-PortKind::new("observe.lookout", TlsSupport::Full, &[WRITE_TOKEN, &["observe.login"]]),
-PortKind::new(OWN_TRACES, TlsSupport::Loopback, &[]),
-],
-body_rules,
-    routes: "\
-GET  /observe/v1/status           traces of all nodes, if this one keeps any: what came, what was dropped and why
-GET  /observe/v1/services         what services did in the last minute: calls, errors, how long they took
-GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: its spans in order
-",
-..RoleDescriptor::new("observe", Config::KEYS, read)
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    ports: &[
+        PortKind::new("observe.otlp_grpc", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.otlp_http", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.zipkin", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.jaeger", TlsSupport::Full, &[&["observe.login"]]),
+        PortKind::new(
+            "observe.lookout",
+            TlsSupport::Full,
+            &[WRITE_TOKEN, &["observe.login"]],
+        ),
+        PortKind::new(OWN_TRACES, TlsSupport::Loopback, &[]),
+    ],
+    body_rules,
+    routes: ROUTES,
+    ..RoleDescriptor::new("observe", Config::KEYS, read)
 };
 
 /// The loopback port to which a node sends its own spans. It has no setting.

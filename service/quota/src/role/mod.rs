@@ -34,21 +34,24 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
 const COMMANDS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
+const ROUTES: &str = "\
+GET  /quota/v1/status             limits that applications share, if this node has them; also applications, guarded
+GET  /quota/v1/rules              all rules; /{namespace}; PUT replaces an application's, POST /{namespace}/rollback
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a token server",
     off: ("no-quota", "Share no limits among Sentinel's clients"),
     logs: &[GROUP],
-ports: &[
-PortKind::new("quota.listen", TlsSupport::None, &[]),
-PortKind::new("quota.commands", TlsSupport::Offered, &[]).on_loopback_unless(&["open"]),
-],
-body_rules,
-    routes: "\
-GET  /quota/v1/status             limits that applications share, if this node has them; also applications, guarded
-GET  /quota/v1/rules              all rules; /{namespace}; PUT replaces an application's, POST /{namespace}/rollback
-",
-..RoleDescriptor::new("quota", Config::KEYS, read)
+    ports: &[
+        PortKind::new("quota.listen", TlsSupport::None, &[]),
+        PortKind::new("quota.commands", TlsSupport::Offered, &[]).on_loopback_unless(&["open"]),
+    ],
+    body_rules,
+    is_audited,
+    routes: ROUTES,
+    ..RoleDescriptor::new("quota", Config::KEYS, read)
 };
 
 /// Returns the body limit of the routes that do not use the default.
@@ -60,6 +63,17 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
         _ => return None,
     };
     Some((api::COMMAND_BYTES_MAX, syntax))
+}
+
+fn is_audited(_: bool, path: &str) -> bool {
+    // Sentinel's commands make changes with any method.
+    const CHANGES: [&str; 4] = [
+        "/setRules",
+        "/setParamFlowRules",
+        "/cluster/server/modify",
+        "/cluster/client/modify",
+    ];
+    CHANGES.iter().any(|prefix| path.starts_with(prefix))
 }
 
 role_section! { quota: Config {

@@ -27,28 +27,45 @@ use crate::state;
 /// The group whose log holds the settings. Its members are the registry's nodes.
 const GROUP: &str = "registry";
 
+const ROUTES: &str = "\
+GET  /registry/v1/nodes           the service registry, if this node is one; also services, instances, subscribers,
+                                  push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
+POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
+DELETE /registry/v1/keys          ?name=
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a registry",
     off: ("no-registry", "Be no service registry"),
     logs: &[GROUP],
     came_later: false,
-shared_logins: &["access_keys_file"],
-// Access keys do not protect these ports, because subscribers never sign.
-ports: &[
-PortKind::new("registry.listen", TlsSupport::None, &[]),
-PortKind::new("registry.session_http", TlsSupport::Offered, &[]),
-PortKind::new("registry.meta_http", TlsSupport::Full, &[]),
-PortKind::new("registry.mosn", TlsSupport::Offered, &[]),
-],
-    routes: "\
-GET  /registry/v1/nodes           the service registry, if this node is one; also services, instances, subscribers,
-                                  push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
-POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
-DELETE /registry/v1/keys          ?name=
-",
-..RoleDescriptor::new("registry", Registry::KEYS, read)
+    shared_logins: &["access_keys_file"],
+    // Access keys do not protect these ports, because subscribers never sign.
+    ports: &[
+        PortKind::new("registry.listen", TlsSupport::None, &[]),
+        PortKind::new("registry.session_http", TlsSupport::Offered, &[]),
+        PortKind::new("registry.meta_http", TlsSupport::Full, &[]),
+        PortKind::new("registry.mosn", TlsSupport::Offered, &[]),
+    ],
+    is_audited,
+    routes: ROUTES,
+    ..RoleDescriptor::new("registry", Registry::KEYS, read)
 };
+
+fn is_audited(is_read: bool, path: &str) -> bool {
+    const CHANGES: [&str; 5] = [
+        "/api/clientManager/",
+        "/api/clients/off",
+        "/blacklist/",
+        "/datainfoid/",
+        "/persistentData/",
+    ];
+    let is_change =
+        CHANGES.iter().any(|prefix| path.starts_with(prefix)) && !path.ends_with("/queryClientOff");
+    // The switch changes with any method.
+    path.starts_with("/stopPushDataSwitch/") || !is_read && is_change
+}
 
 role_section! { registry: Registry {
     /// be a service registry

@@ -41,6 +41,12 @@ const GROUPS: [&str; 16] = [
     "saga-9", "saga-10", "saga-11", "saga-12", "saga-13", "saga-14", "saga-15",
 ];
 
+const ROUTES: &str = "\
+GET  /saga/v1/machines            sagas, if this node runs them: their machines; POST loads one
+GET  /saga/v1/sagas               those that run; POST starts one; /{id}
+POST /saga/v1/sagas/{id}/{what}   what an operator decides
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a host of sagas",
@@ -56,13 +62,15 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         &[&["saga.login", "saga.users_file"]],
     )
     .on_loopback_unless(&["login", "users_file"])],
-    routes: "\
-GET  /saga/v1/machines            sagas, if this node runs them: their machines; POST loads one
-GET  /saga/v1/sagas               those that run; POST starts one; /{id}
-POST /saga/v1/sagas/{id}/{what}   what an operator decides
-",
+    is_audited,
+    routes: ROUTES,
     ..RoleDescriptor::new("saga", Saga::KEYS, read)
 };
+
+fn is_audited(is_read: bool, path: &str) -> bool {
+    // Starting a saga is an application's call, and is not audited.
+    !is_read && (path.starts_with("/saga/v1/machines") || path.starts_with("/saga/v1/sagas/"))
+}
 
 role_section! { saga: Saga {
     /// run sagas

@@ -29,34 +29,43 @@ const GROUP: &str = "job";
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const PATHS: [&str; 2] = ["/xxl-job-admin/", "/job/v1/"];
 
-/// The entry for the node's table of roles.
-pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a scheduler of jobs",
-    off: ("no-job", "Schedule no jobs"),
-    logs: &[GROUP],
-secrets: &["access_token"],
-strict_defaults: &[("login", true), ("token_manages_jobs", false)],
-shared_logins: &["login"],
-ports: &[
-PortKind::new("job.listen", TlsSupport::Full, &[&["job.access_token"]]).on_loopback_unless(&["access_token"]),
-],
-body_rules,
-after_restore: Some(|wall_ms| Scheduler::encode(&[Command::Restored { wall_ms }])),
-    routes: "\
+const ROUTES: &str = "\
 GET  /job/v1/jobs           scheduled jobs, if this node has them; /{name}; PUT creates or replaces one, DELETE removes it
 POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
 GET  /job/v1/jobs/{name}/why      ?time=MS: why it ran then, or did not
 GET  /job/v1/jobs/{name}/scripts    its last ten scripts
 GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
 GET  /job/v1/executors
-",
-..RoleDescriptor::new("job", Config::KEYS, read)
+";
+
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
+    title: "a scheduler of jobs",
+    off: ("no-job", "Schedule no jobs"),
+    logs: &[GROUP],
+    secrets: &["access_token"],
+    strict_defaults: &[("login", true), ("token_manages_jobs", false)],
+    shared_logins: &["login"],
+    ports: &[
+        PortKind::new("job.listen", TlsSupport::Full, &[&["job.access_token"]])
+            .on_loopback_unless(&["access_token"]),
+    ],
+    body_rules,
+    after_restore: Some(|wall_ms| Scheduler::encode(&[Command::Restored { wall_ms }])),
+    is_audited,
+    routes: ROUTES,
+    ..RoleDescriptor::new("job", Config::KEYS, read)
 };
 
 /// Returns the body limit of the routes that do not use the default.
 fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
     (head.uri.path() == "/xxl-job-admin/api/callback")
         .then_some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
+}
+
+fn is_audited(is_read: bool, path: &str) -> bool {
+    // Triggering a run is an application's call, and is not audited.
+    !is_read && path.starts_with("/job/v1/jobs/") && !path.ends_with("/trigger")
 }
 
 role_section! { job: Config {

@@ -32,26 +32,38 @@ const GROUP: &str = "tx";
 /// Another node may wait for its branches' first answers before it answers: longer than those may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
+const ROUTES: &str = "\
+GET  /tx/v1/transactions          distributed transactions, if this node coordinates them; ?stuck=true, status=, contains=; /{xid}; locks
+POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
+";
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a coordinator of transactions",
     off: ("no-tx", "Coordinate no distributed transactions"),
     logs: &[GROUP],
     came_later: false,
-strict_defaults: &[("login", true)],
-shared_logins: &["login"],
-own_logins: &["users_file"],
-ports: &[
-PortKind::new("tx.listen", TlsSupport::None, &[]),
-PortKind::new("tx.http", TlsSupport::Full, &[&["tx.login", "tx.users_file"]]).on_loopback_unless(&["login", "users_file"]),
-],
-after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),
-    routes: "\
-GET  /tx/v1/transactions          distributed transactions, if this node coordinates them; ?stuck=true, status=, contains=; /{xid}; locks
-POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
-",
-..RoleDescriptor::new("tx", Tx::KEYS, read)
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    own_logins: &["users_file"],
+    ports: &[
+        PortKind::new("tx.listen", TlsSupport::None, &[]),
+        PortKind::new(
+            "tx.http",
+            TlsSupport::Full,
+            &[&["tx.login", "tx.users_file"]],
+        )
+        .on_loopback_unless(&["login", "users_file"]),
+    ],
+    after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),
+    is_audited,
+    routes: ROUTES,
+    ..RoleDescriptor::new("tx", Tx::KEYS, read)
 };
+
+fn is_audited(is_read: bool, path: &str) -> bool {
+    !is_read && path.starts_with("/api/v1/console/")
+}
 
 role_section! { tx: Tx {
     /// coordinate distributed transactions
