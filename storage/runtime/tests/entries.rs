@@ -156,14 +156,12 @@ async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
         while snapshot(node).await > 1 {
             commit(&nodes, 0, "").await;
         }
-        assert!(
-            node.entries(GROUP)
-                .await
-                .unwrap()
-                .read(kept[0])
-                .unwrap()
-                .is_none()
-        );
+        // The status reports a truncation before the disk thread has written it.
+        let (log, started) = (node.entries(GROUP).await.unwrap(), Instant::now());
+        while log.read(kept[0]).unwrap().is_some() {
+            assert!(started.elapsed() < WAIT_TIMEOUT, "the entry is not deleted");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
     for node in &nodes {
         node.stop().await;
