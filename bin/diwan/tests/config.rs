@@ -207,7 +207,8 @@ fn some_clients_get_a_new_value_and_give_it_back() {
     assert!(code == 200 && why.contains("\"code\":500"), "{why}");
     assert_eq!(server.refused("malformed"), 1);
     let (code, _, err) = server.config(&["rollback", "limits.properties", "--to", "99"]);
-    assert!(code == 1 && err.contains("there is no"), "{err}");
+    let expected = "earlier release of public/DEFAULT_GROUP/limits.properties does not exist";
+    assert!(code == 1 && err.contains(expected), "{err}");
 }
 
 #[test]

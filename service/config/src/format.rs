@@ -1,4 +1,4 @@
-//! Whether a value has the form that is said of it.
+//! Syntax validation of configuration content against its declared format.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,25 @@ use serde::de::IgnoredAny;
 const YAML_SEPARATORS_MAX: usize = 100_000;
 const TOML_SEPARATORS_MAX: usize = 50_000;
 
-/// Where a value is not what its type says.
+/// A syntax error in a configuration's content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no {kind}: line {line}, column {column}: {why}")]
+#[error("invalid {kind}: line {line}, column {column}: {why}")]
 pub struct FormError {
-    /// What it should be.
+    /// Declared format, such as `yaml`.
     pub kind: String,
-    /// From 1 on.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// From 1 on.
+    /// Column number, starting at 1.
     pub column: usize,
-    /// What is wrong.
+    /// Description of the syntax error.
     pub why: String,
 }
 
-/// Checks JSON, YAML, TOML and XML; any text is of every other type.
+/// Validates JSON, YAML, TOML or XML content. Content of any other format is always accepted.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns the position and description of the first syntax error.
 pub fn check(kind: &str, content: &str) -> Result<(), FormError> {
     let wrong = |line: usize, column: usize, why: String| FormError {
         kind: kind.to_owned(),
@@ -78,20 +80,23 @@ fn has_more_than(content: &str, separators: &[u8], count: usize) -> bool {
     found.nth(count).is_some()
 }
 
-/// Line and column of a byte.
+/// Returns the line and column of the byte offset `at`, both starting at 1.
 fn place(content: &str, at: usize) -> (usize, usize) {
     let before = content.get(..at.min(content.len())).unwrap_or_default();
     let line = before.rsplit('\n').next().unwrap_or_default();
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// What may stand before and behind the element that holds all.
+/// Returns whether `text` is only whitespace or byte order marks, which XML allows outside the root
+/// element.
 fn is_blank(text: &str) -> bool {
     text.chars()
         .all(|it| matches!(it, '\u{feff}' | ' ' | '\t' | '\r' | '\n'))
 }
 
-/// Whether a text is well-formed XML; else from which byte on it is not, and why. What its entities stand for may be said elsewhere.
+/// Checks that `content` is well-formed XML. On failure, returns the byte offset and a description.
+///
+/// Entities are not resolved, because they may be declared externally.
 fn xml(content: &str) -> Result<(), (usize, String)> {
     let mut reader = Reader::from_str(content);
     reader.config_mut().expand_empty_elements = true;
@@ -106,15 +111,16 @@ fn xml(content: &str) -> Result<(), (usize, String)> {
         })?;
         match event {
             Event::Start(_) if open == 0 && has_root => {
-                return wrong(&"there is an element before it that holds all");
+                return wrong(&"more than one root element");
             }
             Event::Start(element) => {
-                // The library looks for names that come twice in a time that grows with the square of their number.
+                // Detect duplicate attributes here, because the library's own check takes quadratic
+                // time.
                 let mut names = BTreeSet::new();
                 for attribute in element.attributes().with_checks(false) {
                     match attribute {
                         Ok(one) if names.insert(one.key.0) => {}
-                        Ok(one) => return wrong(&format!("the attribute {} twice", one.key.0)),
+                        Ok(one) => return wrong(&format!("duplicate attribute {}", one.key.0)),
                         Err(error) => return wrong(&error),
                     }
                 }
@@ -123,10 +129,10 @@ fn xml(content: &str) -> Result<(), (usize, String)> {
             Event::End(_) => open = open.saturating_sub(1),
             Event::Text(text) if open > 0 || is_blank(&text) => {}
             Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if open == 0 => {
-                return wrong(&"text outside of the element that holds all");
+                return wrong(&"text outside the root element");
             }
-            Event::Eof if open > 0 => return wrong(&"an element has no end"),
-            Event::Eof if !has_root => return wrong(&"there is no element"),
+            Event::Eof if open > 0 => return wrong(&"unclosed element"),
+            Event::Eof if !has_root => return wrong(&"no root element"),
             Event::Eof => return Ok(()),
             _ => {}
         }

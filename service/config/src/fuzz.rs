@@ -3,18 +3,19 @@
 use crate::api::properties;
 use crate::check;
 
-/// A value of any form: what is read of a properties file is written as such.
+/// Runs every format validator on `data`, and checks that a parsed properties file survives a round
+/// trip.
 pub fn fuzz_values(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     for kind in ["json", "yaml", "toml", "xml"] {
-        // Whether it is one, or where it is not.
+        // Either result is acceptable. The validator must only not panic.
         let _ = check(kind, &text);
     }
     let pairs = properties::read(&text);
     assert_eq!(properties::read(&properties::write(&pairs)), pairs);
 }
 
-/// Files as people write them.
+/// Returns typical configuration files as fuzz seeds.
 pub fn seeds() -> Vec<Vec<u8>> {
     let files = [
         "# limits\nlimit = 100\nname : k\\u00e4se \\\n  roll\nempty\n",

@@ -1,10 +1,15 @@
-//! Configuration push. [`state`] decides, in the log, which release of a configuration is whose; [`api`] brings it to the clients of
-//! Nacos and Apollo, and tells them when it changes.
+//! The configuration service, compatible with Nacos and Apollo clients.
 //!
-//! # Why it is so
-//! - One model serves all wires: a configuration is named by namespace, group and data id, which are Apollo's application, cluster and
-//!   namespace. Nacos' beta and tag, Apollo's gray rules and `diwan config rollout` are one thing: a release for some clients.
-//! - What is acknowledged can be read: the node that answers waits until its own copy of the log has the change. No clock is compared.
+//! Start with [`state`], the replicated state machine that stores releases and decides which one a
+//! client receives. [`api`] serves the releases to clients and notifies them of changes.
+//!
+//! # Design
+//!
+//! - One data model serves all protocols. A configuration is identified by namespace, group and
+//!   data ID, which correspond to Apollo's application, cluster and namespace. Nacos betas and
+//!   tags, Apollo gray rules and `diwan config rollout` are all gray releases.
+//! - An acknowledged change is readable on the node that acknowledged it, because that node first
+//!   waits until it has applied the change. No clocks are compared.
 
 pub mod api;
 mod format;

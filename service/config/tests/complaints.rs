@@ -1,4 +1,5 @@
-//! What users of Nacos and Apollo have complained of. Each test names the complaint.
+//! Regression tests for problems that users of Nacos and Apollo have reported. Each test cites the
+//! upstream report.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Node, key};
 
-/// Longer than any time limit of a client or a server.
+/// A duration longer than any client or server timeout.
 const HOURS: Duration = Duration::from_secs(2 * 3_600);
 
 fn client(ip: &str) -> Client {
@@ -18,7 +19,7 @@ fn client(ip: &str) -> Client {
     }
 }
 
-/// A client that has a value, and waits.
+/// Returns a watcher for a client that has `value` and waits for a change.
 fn listener(node: &Node, ip: &str, value: &str) -> Watcher {
     let watcher = node.configuration.watchers().add(client(ip));
     let held = ClientValue {
@@ -29,13 +30,13 @@ fn listener(node: &Node, ip: &str, value: &str) -> Watcher {
     watcher
 }
 
-/// Whether it is told within a moment.
+/// Returns whether the watcher is notified within 100 ms.
 async fn is_told(watcher: &Watcher) -> bool {
     let told = timeout(Duration::from_millis(100), watcher.next()).await;
     told.is_ok_and(|changed| *changed[0].0 == key())
 }
 
-/// alibaba/nacos#8633: the database's clock and the servers' differed, and a change was taken for an old one.
+/// alibaba/nacos#8633: clock skew between the database and the servers made a new change look old.
 #[tokio::test(start_paused = true)]
 async fn a_change_is_told_at_once_whatever_the_clocks_say() {
     let cluster = Cluster::new(2);
@@ -48,7 +49,7 @@ async fn a_change_is_told_at_once_whatever_the_clocks_say() {
     }
 }
 
-/// alibaba/nacos#13482: dead after a day.
+/// alibaba/nacos#13482: listeners stopped receiving changes after a day.
 #[tokio::test(start_paused = true)]
 async fn a_listener_is_told_after_hours() {
     let cluster = Cluster::new(1);
@@ -88,7 +89,8 @@ async fn who_was_told_of_a_release_reads_no_older_one_at_another_node() {
     assert!(answer.contains("\"a\":\"2\""), "{answer}");
 }
 
-/// alibaba/nacos#4906: a server that ended between the database and the notification left the others with old values for ever.
+/// alibaba/nacos#4906: a server that crashed between the database write and the notification left
+/// the other servers with stale values.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_away_tells_its_clients_what_it_missed() {
     let cluster = Cluster::new(2);
@@ -183,12 +185,13 @@ async fn a_listener_that_never_reads_holds_up_nobody() {
         node.publish(&format!("a={value}"), None).await;
         assert!(is_told(&quick).await);
     }
-    // A thousand changes wait for it as one.
+    // The slow listener's thousand changes are coalesced into one.
     assert_eq!(slow.next().await.len(), 1);
     assert!(!is_told(&slow).await);
 }
 
-/// apolloconfig/apollo#3209, #3445, #4497: an update came after minutes, or a poll was never answered.
+/// apolloconfig/apollo#3209, #3445, #4497: an update arrived minutes late, or a long poll never
+/// completed.
 #[tokio::test(start_paused = true)]
 async fn a_poll_is_answered_with_the_change_and_otherwise_in_time() {
     let cluster = Cluster::new(2);

@@ -1,4 +1,5 @@
-//! Nacos' clients over gRPC, with good and with bad manners. Their connections are in memory, and time is virtual.
+//! Tests of well-behaved and misbehaving Nacos gRPC clients, over in-memory connections in virtual
+//! time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use tonic_prost::ProstCodec;
 
 use crate::cluster::Cluster;
 
-/// Longer than a node waits for anything.
+/// A duration longer than any server timeout.
 const LONG: Duration = Duration::from_secs(3_600);
 
 type Accepted = std::io::Result<(DuplexStream, SocketAddr)>;
@@ -67,7 +68,8 @@ impl Server {
         Client { grpc }
     }
 
-    /// One with a stream, and the value of `limits` that it knows.
+    /// Connects a client that has an open stream and listens to `limits` with `value` as its
+    /// current value.
     async fn client(&self, ip: &str, value: &str) -> (Client, Stream) {
         let mut client = self.connect().await;
         let stream = client.open(ip).await;
@@ -132,7 +134,8 @@ impl Client {
 }
 
 impl Stream {
-    /// Class and JSON of what the server says next; none once the stream has ended.
+    /// Returns the class and JSON body of the server's next push, or `None` after the stream has
+    /// closed.
     async fn next(&mut self) -> Option<(String, String)> {
         let told = timeout(LONG, self.told.message()).await;
         let told = told.expect("the server says nothing").ok()??;
@@ -225,7 +228,8 @@ async fn who_says_nothing_is_asked_and_given_up() {
     let (mut client, mut stream) = server.client("10.0.0.1", "").await;
     assert_eq!(stream.next().await.unwrap().0, "ClientDetectionRequest");
     assert_eq!(stream.next().await, None);
-    // Should it wake up, it is sent to connect anew: here nobody would tell it of changes.
+    // A client that resumes must reconnect, because this connection no longer receives
+    // notifications.
     assert_eq!(client.listen("").await["errorCode"], 301);
     assert_eq!(server.refused("silent"), 1);
     assert_eq!(server.configuration().watchers().count(), 0);

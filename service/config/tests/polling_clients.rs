@@ -1,4 +1,4 @@
-//! Clients that keep no connection, as operators see them.
+//! Tests of how the admin API lists polling clients.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Node};
 
-/// Release, and whether it is the current one, of each client.
+/// Returns each watcher's release number and whether that release is current.
 async fn watchers(node: &Node) -> Vec<(Value, bool)> {
     let path = "/config/v1/items/public/g/limits/watchers";
     let (_, answer) = node.ask("127.0.0.1", "GET", path, &[], "").await;
@@ -19,7 +19,7 @@ async fn watchers(node: &Node) -> Vec<(Value, bool)> {
         .collect()
 }
 
-/// A poll of Apollo's client that was told of a change.
+/// Sends an Apollo long poll with the notification ID `told` and returns the HTTP status.
 async fn poll(node: &Node, told: i64) -> u16 {
     let known = json!([{ "namespaceName": "limits", "notificationId": told }]).to_string();
     let known = known.replace('"', "%22").replace('{', "%7B");
@@ -44,7 +44,7 @@ async fn apollos_clients_are_seen_with_their_release_between_polls() {
     };
     node.publish("a=2", Some(canary)).await;
     assert_eq!(watchers(node).await, [(1.into(), false)]);
-    // It is told, and reads at another node; its polls do not say its label.
+    // The client is notified and reads from another node. Its polls do not carry its label.
     assert_eq!(poll(node, 1).await, 200);
     assert_eq!(watchers(node).await, [(1.into(), false)]);
     assert_eq!(poll(node, 2).await, 304);

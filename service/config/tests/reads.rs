@@ -1,4 +1,4 @@
-//! Misses on a node without a leader, and scans.
+//! Tests of scans, and of reading missing configurations on a node without a leader.
 
 use diwan_config::state::md5_of;
 

@@ -1,4 +1,4 @@
-//! Bad input over HTTP: each has an answer, and is counted.
+//! Tests that invalid HTTP requests get an error response and are counted.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +88,7 @@ async fn whoever_is_refused_is_told_why_and_counted() {
             "Unauthorized",
             "forbidden",
         ),
-        // Nobody is refused for what is not there.
+        // A missing configuration does not count as a rejection.
         (
             "GET",
             "/nacos/v1/cs/configs?dataId=d&group=g",

@@ -1,4 +1,4 @@
-//! What commands do, as users of such systems have missed it.
+//! Tests of the state machine's commands: publishing, rollback, gray releases and snapshots.
 
 use diwan_config::state::{
     About, Audience, Client, Command, CommandResult, Configs, Key, Publish, Rejection, Release,
@@ -181,7 +181,7 @@ fn a_snapshot_holds_everything() {
     assert!(restored == *log.state.lock());
     assert_eq!(restored.item(&key()).unwrap().earlier.len(), 10);
     for length in 0..bytes.len() {
-        // It is cut between two configurations at most.
+        // A truncated snapshot can be restored only if the cut falls on a configuration boundary.
         let cut = Configs::restore(&log.state, &mut &bytes[..length], &mut Vec::new());
         assert!(cut.is_err() || cut.unwrap().items().count() == 0);
     }
@@ -216,7 +216,7 @@ fn an_equal_value_is_kept_and_written_once() {
         }
         written.push(bytes.len());
     }
-    // As long as an older program may have to read it, each release has its value.
+    // While an older binary may have to read the snapshot, each release stores its value in full.
     assert!(written[0] > 3 * long.len(), "{written:?}");
     assert!(written[1] < 2 * long.len(), "{written:?}");
 }

@@ -1,5 +1,5 @@
-//! Clients that go from node to node while nodes are behind and values change: none sees an older value after a newer one, and in the end
-//! each has the current one.
+//! Tests of clients that switch between lagging nodes while values change. No client may see an
+//! older value after a newer one, and each must end with the current value.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, key};
 
-/// One that knows its value's number, which is what it begins with.
+/// A client that switches between nodes. Its value contains a sequence number.
 struct Wanderer {
     ip: String,
     value: String,
@@ -23,7 +23,7 @@ impl Wanderer {
             .map_or(0, |number| number.parse().unwrap())
     }
 
-    /// Asks a node whether its value is the current one, for a short time, and then for the current one.
+    /// Long-polls a node briefly, and fetches the value if it has changed.
     async fn ask(&mut self, cluster: &Cluster, node: usize) {
         let md5 = if self.value.is_empty() {
             String::new()
@@ -79,7 +79,7 @@ async fn no_client_goes_back_and_all_arrive() {
             assert_eq!(client.number(), newest, "seed {seed}");
         }
 
-        // A rollout that is halted leaves nobody behind, wherever he was.
+        // After a rollout is halted, no client keeps the gray value, whichever node it used.
         let some = Audience::Percent(50);
         cluster.nodes[0].publish("a=1000", Some(some)).await;
         for client in &mut clients {

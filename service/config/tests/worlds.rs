@@ -1,4 +1,4 @@
-//! Three simulated nodes whose leaders die: what was acknowledged is there in the end.
+//! Simulation of three nodes whose leaders crash. Every acknowledged change must survive.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use diwan_config::state::{About, Command, CommandResult, Configs, Key, Publish, 
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 
-/// Clients that publish, and what they were promised: by configuration the newest revision, and the value that came with it.
+/// Simulated publishers, with the newest acknowledged revision and value of each configuration.
 #[derive(Clone, Default)]
 struct Publishers {
     promised: BTreeMap<Key, (u64, String)>,

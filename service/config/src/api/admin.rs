@@ -15,7 +15,7 @@ use diwan_auth::Principal;
 use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
 use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Rejection, Release};
 
-/// The name of the gray release of `diwan config rollout`.
+/// Name of the gray release that `diwan config rollout` creates.
 const ROLLOUT: &str = "rollout";
 const DEFAULT_LIMIT: usize = 1_000;
 
@@ -88,7 +88,9 @@ fn parse_audience(audience: api::Audience) -> Result<Audience, ApiError> {
         api::Audience::Label { name, value } => Audience::Label { name, value },
         api::Audience::Ips(ips) => {
             let ips: Result<_, _> = ips.iter().map(|ip| ip.parse()).collect();
-            Audience::Ips(ips.map_err(|error| ApiError::invalid(format!("audience: {error}")))?)
+            Audience::Ips(
+                ips.map_err(|error| ApiError::invalid(format!("invalid audience: {error}")))?,
+            )
         }
     })
 }
@@ -188,7 +190,8 @@ async fn read(configuration: Configuration, call: Call) -> Reply<ConfigItem> {
         .await;
     // A deleted configuration still has its history.
     let found = found.map_err(ApiError::unavailable)?.or_else(lookup);
-    let found = found.ok_or_else(|| ApiError::not_found(format!("there is no {}", *key)))?;
+    let found = found
+        .ok_or_else(|| ApiError::not_found(format!("configuration {} does not exist", *key)))?;
     Ok(Json(describe(&key, &found, true)))
 }
 
@@ -243,7 +246,7 @@ async fn act(configuration: Configuration, call: Call) -> Reply<Revision> {
     configuration.change_for(&call, command).await
 }
 
-/// Lists the clients of all nodes with the release that each one has.
+/// Lists the clients that watch a configuration on any node, with the release that each client has.
 async fn watchers(configuration: Configuration, call: Call) -> Reply<WatcherList> {
     let key = call.extension::<Principal>()?.read(key(&call)?)?;
     let (query, WatcherQuery { audience }) = (call.list()?, call.query()?);
@@ -251,7 +254,8 @@ async fn watchers(configuration: Configuration, call: Call) -> Reply<WatcherList
         None
     } else {
         let parsed = serde_json::from_slice(audience.as_bytes());
-        let parsed = parsed.map_err(|error| ApiError::invalid(format!("audience: {error}")))?;
+        let parsed =
+            parsed.map_err(|error| ApiError::invalid(format!("invalid audience: {error}")))?;
         Some(parse_audience(parsed)?)
     };
     let item = configuration.item(&key);

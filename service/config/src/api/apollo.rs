@@ -1,5 +1,8 @@
-//! What Apollo's clients read: an application's configurations, and when they change.
-//! Source: apolloconfig/apollo:apollo-configservice/src/main/java/com/ctrip/framework/apollo/configservice/controller
+//! The HTTP API for Apollo clients: reading an application's configurations and long-polling for
+//! changes.
+//!
+//! Source:
+//! apolloconfig/apollo:apollo-configservice/src/main/java/com/ctrip/framework/apollo/configservice/controller
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,7 +28,7 @@ use crate::state::{Client, Key, Release};
 const HOLD: Duration = Duration::from_secs(60);
 const DEFAULT_CLUSTER: &str = "default";
 
-/// Apollo's configuration service.
+/// Returns the router that implements Apollo's config service.
 pub fn apollo(configuration: Configuration) -> Router {
     Router::new()
         .route("/services/config", get(services))
@@ -50,7 +53,8 @@ pub fn apollo(configuration: Configuration) -> Router {
         .with_state(Arc::new(configuration))
 }
 
-/// This server is all that there are.
+/// Handles Apollo's service discovery request. The response lists this server as the only config
+/// service.
 async fn services(tls: Option<Extension<OverTls>>, headers: HeaderMap) -> Response {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let host = headers
@@ -96,8 +100,10 @@ fn unknown() -> i64 {
     -1
 }
 
-/// Where a namespace's values may stand: in the client's cluster, its data centre, or for all; first the application's own, then
-/// those that all applications share.
+/// Returns the keys that may hold an Apollo namespace's values, in order of precedence.
+///
+/// The groups are the client's cluster, its data centre and the default cluster. The application's
+/// own keys precede the keys that all applications share.
 fn keys(
     caller: &Principal,
     application: &str,
@@ -136,8 +142,10 @@ impl Parameters {
     }
 }
 
-/// Where a client's values are looked for, with what is there: among its application's own up to the first, and so among those that
-/// all share. What stands behind is not for it.
+/// Returns the keys that determine a client's values, each with its release if it has one.
+///
+/// The search covers the application's own keys and then the shared keys. In each set it stops at
+/// the first key that has a release.
 fn found(
     configuration: &Configuration,
     keys: &[Readable<Key>],
@@ -159,7 +167,8 @@ fn md5(release: Option<&Release>) -> String {
     release.map_or_else(String::new, |release| release.md5.clone())
 }
 
-/// A properties file is a map; any other text is its `content`.
+/// Converts releases to Apollo's key-value map. A properties file yields its entries. Any other
+/// format yields the single entry `content`.
 fn values(namespace: &str, releases: &[Release]) -> BTreeMap<String, String> {
     let is_file = [".yaml", ".yml", ".json", ".xml", ".txt"]
         .iter()
@@ -178,7 +187,7 @@ fn values(namespace: &str, releases: &[Release]) -> BTreeMap<String, String> {
     all.collect()
 }
 
-/// Who asks for which namespace, and what he has of it.
+/// The axum extractors of an Apollo read request.
 type Request = (
     State<Shared>,
     ConnectInfo<SocketAddr>,
@@ -199,7 +208,7 @@ impl IntoResponse for Unconfirmed {
     }
 }
 
-/// The reason why a read has no result.
+/// Error from reading an Apollo namespace.
 #[derive(Debug, thiserror::Error)]
 enum ReadError {
     #[error(
@@ -224,7 +233,7 @@ async fn find(request: &Request) -> Result<Option<Namespace>, ReadError> {
         request;
     let (application, cluster, namespace) = place;
     let caller = configuration.apollo_caller(application, headers, uri)?;
-    // Another node may have told the client of a change that this one does not have yet.
+    // Another node may have notified the client of a change that this node has not applied yet.
     let messages: Messages = serde_json::from_str(&asked.messages).unwrap_or_default();
     let newest = messages.details.values().copied().max();
     if let Some(newest) = newest.and_then(|newest| u64::try_from(newest).ok()) {
@@ -297,7 +306,8 @@ async fn raw(request: Request) -> Result<Response, ReadError> {
     )
 }
 
-/// Answers once a namespace has changed since the client was last told.
+/// Handles Apollo's long poll. Responds as soon as a namespace is newer than the client's
+/// notification ID, or with 304 on timeout.
 async fn notifications(
     State(configuration): State<Shared>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -312,7 +322,11 @@ async fn notifications(
     let known: Vec<Notification> = match serde_json::from_str(&asked.notifications) {
         Ok(known) => known,
         Err(error) => {
-            return (StatusCode::BAD_REQUEST, format!("notifications: {error}")).into_response();
+            return (
+                StatusCode::BAD_REQUEST,
+                format!("invalid notifications parameter: {error}"),
+            )
+                .into_response();
         }
     };
     let until = Instant::now() + HOLD;
@@ -334,7 +348,8 @@ async fn notifications(
                 watcher.hold(key.clone(), ClientValue::default());
             }
             for (key, release) in found(&configuration, &keys, &client) {
-                // Who was told of the last change reads its value at once, maybe at another node.
+                // A client that was notified of the latest change reads the value immediately,
+                // possibly from another node. Assume that it has the value.
                 let revision = i64::try_from(configuration.revision_of(&key));
                 let knows = revision.is_ok_and(|revision| revision <= one.notification_id);
                 held.push((Key::clone(&key), knows.then(|| md5(release.as_ref()))));
@@ -357,7 +372,9 @@ async fn notifications(
     }
 }
 
-/// What has changed of a namespace, if anything. Ids are those of all changes: they grow for ever, on every node alike.
+/// Returns the notification for a namespace, or `None` if the client is up to date.
+///
+/// Notification IDs are global revisions. They only increase and are the same on every node.
 fn news(
     configuration: &Configuration,
     known: &Notification,

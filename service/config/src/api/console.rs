@@ -1,5 +1,7 @@
-//! What Nacos' open API has beside single values: lists, history and namespaces.
-//! Sources: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/{ConfigController,HistoryController}.java,
+//! The search, history and namespace endpoints of the Nacos open API.
+//!
+//! Sources:
+//! alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/{ConfigController,HistoryController}.java,
 //! alibaba/nacos:console/src/main/java/com/alibaba/nacos/console/controller/NamespaceController.java
 
 use std::collections::BTreeMap;
@@ -20,10 +22,12 @@ use super::login::forbidden;
 use super::{ChangeError, Configuration, Shared};
 use crate::state::{About, Command, Item, Key, Publish, Rejection, Release};
 
-/// Namespaces that were made by hand have a configuration in this group: what they are called.
+/// Group that stores the name and description of each explicitly created namespace, as one
+/// configuration per namespace.
 const NAMESPACES: &str = "nacos.namespaces";
 const PAGE_MAX: usize = 500;
-/// As the original says, which keeps to it as little.
+/// Configuration quota reported for every namespace. Nacos reports the same value, and neither
+/// server enforces it.
 const QUOTA: u32 = 200;
 
 pub(super) fn routes() -> Router<Shared> {
@@ -41,7 +45,8 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/nacos/v2/console/namespace/list", get(namespaces))
 }
 
-/// Versions from the second on have an envelope around what the first says alone.
+/// Builds the response for the API version in `uri`. Version 1 returns the bare value, and later
+/// versions wrap it in an envelope.
 fn answer(uri: &Uri, result: Result<Value, Failure>) -> Response {
     match (uri.path().starts_with("/nacos/v1/"), result) {
         (true, Ok(value)) => Json(value).into_response(),
@@ -65,7 +70,8 @@ fn page<T>(parameters: &Parameters, all: &[T], write: impl Fn(&T) -> Value) -> V
     })
 }
 
-/// `search=accurate` and `search=blur`, where `*` stands for anything.
+/// Searches configurations by data ID and group. `search=accurate` matches exactly, and
+/// `search=blur` treats `*` as a wildcard.
 pub(super) async fn search(
     configuration: &Configuration,
     caller: &Principal,
@@ -115,7 +121,8 @@ pub(super) fn describe(key: &Key, release: &Release) -> Value {
     })
 }
 
-/// Whether a name fits a pattern in which `*` stands for anything. One without it is found anywhere.
+/// Returns whether `name` matches `pattern`, in which `*` is a wildcard. A pattern without `*`
+/// matches any name that contains it.
 fn is_like(name: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
@@ -172,7 +179,8 @@ async fn item(
     Ok((key, item))
 }
 
-/// The last releases, the newest first; with `nid` one of them.
+/// Lists a configuration's retained releases, newest first. With the `nid` parameter, returns only
+/// that release.
 async fn history(
     State(configuration): State<Shared>,
     Extension(caller): Extension<Principal>,
@@ -191,14 +199,18 @@ async fn history(
             let one = releases
                 .iter()
                 .find(|one| one.revision.to_string() == wanted);
-            let one =
-                one.ok_or_else(|| Failure::new(Code::NotFound, "there is no such release"))?;
+            let one = one.ok_or_else(|| {
+                Failure::new(
+                    Code::NotFound,
+                    "the configuration has no release with this nid",
+                )
+            })?;
             Ok(told(&key, one, true))
         });
     answer(&uri, found)
 }
 
-/// The release before one.
+/// Returns the release that precedes the release given by the `id` parameter.
 async fn previous(
     State(configuration): State<Shared>,
     Extension(caller): Extension<Principal>,
@@ -212,7 +224,7 @@ async fn previous(
             let id = parameters.get("id").parse().unwrap_or(u64::MAX);
             let earlier = item.earlier.iter().filter(|one| one.revision < id);
             let newest = earlier.max_by_key(|one| one.revision);
-            let none = || Failure::new(Code::NotFound, "there is no earlier release");
+            let none = || Failure::new(Code::NotFound, "the configuration has no earlier release");
             Ok(told(&key, newest.ok_or_else(none)?, true))
         });
     answer(&uri, found)
@@ -265,7 +277,7 @@ async fn namespaces(
             "namespaceDesc": described.description,
             "quota": QUOTA,
             "configCount": count,
-            // 0: everybody's, 2: made by somebody.
+            // Nacos namespace types: 0 is the public namespace, 2 is a user-created one.
             "type": if id.is_empty() { 0 } else { 2 },
         })
     };
@@ -277,7 +289,7 @@ async fn namespaces(
             all.get_key_value(parameters.get("namespaceId")).map(write)
         };
         let found = configuration.find(lookup).await.map_err(Failure::from);
-        let none = || Failure::new(Code::NotFound, "there is no such namespace");
+        let none = || Failure::new(Code::NotFound, "namespace does not exist");
         return answer(&uri, found.and_then(|found| found.ok_or_else(none)));
     }
     let all: Vec<Value> = count_namespaces(&configuration, &caller)
@@ -285,7 +297,7 @@ async fn namespaces(
         .map(write)
         .collect();
     if uri.path().starts_with("/nacos/v1/") {
-        // Here the first version has an envelope, too.
+        // Unlike other version 1 endpoints, this one wraps its response in an envelope.
         Json(json!({ "code": 200, "message": null, "data": all })).into_response()
     } else {
         enveloped(Ok(all.into()))
@@ -310,7 +322,8 @@ async fn put_namespace(
     let key = match Key::new("", NAMESPACES, id) {
         Ok(key) if key.data_id.len() <= 64 => key,
         _ => {
-            let why = "a namespace's id has up to 64 letters, digits and - _ . :";
+            let why =
+                "invalid namespace ID: use at most 64 letters, digits and the characters - _ . :";
             return answer(&uri, Err(Failure::new(Code::BadParameter, why)));
         }
     };
@@ -320,7 +333,7 @@ async fn put_namespace(
             kind: "json".to_owned(),
             ..About::default()
         },
-        // Made twice is an error, changed is not.
+        // Creating (POST) fails if the namespace exists. Updating (PUT) is unconditional.
         expected_md5: (method == Method::POST).then(String::new),
         gray: None,
         content: serde_json::to_string(&described).unwrap_or_default().into(),

@@ -1,22 +1,23 @@
-//! A message is written once for all who get it at the same time.
+//! A cache of encoded messages, so that a message sent to many clients is encoded only once.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use diwan_nacos::Payload;
 
-/// Messages that are kept, the last ones needed.
+/// Maximum number of encoded messages in the cache. The oldest is evicted first.
 const KEPT: usize = 32;
 
-/// What a message is about: its class, a revision of all configurations, and the namespace as its clients write it.
+/// Cache key of a message: its Nacos class name, the global revision, and the namespace as the
+/// client spells it.
 pub(super) type Subject<'a> = (&'static str, u64, &'a str);
 
-/// Messages by what they are about.
+/// Cache of recently encoded messages, keyed by subject.
 #[derive(Debug, Default)]
 pub(super) struct Encoded(Mutex<VecDeque<(&'static str, u64, String, Payload)>>);
 
 impl Encoded {
-    /// The message about something; `write` makes it if nobody has needed it lately.
+    /// Returns the cached message for `subject`, or encodes it with `write` and caches it.
     pub(super) fn get(&self, subject: Subject<'_>, write: impl FnOnce() -> Payload) -> Payload {
         let known = |kept: &VecDeque<(&'static str, u64, String, Payload)>| {
             let mut kept = kept.iter();
@@ -29,7 +30,8 @@ impl Encoded {
         if let Some(message) = known(&kept()) {
             return message;
         }
-        // Whoever comes meanwhile writes it, too: nobody waits for a long one.
+        // Encode without holding the lock, so that a large message blocks no other caller.
+        // Concurrent callers may encode the same message twice.
         let message = write();
         let mut kept = kept();
         if known(&kept).is_none() {

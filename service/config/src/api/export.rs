@@ -53,7 +53,7 @@ pub async fn exchange(
     };
     let parameters = Parameters::new(head.uri.query(), &body);
     let result = if !is_on(&parameters, operation) {
-        let why = format!("the query and the form have different values for {operation}");
+        let why = format!("the query string and the form have different values for {operation}");
         Err(Failure::new(Code::BadParameter, why))
     } else if head.method == Method::GET {
         match export(&configuration, &caller, &parameters).await {
@@ -137,7 +137,7 @@ async fn import(
         _ => return Err(bad("policy must be ABORT, SKIP or OVERWRITE".to_owned())),
     };
     let file = uploaded_file(body);
-    let file = file.ok_or_else(|| bad("there is no file in the request".to_owned()))?;
+    let file = file.ok_or_else(|| bad("the import request contains no file".to_owned()))?;
     // The body's reservation covers the body, the file's copy, and entries of up to twice its size.
     // Entries are in memory once, whereas a reservation is four times the size that is passed.
     let size = export_format::unpacked_size(&file, CONTENT_BYTES_MAX)
@@ -195,13 +195,14 @@ async fn import(
             Err(ChangeError::Refused(Rejection::Changed(_))) if policy == Policy::Skip => {
                 skipped.push(name);
             }
-            // The others are no better off.
+            // The log is unavailable or this node is lagging, so the remaining entries would also
+            // fail.
             Err(error @ (ChangeError::Log(_) | ChangeError::Behind)) => {
-                let why = format!("{done} are published, then: {error}");
+                let why = format!("import stopped after publishing {done} configurations: {error}");
                 return Err(Failure::new(Code::ServerError, why));
             }
             Err(error) => {
-                tracing::debug!(%error, "an entry of a file is not published");
+                tracing::debug!(%error, "failed to publish an entry of an imported file");
                 failed.push(name);
             }
         }

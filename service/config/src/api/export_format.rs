@@ -1,6 +1,8 @@
-//! Configurations from and to the zip files of Nacos' console.
-//! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/ConfigController.java (`exportConfigV2`,
-//! `importAndPublishConfig`).
+//! Reading and writing the zip format that the Nacos console uses to export configurations.
+//!
+//! Source:
+//! alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/ConfigController.java
+//! (`exportConfigV2`, `importAndPublishConfig`).
 
 use std::collections::BTreeMap;
 
@@ -9,30 +11,32 @@ use serde_json::Value;
 
 use diwan_zip::{self as zip, ZipError};
 
-/// What is said of the entries, in files of today.
+/// Name of the metadata file in the current Nacos export format.
 const METADATA: &str = ".metadata.yml";
-/// The same in older ones: applications only.
+/// Name of the metadata file in the older Nacos export format. It lists only application names and
+/// is ignored on import.
 const OLD_METADATA: &str = ".meta.yml";
-/// More than a value may have.
+/// Maximum decompressed size of one zip entry, in bytes. It exceeds the maximum size of a
+/// configuration.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
 const METADATA_KEYS: [&str; 6] = ["group", "dataId", "type", "desc", "appName", "configTags"];
-/// Together, in a file of an operator's.
+/// Maximum total decompressed size of a file that an operator imports, in bytes.
 pub const BYTES_MAX: usize = 1 << 30;
 
-/// A file is not a Nacos export.
+/// Error from reading a Nacos export file.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     #[error(transparent)]
     Zip(#[from] ZipError),
-    #[error("it has more than {0} bytes")]
+    #[error("the decompressed file exceeds the limit of {0} bytes")]
     TooLarge(usize),
-    #[error("{0}: it is not UTF-8")]
+    #[error("zip entry {0} is not UTF-8")]
     NotUtf8(String),
-    #[error("{0}: an entry is named GROUP/DATA-ID")]
+    #[error("zip entry {0} has an invalid name: expected GROUP/DATA-ID")]
     Name(String),
 }
 
-/// A configuration in a file.
+/// A configuration read from an export file.
 #[derive(Debug, PartialEq)]
 pub struct Entry {
     pub group: String,
@@ -50,9 +54,12 @@ pub fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, ImportError
     Ok(size)
 }
 
-/// Reads a file, whose entries have at most so many bytes together.
+/// Reads the configurations in a Nacos export file.
+///
 /// # Errors
-/// It is none, or an entry is no configuration; the text says which.
+///
+/// Fails if the file is not a valid zip file, if its entries exceed `bytes_max` in total, or if an
+/// entry is not a configuration.
 pub fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>, ImportError> {
     unpacked_size(file, bytes_max)?;
     let mut contents = BTreeMap::new();
@@ -104,7 +111,8 @@ pub fn read(file: &[u8], bytes_max: usize) -> Result<Vec<Entry>, ImportError> {
     entries.collect()
 }
 
-/// What is said of each entry: a list of flat maps, as the console writes it.
+/// Parses the metadata file and returns each entry's fields by group and data ID. The Nacos console
+/// writes the file as a YAML list of flat maps.
 fn metadata(text: &str) -> BTreeMap<(String, String), BTreeMap<String, String>> {
     let mut all: Vec<BTreeMap<String, String>> = Vec::new();
     for line in text.lines() {
@@ -114,7 +122,7 @@ fn metadata(text: &str) -> BTreeMap<(String, String), BTreeMap<String, String>> 
             None => (false, line),
         };
         if begins {
-            // A zip file has no more entries than this.
+            // A zip file has at most 65,535 entries, so further metadata cannot refer to one.
             if all.len() == usize::from(u16::MAX) {
                 break;
             }
@@ -230,7 +238,7 @@ mod tests {
             read(&too_much, 1)
                 .unwrap_err()
                 .to_string()
-                .contains("more than 1 bytes")
+                .contains("exceeds the limit of 1 bytes")
         );
     }
 }

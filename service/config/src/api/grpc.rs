@@ -1,5 +1,10 @@
-//! The two methods that all of Nacos' messages travel through. Calls carry no session: they belong to the stream of their connection.
-//! Source: alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/remote/grpc/{GrpcRequestAcceptor,GrpcBiStreamRequestAcceptor}.java
+//! The two gRPC methods that carry all Nacos messages.
+//!
+//! Unary calls carry no session ID. They belong to the session of the stream on the same
+//! connection.
+//!
+//! Source:
+//! alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/remote/grpc/{GrpcRequestAcceptor,GrpcBiStreamRequestAcceptor}.java
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -29,40 +34,46 @@ use super::payloads::{Payloads, respond};
 use super::{Configuration, Watcher, nacos};
 use crate::state::Client;
 
-/// Pushes that wait for a client that does not read; further ones wait for it where they are made.
+/// Maximum number of pushes queued for a client. When the queue is full, the sending task waits.
 const PUSHES_MAX: usize = 64;
-/// A connection without a sign of life for twice as long ends.
+/// Interval and timeout of HTTP/2 keepalive pings. An unresponsive connection is closed after twice
+/// this time.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// A client that says nothing for so long is asked whether it is there, and given up after as long again.
-/// Source: alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/remote/NacosRuntimeConnectionEjector.java
+/// Idle time after which the server probes a client. The stream is closed if the client stays idle
+/// for the same time again.
+///
+/// Source:
+/// alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/remote/NacosRuntimeConnectionEjector.java
 const SILENCE: Duration = Duration::from_secs(20);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Who answers what is said of services on these connections.
+/// Handler for the Nacos naming (service discovery) requests that arrive on the configuration
+/// service's gRPC connections.
 pub trait Naming: Send + Sync + 'static {
-    /// Answers a request.
+    /// Handles a naming request and returns its response.
     fn answer(
         &self,
         connection: Arc<Connection>,
         caller: Principal,
         request: Request,
     ) -> Boxed<Result<Payload, Failure>>;
-    /// A connection has ended.
+    /// Notifies the handler that a client's stream has closed.
     fn ended(&self, connection: &Connection);
 }
 
-/// A client's connection.
+/// A Nacos client's gRPC connection.
 pub struct Connection {
-    /// Another one for each connection of this node.
+    /// Connection ID, unique on this node.
     pub id: u64,
-    /// Where it comes from.
+    /// Remote address of the client.
     pub peer: SocketAddr,
     /// Set once the client has opened its stream.
     pub session: OnceLock<Session>,
-    /// Whether it has asked something since that was last looked at.
+    /// Whether the client has made a unary call since the last idle check.
     has_spoken: AtomicBool,
-    /// Whether its stream has ended, and nobody tells it anything any more.
+    /// Whether the client's stream has closed. Later calls on the connection are rejected as
+    /// unregistered.
     has_ended: AtomicBool,
 }
 
@@ -76,11 +87,11 @@ impl Connection {
     }
 }
 
-/// What a client has said of itself on its stream, and the way back.
+/// State of a client's open stream: the client's identity and the channel for pushes.
 pub struct Session {
-    /// Who it is.
+    /// The client's address, application name and labels.
     pub client: Client,
-    /// Requests of the server.
+    /// Channel for the requests that the server pushes to the client.
     pub pushes: mpsc::Sender<Result<Payload, Status>>,
     pub(super) watcher: Watcher,
     next_push: AtomicU64,
@@ -100,7 +111,7 @@ impl Session {
         }
     }
 
-    /// The id of the next request to the client.
+    /// Returns a new request ID for a push to the client.
     pub fn next_push(&self) -> u64 {
         self.next_push.fetch_add(1, Relaxed)
     }
@@ -112,9 +123,11 @@ struct Service {
     naming: Option<Arc<dyn Naming>>,
 }
 
-/// Serves Nacos' clients; `naming` answers what is said of services.
+/// Serves Nacos gRPC clients on `listener`. Naming requests are passed to `naming`.
+///
 /// # Errors
-/// The listener fails.
+///
+/// Fails if the listener fails.
 pub async fn serve(
     listener: impl Into<Listener>,
     configuration: Configuration,
@@ -137,9 +150,11 @@ pub async fn serve(
     serve_streams(ReceiverStream::new(accepted), configuration, naming).await
 }
 
-/// The same for clients that come over anything that carries bytes; each with its address.
+/// Serves Nacos gRPC clients on arbitrary byte streams, each paired with its peer address.
+///
 /// # Errors
-/// No more of them are to be had.
+///
+/// Fails if no further connections can be accepted.
 pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     accepted: impl Stream<Item = io::Result<(S, SocketAddr)>> + Send,
     configuration: Configuration,
@@ -173,7 +188,7 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .await
 }
 
-/// A stream that knows which connection it is.
+/// A byte stream that exposes its `Connection` to request handlers through tonic's connect info.
 struct Linked<S> {
     stream: S,
     connection: Arc<Connection>,
@@ -215,11 +230,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Linked<S> {
     }
 }
 
-/// `Request/request`: a question and its answer.
+/// The unary gRPC method `Request/request`.
 #[derive(Clone)]
 struct Calls(Service);
 
-/// `BiRequestStream/requestBiStream`: the client's presence, and the way to it.
+/// The streaming gRPC method `BiRequestStream/requestBiStream`, which holds a client's session and
+/// carries pushes.
 #[derive(Clone)]
 struct Streams(Service);
 
@@ -276,10 +292,10 @@ impl tower::Service<HttpRequest> for Streams {
 
 fn connection_of(request: &HttpRequest) -> Result<Arc<Connection>, Status> {
     let connection = request.extensions().get::<Arc<Connection>>().cloned();
-    connection.ok_or_else(|| Status::internal("a request without a connection"))
+    connection.ok_or_else(|| Status::internal("the gRPC request has no associated connection"))
 }
 
-/// Why a message is none that can be answered.
+/// Converts an error from parsing a request into the failure returned to the client.
 fn unread(error: &RequestError) -> Failure {
     let code = match error {
         RequestError::Unknown(_) => Code::NoHandler,
@@ -298,19 +314,20 @@ impl Service {
         let connection = connection_of(&request)?;
         let mut payloads = self.payloads(request);
         let message = payloads.next().await?;
-        let missing = || Status::invalid_argument("a request without a message");
+        let missing = || Status::invalid_argument("the gRPC request contains no message");
         let (payload, _reservation) = message.ok_or_else(missing)?;
         let response = self.answer(connection, payload).await;
         Ok(respond(tokio_stream::once(Ok(response))))
     }
 
-    /// Answers a request. A refusal is counted, and is of the class that the client expects.
+    /// Handles a request and returns its response. A rejection is counted and uses the response
+    /// class that the client expects.
     async fn answer(&self, connection: Arc<Connection>, payload: Payload) -> Payload {
         let mut class = "ErrorResponse";
         let answer = self.carry_out(&connection, payload, &mut class).await;
         answer.unwrap_or_else(|failure| {
             let why = &failure.message;
-            tracing::debug!(peer = %connection.peer, why, "a request of a Nacos client is refused");
+            tracing::debug!(peer = %connection.peer, why, "rejected a request from a Nacos client");
             self.configuration.refusals.count(failure.code);
             response::<()>(class, Err(failure))
         })
@@ -357,7 +374,7 @@ impl Service {
                 }
                 None => Err(Failure::new(
                     Code::NoHandler,
-                    "this server keeps no services",
+                    "this server does not provide the naming service",
                 )),
             },
         };
@@ -371,7 +388,7 @@ impl Service {
 }
 
 impl Service {
-    /// Reads a client's stream to its end.
+    /// Processes a client's stream until it closes or times out, then cleans up the session.
     async fn attend(
         self,
         connection: Arc<Connection>,
@@ -383,7 +400,8 @@ impl Service {
             let (payload, _reservation) = match timeout(SILENCE, stream.next()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(_) => break,
-                // It may have nothing to say here, and ask elsewhere on its connection.
+                // The stream is idle, but the client is alive: it has made unary calls on this
+                // connection.
                 Err(_) if connection.has_said_something() => continue,
                 Err(_) if was_asked => {
                     self.configuration.refusals.silent.fetch_add(1, Relaxed);
@@ -407,13 +425,14 @@ impl Service {
                     let task = nacos::notify(configuration.clone(), connection.clone());
                     notifier = Some(tokio::spawn(task));
                 }
-                // The first one counts: whoever is told something is who he was.
+                // Reject a second setup request: a client's identity must not change during a
+                // session.
                 Ok(Request::Setup(_)) => self.configuration.refusals.count(Code::BadParameter),
-                // The answer to a push.
+                // The client's acknowledgement of a push needs no handling.
                 Ok(_) => {}
                 Err(error) => {
                     self.configuration.refusals.count(unread(&error).code);
-                    tracing::debug!(peer = %connection.peer, %error, "a message of a Nacos client is ignored");
+                    tracing::debug!(peer = %connection.peer, %error, "ignored an invalid message from a Nacos client");
                 }
             }
         }
@@ -427,8 +446,8 @@ impl Service {
         if let Some(naming) = &self.naming {
             naming.ended(&connection);
         }
-        // One that is there all the same comes back: it has to know.
-        let end = Status::unavailable("the node has given this connection up");
+        // If the client is still alive, this error makes it reconnect.
+        let end = Status::unavailable("the server has closed this session; reconnect");
         let _ = pushes.send(Err(end)).await;
     }
 }

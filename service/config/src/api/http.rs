@@ -1,4 +1,5 @@
-//! Nacos' open API over HTTP: configurations, as scripts and older clients ask for them.
+//! The configuration endpoints of the Nacos HTTP open API, which scripts and older clients use.
+//!
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller
 
 use std::net::SocketAddr;
@@ -25,18 +26,19 @@ use super::operations::{query_beta, reject_others, show_all};
 use super::{ClientValue, Configuration, NACOS_BODY_BYTES_MAX, Shared, console};
 use crate::state::{Client, Key, Publish, Release};
 
-/// Longer polls are answered after this, and asked again.
+/// Maximum time for which a long poll is held. The client then gets a response and polls again.
 const HOLD_MAX: Duration = Duration::from_secs(60);
-/// Answers leave so long before a client gives up, as the original's do.
+/// Margin by which a long poll is completed before the client's timeout. Nacos uses the same
+/// margin.
 const BEFORE_TIMEOUT: Duration = Duration::from_millis(500);
-/// As Java's `URLEncoder` writes it, which clients compare with.
+/// Characters that Java's `URLEncoder` escapes. Clients compare responses with that encoding.
 const FORM: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'*');
 
-/// Configurations below `/nacos`.
+/// Returns the router for the configuration endpoints under `/nacos`.
 pub fn nacos(configuration: Configuration) -> Router {
     let flat = get(read_flat).post(publish_flat).delete(remove_flat);
     let enveloped = get(read).post(publish).delete(remove);
@@ -51,7 +53,7 @@ pub fn nacos(configuration: Configuration) -> Router {
         .with_state(Arc::new(configuration))
 }
 
-/// A request of any version.
+/// A parsed configuration request, independent of the API version.
 struct ConfigRequest {
     key: Key,
     client: Client,
@@ -174,13 +176,14 @@ fn status(failure: &Failure) -> StatusCode {
     }
 }
 
-/// A refusal in words. Whoever counts refusals finds the reason beside it.
+/// Builds a plain-text error response. The failure code is attached as an extension for the
+/// middleware that counts rejections.
 pub(super) fn refused(failure: Failure) -> Response {
     let reason = Extension(failure.code);
     (status(&failure), reason, failure.message).into_response()
 }
 
-// Version 1: plain text.
+// API version 1: responses are plain text.
 
 async fn read_flat((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
@@ -238,7 +241,7 @@ fn json_or_error(result: Result<serde_json::Value, Failure>) -> Response {
 fn flat(result: Result<(), Failure>) -> Response {
     match result {
         Ok(()) => "true".into_response(),
-        // Who compares and sets is told that it did not happen.
+        // A failed compare-and-set is reported as `false`, not as an HTTP error.
         Err(failure) if failure.code == Code::Conflict => "false".into_response(),
         Err(failure) => refused(failure),
     }
@@ -269,9 +272,12 @@ async fn remove_flat((configuration, caller, peer, headers, uri, body): Extracte
     })
 }
 
-// Versions 2 and 3: an envelope.
+// API versions 2 and 3: responses are wrapped in a JSON envelope.
 
-/// Source of the numbers: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/model/v2/ErrorCode.java
+/// Wraps a result in the JSON envelope of Nacos API versions 2 and 3.
+///
+/// Source of the error codes:
+/// alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/model/v2/ErrorCode.java
 pub(super) fn enveloped(result: Result<serde_json::Value, Failure>) -> Response {
     match result {
         Ok(data) => Json(json!({ "code": 0, "message": "success", "data": data })).into_response(),
@@ -338,7 +344,8 @@ async fn remove((configuration, caller, peer, headers, uri, body): Extracted) ->
     enveloped(result.map(|()| true.into()))
 }
 
-/// Answers once one of the client's values is not the current one.
+/// Handles a Nacos long poll. Responds as soon as one of the client's configurations is outdated,
+/// or on timeout.
 async fn poll((configuration, caller, peer, headers, uri, body): Extracted) -> Response {
     let parameters = Parameters::new(uri.query(), &body);
     let listened = match read_listening(parameters.get("Listening-Configs")) {

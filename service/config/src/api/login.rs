@@ -1,5 +1,7 @@
-//! Authentication of Nacos' and Apollo's clients. The handlers authorise each request.
-//! Source: alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/auth/impl/process/HttpLoginProcessor.java
+//! Authentication of Nacos and Apollo clients. The request handlers perform authorisation.
+//!
+//! Source:
+//! alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/auth/impl/process/HttpLoginProcessor.java
 
 use std::time::Duration;
 
@@ -35,7 +37,8 @@ pub fn forbidden(denied: Denied) -> Failure {
     Failure::new(Code::Forbidden, denied)
 }
 
-/// Converts an authentication failure to Nacos' error. Users search for Nacos' own messages.
+/// Converts an authentication failure to a Nacos error. The messages are copied from Nacos, because
+/// users search for them.
 fn unauthenticated(error: AuthError) -> Failure {
     let message = match error {
         AuthError::Unavailable => return Failure::new(Code::Unavailable, error),
@@ -61,7 +64,7 @@ impl Configuration {
     }
 
     /// Authenticates an Apollo application by the signature of its request. An application without
-    /// an access key is accepted only while the login is off.
+    /// an access key is accepted only if login is disabled.
     pub(super) fn apollo_caller(
         &self,
         application: &str,
@@ -126,7 +129,8 @@ async fn log_in(State(login): State<Option<Authenticator>>, request: Request) ->
     let parameters = Parameters::new(head.uri.query(), &body.unwrap_or_default());
     let name = parameters.get("username");
     let session = async {
-        // Clients that have a password keep working while the login is off.
+        // Login is disabled. Return a dummy token so that clients configured with a password keep
+        // working.
         let Some(login) = login else {
             return Ok(("none".to_owned(), false));
         };

@@ -1,4 +1,5 @@
-//! Configurations for their clients.
+//! The client and admin APIs of the configuration service: Nacos (HTTP and gRPC), Apollo and
+//! `/config/v1`.
 
 mod admin;
 mod apollo;
@@ -46,41 +47,48 @@ pub use watch::{ClientValue, Watcher, Watchers, Watching};
 use crate::format::FormError;
 use crate::state::{Configs, Rejection};
 
-/// As long as the original's limit allows, less what fits into a command of the log.
+/// Maximum size of a configuration's content, in bytes. It is lower than the Nacos limit because
+/// the content must fit into one log command.
 pub const CONTENT_BYTES_MAX: usize = 4 << 20;
-/// Maximum body of a Nacos HTTP request. Percent-encoding can triple the size of a value.
+/// Maximum body size of a Nacos HTTP request, in bytes. Percent-encoding can triple the size of a
+/// value.
 pub const NACOS_BODY_BYTES_MAX: usize = 4 * CONTENT_BYTES_MAX;
-/// Maximum body of an admin API request. JSON escapes can make a value six times as long.
+/// Maximum body size of an admin API request, in bytes. JSON escapes can make a value six times as
+/// long.
 pub const ADMIN_BODY_BYTES_MAX: usize = 8 * CONTENT_BYTES_MAX;
 
-/// Why a change has not been made, as far as is known.
+/// Error from changing a configuration. After some of these errors, the change may still have been
+/// committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// It does not fit what is there.
+    /// The state machine rejected the change.
     #[error(transparent)]
     Refused(#[from] Rejection),
-    /// It has not the form that its type says.
+    /// The content is not valid in its declared format.
     #[error(transparent)]
     Form(#[from] FormError),
-    /// It is longer than a value may be. These are the original's words, by which people find what to do.
-    /// Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/utils/ParamUtils.java
+    /// The content exceeds the maximum size. The message is copied from Nacos, because users search
+    /// for it.
+    ///
+    /// Source:
+    /// alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/utils/ParamUtils.java
     #[error("invalid content, over {CONTENT_BYTES_MAX}")]
     TooLarge,
-    /// The log did not take it, or nobody knows.
+    /// The log did not accept the change, or the outcome is unknown.
     #[error("{0}")]
     Log(#[from] SubmitError),
-    /// It is made, and this node does not have it yet.
-    #[error("changed, but this node's copy of the log is behind")]
+    /// The change is committed, but this node did not apply it in time.
+    #[error("the change is committed, but this node is lagging and has not applied it yet")]
     Behind,
-    /// The caller lacks the permission.
+    /// The caller lacks permission for the change.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// A node of an earlier release could not apply the change.
+    /// The cluster has a node that runs an earlier Diwan release and could not apply the change.
     #[error("this operation is available once all nodes of the cluster are upgraded")]
     NotUpgraded,
 }
 
-/// All configurations on this node. Cheap to clone.
+/// Handle to the configuration service on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Configuration {
     store: Store,
@@ -94,7 +102,7 @@ pub struct Configuration {
     pace: Arc<Pace>,
     refusals: Arc<Rejections>,
     on_change: Arc<OnceLock<OnChange>>,
-    /// Set when this node stops: clients go to another one.
+    /// Set to true when this node shuts down, which redirects its clients to other nodes.
     stopping: signal::Sender<bool>,
 }
 
@@ -124,30 +132,32 @@ impl Configuration {
         }
     }
 
-    /// Whom to tell of values that clients change over gRPC; said before they are served.
+    /// Registers the callback that is invoked when a gRPC client publishes or removes a
+    /// configuration. Call this before serving clients.
     pub fn on_change(&self, tell: OnChange) {
-        // Nobody does so twice.
+        // This is called only once, so `set` cannot fail.
         let _ = self.on_change.set(tell);
     }
 
-    /// How often clients were refused.
+    /// Returns the counters of rejected client requests.
     pub fn refusals(&self) -> &Rejections {
         &self.refusals
     }
 
-    /// Sends Nacos' clients to other nodes: this one stops.
+    /// Tells the connected Nacos clients to reconnect to another node, because this node is
+    /// shutting down.
     pub fn stop(&self) {
         self.stopping.send_replace(true);
     }
 
-    /// Who watches.
+    /// Returns the clients that watch configurations on this node.
     pub fn watchers(&self) -> &Watchers {
         &self.watchers
     }
 }
 
-/// What an application says of itself, by name.
+/// Labels that a client reports about itself, by name.
 type Labels = BTreeMap<String, String>;
 
-/// Cheap to hand to each request.
+/// Shared handle to the service, cloned for each request.
 type Shared = Arc<Configuration>;

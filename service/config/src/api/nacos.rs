@@ -1,4 +1,5 @@
-//! What Nacos' clients ask over gRPC about configurations.
+//! Handlers for the configuration requests that Nacos clients send over gRPC.
+//!
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/remote
 
 use std::collections::BTreeSet;
@@ -19,14 +20,15 @@ use super::login::forbidden;
 use super::{ChangeError, ClientValue, Configuration, Labels};
 use crate::state::{About, Audience, Client, Command, Key, Publish, Rejection};
 
-/// Java's clients watch 3,000 on a connection, and open another one for more.
+/// Maximum number of configurations that one connection may watch. The Nacos Java client watches up
+/// to 3,000 per connection and opens another connection for more.
 const KEYS_MAX: usize = 100_000;
 
-/// The header that chooses one of several values.
+/// Request header with which a Nacos client selects a tagged gray release.
 pub(super) const TAG: &str = "Vipserver-Tag";
-/// The name of the release that `betaIps` publishes.
+/// Name of the gray release that a publish request with `betaIps` creates.
 pub(super) const BETA: &str = "beta";
-/// The label that the header is.
+/// Name of the client label that holds the value of the `Vipserver-Tag` header.
 const TAG_LABEL: &str = "tag";
 
 pub(super) fn server_check(connection: &Connection) -> Payload {
@@ -56,13 +58,14 @@ pub(super) async fn setup(
         connection = connection.id,
         ip = client.ip,
         version = setup.client_version,
-        "a client of Nacos"
+        "Nacos client connected"
     );
     let watcher = configuration.watchers().add(client.clone());
     let session = Session::new(client, pushes.clone(), watcher);
     let id = session.next_push();
     let _ = connection.session.set(session);
-    // Older clients do not know the answer, and do not wait for it.
+    // Older clients send no ability table. They do not support this acknowledgement and do not wait
+    // for it.
     if setup.ability_table.is_some() {
         let abilities = json!({ "abilityTable": { "supportPersistentInstanceByGrpc": true } });
         let _ = pushes
@@ -71,7 +74,7 @@ pub(super) async fn setup(
     }
 }
 
-/// The class of the answer to a request, in which clients look for a refusal.
+/// Returns the Nacos response class for a request. Clients expect errors in this class as well.
 pub(super) fn response_class(request: &Request) -> &'static str {
     match request {
         Request::ConfigQuery(_) => "ConfigQueryResponse",
@@ -87,7 +90,7 @@ pub(super) fn response_class(request: &Request) -> &'static str {
     }
 }
 
-/// What a request changes for others, in words.
+/// Describes a publish or remove request for the audit log. Returns `None` for other requests.
 pub(super) fn change(request: &Request) -> Option<String> {
     let named = |verb, tenant: &str, group: &str, data_id: &str| {
         Some(format!("{verb} {data_id} of {group} in {tenant:?}"))
@@ -99,7 +102,8 @@ pub(super) fn change(request: &Request) -> Option<String> {
     }
 }
 
-/// What a client says of a value, by the names that all versions have for it.
+/// Builds a release's metadata from request parameters, accepting the parameter names of all Nacos
+/// API versions.
 pub(super) fn about(said: impl Fn(&str) -> String, client: &Client) -> About {
     let either = |v1_name, v2_name| match said(v1_name) {
         value if value.is_empty() => said(v2_name),
@@ -118,7 +122,7 @@ pub(super) fn about(said: impl Fn(&str) -> String, client: &Client) -> About {
     }
 }
 
-/// The client as it asks now: a header or a parameter may choose a tag.
+/// Returns the session's client identity, with the request's tag added as a label if there is one.
 fn asking(session: &Session, tag: Option<&str>) -> Client {
     let mut client = session.client.clone();
     if let Some(tag) = tag.filter(|tag| !tag.is_empty()) {
@@ -131,7 +135,8 @@ fn key(tenant: &str, group: &str, data_id: &str) -> Result<Key, Failure> {
     Key::new(tenant, group, data_id).map_err(|error| Failure::new(Code::BadParameter, error))
 }
 
-/// Authorises a listener. Returns `None` for an invalid name, which can never change.
+/// Checks that the caller may watch a configuration. Returns `None` for an invalid name, because no
+/// such configuration can exist.
 pub(super) fn listened_key(
     caller: &Principal,
     tenant: &str,
@@ -205,13 +210,18 @@ impl From<ChangeError> for Failure {
     }
 }
 
-/// Values for some clients, as Nacos names them.
+/// Converts the Nacos parameters `betaIps` and `tag` to a gray release name and audience. Returns
+/// `None` if both are empty.
 pub(super) fn gray(beta_ips: &str, tag: &str) -> Result<Option<(String, Audience)>, Failure> {
     if !beta_ips.is_empty() {
         let ips = beta_ips.split(',').map(|ip| ip.trim().parse());
         let ips: Result<BTreeSet<_>, _> = ips.collect();
-        let ips =
-            ips.map_err(|_| Failure::new(Code::BadParameter, format!("betaIps: {beta_ips:?}")));
+        let ips = ips.map_err(|_| {
+            Failure::new(
+                Code::BadParameter,
+                format!("invalid betaIps {beta_ips:?}: expected comma-separated IP addresses"),
+            )
+        });
         return Ok(Some((BETA.into(), Audience::Ips(ips?))));
     }
     Ok((!tag.is_empty()).then(|| {
@@ -283,7 +293,8 @@ pub(super) async fn remove(
     Ok(response("ConfigRemoveResponse", Ok(())))
 }
 
-/// Removes everybody's value, or that with a tag. What is not there is removed.
+/// Removes the live value, or the gray release for `tag` if the tag is not empty. A missing value
+/// is not an error.
 pub(super) async fn remove_tagged(
     configuration: &Configuration,
     caller: &Principal,
@@ -319,7 +330,7 @@ pub(super) async fn listen(
     const CLASS: &str = "ConfigChangeBatchListenResponse";
     let mut watched = Vec::new();
     if request.listen && session.watcher.count() + request.config_listen_contexts.len() > KEYS_MAX {
-        let why = format!("a connection watches at most {KEYS_MAX} configurations");
+        let why = format!("a connection may watch at most {KEYS_MAX} configurations");
         return Err(Failure::new(Code::TooMany, why));
     }
     // A rejected request must not register any of its listeners.
@@ -333,7 +344,7 @@ pub(super) async fn listen(
             session.watcher.release(&key);
             continue;
         }
-        // First this: what changes from now on is told.
+        // Register the listener before comparing MD5s, so that a change in between is not missed.
         let held = ClientValue {
             md5: context.md5.clone(),
             namespace: context.tenant.clone(),
@@ -356,14 +367,16 @@ pub(super) async fn listen(
     }
     let write = || response(CLASS, Ok(json!({ "changedConfigs": changed })));
     Ok(match &changed[..] {
-        // Who listens again after a change is one of many who do so now.
+        // After a change, many clients listen again at the same time, so cache the common
+        // responses.
         [] => configuration.encoded.get((CLASS, 0, ""), write),
         [one] if last > 0 => configuration.encoded.get((CLASS, last, &one.tenant), write),
         _ => write(),
     })
 }
 
-/// Tells a client of changes for as long as its stream lives. It then asks for the values itself.
+/// Pushes change notifications to a client until its stream closes. The client then fetches the new
+/// values itself.
 pub(super) async fn notify(configuration: Configuration, connection: Arc<Connection>) {
     let Some(session) = connection.session.get() else {
         return;
@@ -373,7 +386,8 @@ pub(super) async fn notify(configuration: Configuration, connection: Arc<Connect
         let changed = tokio::select! {
             changed = session.watcher.next() => changed,
             () = async { drop(stopping.wait_for(|stopping| *stopping).await) } => {
-                // Without an address it takes the next one of its own.
+                // A reset request without an address makes the client pick the next server from its
+                // own list.
                 let request = push("ConnectResetRequest", session.next_push(), json!({}));
                 let _ = session.pushes.send(Ok(request)).await;
                 return;
@@ -387,7 +401,8 @@ pub(super) async fn notify(configuration: Configuration, connection: Arc<Connect
             const CLASS: &str = "ConfigChangeNotifyRequest";
             let (revision, namespace) = (configuration.revision_of(&key), held.namespace);
             let subject = (CLASS, revision, &*namespace);
-            // Its id is the change's, and the same for all: no answer to it is looked at.
+            // Use the revision as the request ID, so that all clients can share one encoded
+            // message. Acknowledgements are ignored, so the ID need not be unique.
             let write = || {
                 let changed = ConfigKey {
                     data_id: key.data_id.clone(),
@@ -397,7 +412,8 @@ pub(super) async fn notify(configuration: Configuration, connection: Arc<Connect
                 push(CLASS, revision, changed)
             };
             let request = match revision {
-                // It is forgotten already, and has nothing that is its own.
+                // The deleted configuration has been evicted, so it has no revision to use as a
+                // cache key.
                 0 => write(),
                 _ => configuration.encoded.get(subject, write),
             };
@@ -408,7 +424,7 @@ pub(super) async fn notify(configuration: Configuration, connection: Arc<Connect
     }
 }
 
-/// What a client over HTTP says of itself.
+/// Returns the labels of an HTTP client. The tag is its only label.
 pub(super) fn labels(tag: Option<&str>) -> Labels {
     tag.map(|tag| (TAG_LABEL.to_owned(), tag.to_owned()))
         .into_iter()

@@ -1,4 +1,5 @@
-//! Clients are at all nodes: who has which value is asked everywhere.
+//! Cluster-wide listing of a configuration's watchers. Clients connect to any node, so every node
+//! is queried.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,21 +14,21 @@ use tokio::task::JoinSet;
 use super::Configuration;
 use crate::state::{Client, Key};
 
-/// The class under which nodes ask each other who watches a configuration.
+/// Class name of the inter-node request that lists a configuration's watchers.
 pub const WATCHERS_CLASS: &str = "diwan.ConfigWatchers";
 
-/// How this node reaches the others.
+/// This node's identity in the cluster and its transport to the other nodes.
 #[derive(Clone)]
 pub struct Nodes {
-    /// This node's own name.
+    /// Name of this node.
     pub name: String,
-    /// The names of all of them, as they change.
+    /// Names of all nodes, updated when the membership changes.
     pub all: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
 }
 
-/// A client that has a configuration, as a node tells it to another.
+/// A client that watches a configuration, as reported by one node to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Seen {
@@ -35,7 +36,7 @@ pub(super) struct Seen {
     pub(super) application: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) md5: String,
-    /// Of one that keeps no connection: how long ago it asked.
+    /// Time since a polling client's last request, in milliseconds. `None` for a connected client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) age_ms: Option<u64>,
 }
@@ -50,11 +51,11 @@ impl Seen {
     }
 }
 
-/// What each node says, or why it says nothing.
+/// Each node's name with its watchers, or with the error from querying that node.
 pub(super) type Everywhere = Vec<(String, Result<Vec<Seen>, String>)>;
 
 impl Configuration {
-    /// The same, which asks these nodes, too.
+    /// Makes watcher listings also query `nodes`.
     #[must_use]
     pub fn among(mut self, nodes: Nodes) -> Self {
         self.nodes = Some(nodes);
@@ -80,13 +81,14 @@ impl Configuration {
         watching.chain(visitors).collect()
     }
 
-    /// Another node asks who watches a configuration here. None if the question makes no sense.
+    /// Handles another node's request for this node's watchers of a configuration. Returns `None`
+    /// if the request is malformed.
     pub fn asked(&self, content: &[u8]) -> Option<Bytes> {
         let key: Key = serde_json::from_slice(content).ok()?;
         serde_json::to_vec(&self.seen(&key)).ok().map(Bytes::from)
     }
 
-    /// Who watches a configuration, at all nodes at the same time.
+    /// Queries all nodes concurrently for the watchers of a configuration.
     pub(super) async fn watching(&self, key: &Readable<Key>) -> Everywhere {
         let Some(nodes) = &self.nodes else {
             return vec![(String::new(), Ok(self.seen(key)))];
@@ -112,7 +114,8 @@ impl Configuration {
     }
 }
 
-/// Who keeps no connection may ask another node each time: what it has is what the last one knows.
+/// Keeps only the most recent report of each polling client. Such a client may poll a different
+/// node each time.
 fn keep_newest(all: &mut Everywhere) {
     let name = |one: &Seen| (one.ip.clone(), one.application.clone());
     let mut newest: BTreeMap<(String, String), u64> = BTreeMap::new();

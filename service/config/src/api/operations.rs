@@ -17,7 +17,8 @@ use crate::state::{Audience, Key};
 const SELECTORS: [(&str, &str); 5] = [
     (
         "beta",
-        "publish a beta with the header betaIps, and stop it with DELETE /nacos/v1/cs/configs?beta=true",
+        "publish a beta release with the header betaIps, and stop it with DELETE \
+         /nacos/v1/cs/configs?beta=true",
     ),
     (
         "delType",

@@ -1,4 +1,7 @@
-//! When each of many clients is told of a change: a client that is told asks for the value, so that ten thousand at once would ask at once.
+//! Pacing of change notifications.
+//!
+//! A notified client immediately fetches the new value. Notifying ten thousand clients together
+//! would cause ten thousand simultaneous requests.
 
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -6,20 +9,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// So many are told without delay.
+/// Number of notifications that may be sent without delay.
 const BURST: u32 = 500;
-/// From then on one after each of these: ten thousand within a quarter of a second.
+/// Interval between notifications after the burst. It spreads ten thousand notifications over a
+/// quarter of a second.
 const STEP: Duration = Duration::from_micros(25);
 
-/// Hands out moments.
+/// Rate limiter that assigns a send time to each notification.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// When the next one would be told if none were told without delay.
+    /// Time at which the next notification would be sent if no burst were allowed.
     next: Mutex<Option<Instant>>,
 }
 
 impl Pace {
-    /// The moment for one more.
+    /// Reserves and returns the send time for one notification.
     fn moment(&self, now: Instant) -> Instant {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let at = next.map_or(now, |next| next.max(now));
@@ -27,7 +31,7 @@ impl Pace {
         at.checked_sub(STEP * BURST).map_or(now, |at| at.max(now))
     }
 
-    /// Waits for it.
+    /// Waits until the caller may send one notification.
     pub(super) async fn turn(&self) {
         let now = Instant::now();
         let at = self.moment(now);
@@ -52,7 +56,7 @@ mod tests {
             last > Duration::from_millis(200) && last < Duration::from_millis(300),
             "{last:?}"
         );
-        // Whoever comes later is told at once again.
+        // After an idle period, a notification is sent without delay again.
         let later = now + Duration::from_secs(1);
         assert_eq!(pace.moment(later), later);
     }

@@ -14,10 +14,10 @@ use tonic_prost::ProstCodec;
 
 use super::Rejections;
 
-/// Nacos has the same limit.
+/// Maximum size of a gRPC message, in bytes. Nacos has the same limit.
 const MESSAGE_BYTES_MAX: usize = 10 << 20;
 
-/// The payloads of one call.
+/// Reader of the Nacos payloads in one gRPC call.
 pub(super) struct Payloads {
     reader: GrpcReader<Body>,
     refusals: Arc<Rejections>,

@@ -1,4 +1,5 @@
-//! Clients that ask from time to time and keep no connection: which values each was last known to have.
+//! Tracking of clients that poll over HTTP and keep no connection, with the values that each client
+//! last had.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,18 +10,22 @@ use tokio::time::Instant;
 use super::Labels;
 use crate::state::{Client, Key};
 
-/// As long as the longest poll, and some seconds to ask again.
+/// Time for which a polling client stays listed. It covers the longest poll plus a few seconds to
+/// send the next one.
 const REMEMBERED: Duration = Duration::from_secs(70);
-/// Values of all clients together. Those of further ones are served as well, and not listed.
+/// Maximum number of tracked values across all clients. Further clients are served but not listed.
 const VALUES_MAX: usize = 200_000;
-/// What a client may say of itself to be listed.
+/// Maximum total size of a client's address, application name and labels, in bytes. A client that
+/// exceeds it is not listed.
 const NAMES_BYTES_MAX: usize = 1_024;
-/// Fewer are not worth looking for those who are gone.
+/// Minimum number of tracked values that triggers a sweep for expired entries.
 const SWEPT_MIN: usize = 1_000;
-/// It takes a while if there are many: not each one who comes may cause it.
+/// Minimum interval between sweeps. Sweeping a large table is slow, so not every request may
+/// trigger it.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
-/// All of them, by address and application: that is all that each request of one client says.
+/// All polling clients, keyed by IP address and application. These are the only identifiers that
+/// every request of a client carries.
 #[derive(Default)]
 pub(super) struct PollingClients(Mutex<Table>);
 
@@ -28,7 +33,7 @@ pub(super) struct PollingClients(Mutex<Table>);
 struct Table {
     clients: HashMap<(String, String), PollingClient>,
     values: usize,
-    /// So many values are there when it is looked next for those who are gone.
+    /// Number of tracked values at which the next sweep runs.
     sweep_at: usize,
     swept: Option<Instant>,
 }
@@ -36,7 +41,8 @@ struct Table {
 #[derive(Default)]
 struct PollingClient {
     labels: Labels,
-    /// MD5 of each value, empty for none, and when the client last asked for it.
+    /// For each configuration, the MD5 of the client's value (empty if it has none) and the time of
+    /// its last request.
     held: HashMap<Key, (String, Instant)>,
 }
 
@@ -61,7 +67,8 @@ impl PollingClients {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client has asked, and has these values now; None is whatever it was last known to have.
+    /// Records a client's request and the MD5s of the values that it now has. An MD5 of `None`
+    /// keeps the recorded one.
     pub(super) fn heard(&self, client: &Client, values: Vec<(Key, Option<String>)>) {
         let labels = client
             .labels
@@ -97,7 +104,8 @@ impl PollingClients {
         table.values += visitor.held.len() - before;
     }
 
-    /// The same client with what it has said of itself before: polls do not say all that queries do.
+    /// Adds the labels from the client's earlier requests to `client`. Long polls carry fewer
+    /// labels than queries do.
     pub(super) fn recognised(&self, mut client: Client) -> Client {
         let name = (client.ip.clone(), client.application.clone());
         if let Some(known) = self.table().clients.get(&name) {
@@ -111,7 +119,8 @@ impl PollingClients {
         client
     }
 
-    /// Those who have a configuration: each with the MD5 of its value, and how long ago it asked.
+    /// Returns the polling clients of a configuration, each with the MD5 of its value and the time
+    /// since its last request.
     pub(super) fn of(&self, key: &Key) -> Vec<(Client, String, Duration)> {
         let table = self.table();
         let found = table.clients.iter().filter_map(|(name, visitor)| {

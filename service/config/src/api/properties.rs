@@ -1,11 +1,12 @@
-//! Java's properties files.
+//! Reading and writing Java properties files.
+//!
 //! Source: the documentation of `java.util.Properties.load(Reader)`.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Reads a file. There is no text that is none.
+/// Parses a properties file. Every input is valid, so parsing cannot fail.
 pub(crate) fn read(text: &str) -> BTreeMap<String, String> {
     let mut pairs = BTreeMap::new();
     let mut chars = text.trim_start_matches('\u{feff}').chars().peekable();
@@ -29,7 +30,7 @@ pub(crate) fn read(text: &str) -> BTreeMap<String, String> {
     pairs
 }
 
-/// Writes a file that [`read`] reads.
+/// Formats `pairs` as a properties file that [`read`] can parse.
 pub(crate) fn write(pairs: &BTreeMap<String, String>) -> String {
     let mut text = String::new();
     for (key, value) in pairs {
@@ -58,10 +59,11 @@ fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
     {}
 }
 
-/// A key, or a value up to the end of its line.
+/// Reads and unescapes a key, or a value up to the end of its line.
 fn part(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
     let mut text = String::new();
-    // Characters beyond the basic plane are written as two.
+    // Collect `\u` escapes as UTF-16 units, because a character outside the Basic Multilingual
+    // Plane is written as a surrogate pair.
     let mut units: Vec<u16> = Vec::new();
     let ends = |it: &char| match it {
         '\n' | '\r' => true,
@@ -87,7 +89,7 @@ fn part(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
             ('\\', Some('t')) => text.push('\t'),
             ('\\', Some('r')) => text.push('\r'),
             ('\\', Some('f')) => text.push('\u{c}'),
-            // The line goes on.
+            // A backslash before a line break continues the line.
             ('\\', Some(end @ ('\n' | '\r'))) => {
                 if end == '\r' {
                     chars.next_if_eq(&'\n');

@@ -17,7 +17,8 @@ use diwan_nacos::{Code, Failure};
 use super::Configuration;
 use crate::state::{Client, Key};
 
-/// Long enough for an election, and shorter than the 3 s timeout of Nacos' clients.
+/// Maximum wait for the leader to confirm a read. It is long enough for an election and shorter
+/// than the 3 s timeout of Nacos clients.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The node could not confirm that its copy of the configurations is current.

@@ -1,4 +1,4 @@
-//! How often clients were refused, and why. All edges count here.
+//! Counters of rejected client requests, by reason. All protocols share them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,14 +11,14 @@ use diwan_nacos::Code;
 
 macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// How often clients were refused, and why.
+        /// Counters of rejected client requests, by reason.
         #[derive(Debug, Default)]
         pub struct Rejections {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
         impl Rejections {
-            /// Name and number of each reason.
+            /// Returns the name and current count of each rejection reason.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
             }
@@ -27,19 +27,19 @@ macro_rules! refusals {
 }
 
 refusals! {
-    /// Messages that cannot be read, or do not say what they have to.
+    /// Requests that are malformed or have a missing or invalid parameter.
     malformed,
-    /// Requests that nothing here answers.
+    /// Requests of a type that this server does not handle.
     unknown,
-    /// Requests on connections without a stream.
+    /// gRPC calls on a connection that has no open stream.
     unregistered,
-    /// Wrong or missing tokens, signatures and rights.
+    /// Requests with a missing or invalid token or signature, or without permission.
     forbidden,
-    /// Values and messages that are too large.
+    /// Requests whose value or message exceeds the size limit.
     too_large,
-    /// Clients that watch more configurations than one may.
+    /// Requests that would exceed the maximum number of watched configurations.
     too_many_keys,
-    /// Connections that gave no sign of life.
+    /// Connections closed because the client was unresponsive.
     silent,
 }
 
@@ -52,14 +52,15 @@ impl Rejections {
             Code::Forbidden => &self.forbidden,
             Code::TooLarge => &self.too_large,
             Code::TooMany => &self.too_many_keys,
-            // The request was right: it met something else, nothing, or nobody who could answer.
+            // The request itself was valid, so these failures are not counted as rejections.
             Code::NotFound | Code::Conflict | Code::ServerError | Code::Unavailable => return,
         };
         counter.fetch_add(1, Relaxed);
     }
 }
 
-/// Counts the refusals among the answers of a router: by the [`Code`] that an answer carries as its extension, else by its status.
+/// Middleware that counts rejected requests. It classifies a response by its [`Code`] extension, or
+/// by its HTTP status if it has none.
 pub(super) async fn count_refused(
     State(refusals): State<Arc<Rejections>>,
     request: Request,

@@ -16,7 +16,8 @@ use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
 use crate::format::check;
 use crate::state::{Client, Command, Configs, Item, Key, Release};
 
-/// A change waits this long for a leader, and then for this node to apply it.
+/// Maximum time that a change waits for a leader. The same timeout then applies to waiting for this
+/// node to apply the change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of configurations that a scan copies each time it takes the state lock.
 const SCAN_CHUNK: usize = 256;
@@ -34,7 +35,8 @@ impl Store {
             && change.needs_upgrade()
             && !self.users().is_upgraded()
         {
-            // The state learns the log's version from the next command.
+            // The state machine learns the log's version only when it applies a command, so submit
+            // a no-op.
             self.submit(Command::Tick).await?;
             let is_upgraded = |all: &Configs| all.users().is_upgraded();
             if !self.0.read(CHANGE_TIMEOUT).await || !is_upgraded(&self.0.state().lock()) {
@@ -151,7 +153,7 @@ impl Configuration {
         chunks.flatten().filter(|(key, _)| caller.may_read(key))
     }
 
-    /// Returns the number of changes since the first one.
+    /// Returns the global revision, which increases with every change.
     pub fn revision(&self) -> u64 {
         self.store.0.state().lock().revision()
     }

@@ -101,7 +101,7 @@ async fn put_user(store: Configuration, call: Call) -> Reply<Revision> {
     let is_invalid = |character: char| character.is_control() || character.is_whitespace();
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(is_invalid) {
         return Err(ApiError::invalid(format!(
-            "a name has up to {NAME_BYTES_MAX} bytes, without spaces"
+            "invalid user name: use 1 to {NAME_BYTES_MAX} bytes without whitespace or control characters"
         )));
     }
     let role = user.role.map(|role| match role {
@@ -122,7 +122,7 @@ async fn put_user(store: Configuration, call: Call) -> Reply<Revision> {
         None => None,
         Some(password) if password.len() < PASSWORD_BYTES_MIN => {
             return Err(ApiError::invalid(format!(
-                "a password has {PASSWORD_BYTES_MIN} characters at least"
+                "the password must have at least {PASSWORD_BYTES_MIN} characters"
             )));
         }
         Some(password) => {

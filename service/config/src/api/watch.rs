@@ -1,4 +1,4 @@
-//! Who has which value, and wants to know when it is another one.
+//! The table of clients that watch configurations, with the value that each client has.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::state::{Client, Key};
 
-/// All clients that watch on this node. Cheap to clone.
+/// All clients that watch configurations on this node. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Watchers(Arc<Mutex<Table>>);
 
@@ -20,32 +20,32 @@ struct Table {
 }
 
 struct Entry {
-    /// None for one that waits for a single answer, see [`Watchers::wait`].
+    /// Identity of the client, or `None` for a long poll. See [`Watchers::wait`].
     client: Option<Client>,
     held: HashMap<Readable<Key>, ClientValue>,
     changed: BTreeSet<Key>,
     wake: Arc<Notify>,
 }
 
-/// What a client has of a configuration.
+/// The version of a configuration that a client has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientValue {
-    /// MD5 of its value; empty for none.
+    /// MD5 of the client's value, or empty if the client has none.
     pub md5: String,
-    /// How the client writes the namespace, which is how it finds the configuration among its own.
+    /// Namespace as the client spells it. Notifications must use this spelling, because the client
+    /// looks up its listeners by it.
     pub namespace: String,
 }
 
-/// A client that has a configuration.
+/// A client that watches a configuration, with the value that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watching {
-    /// Who it is.
     pub client: Client,
-    /// MD5 of the value that it has; empty for none.
+    /// MD5 of the client's value, or empty if the client has none.
     pub md5: String,
 }
 
-/// One client's place among them; it ends with this.
+/// A client's registration in the watcher table. Dropping it removes the client.
 pub struct Watcher {
     id: u64,
     wake: Arc<Notify>,
@@ -57,12 +57,13 @@ impl Watchers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client that watches nothing yet.
+    /// Registers a client, initially with no watched configurations.
     pub fn add(&self, client: Client) -> Watcher {
         self.enter(Some(client))
     }
 
-    /// A client that waits for one answer, and is not listed: what it has is remembered longer than it waits.
+    /// Registers an anonymous watcher for one long poll. It is not listed, because `PollingClients`
+    /// tracks such clients across polls.
     pub(super) fn wait(&self) -> Watcher {
         self.enter(None)
     }
@@ -85,7 +86,7 @@ impl Watchers {
         }
     }
 
-    /// Wakes those who watch a configuration.
+    /// Wakes the watchers of a configuration that has changed.
     pub fn changed(&self, key: &Key) {
         let table = &mut *self.table();
         for id in table.by_key.get(key).into_iter().flatten() {
@@ -96,7 +97,7 @@ impl Watchers {
         }
     }
 
-    /// The clients that have a configuration.
+    /// Returns the connected clients that watch a configuration.
     pub fn of(&self, key: &Key) -> Vec<Watching> {
         let table = self.table();
         let ids = table.by_key.get(key).into_iter().flatten();
@@ -111,14 +112,14 @@ impl Watchers {
         watching.collect()
     }
 
-    /// How many clients there are.
+    /// Returns the number of watchers, including pending long polls.
     pub fn count(&self) -> usize {
         self.table().watchers.len()
     }
 }
 
 impl Watcher {
-    /// The client has this value of a configuration, and wants to know when it is another one.
+    /// Starts watching a configuration and records the value that the client has.
     pub fn hold(&self, key: Readable<Key>, held: ClientValue) {
         let table = &mut *self.watchers.table();
         if let Some(entry) = table.watchers.get_mut(&self.id) {
@@ -131,7 +132,7 @@ impl Watcher {
         }
     }
 
-    /// How many configurations the client watches.
+    /// Returns the number of configurations that the client watches.
     pub fn count(&self) -> usize {
         let table = self.watchers.table();
         table
@@ -140,7 +141,8 @@ impl Watcher {
             .map_or(0, |entry| entry.held.len())
     }
 
-    /// The client has read a value of a configuration that it watches.
+    /// Records the MD5 of the value that the client has just read. Does nothing if the client does
+    /// not watch `key`.
     pub fn read(&self, key: &Key, md5: &str) {
         let table = &mut *self.watchers.table();
         let entry = table.watchers.get_mut(&self.id);
@@ -149,7 +151,7 @@ impl Watcher {
         }
     }
 
-    /// The client does not want to know any more.
+    /// Stops watching a configuration.
     pub fn release(&self, key: &Key) {
         let table = &mut *self.watchers.table();
         if let Some(entry) = table.watchers.get_mut(&self.id) {
@@ -159,7 +161,8 @@ impl Watcher {
         forget(&mut table.by_key, key, self.id);
     }
 
-    /// Waits for changes: the configurations, each with what the client has. Several changes of one are one.
+    /// Waits for changes and returns the changed configurations, each with the value that the
+    /// client has. Multiple changes to one configuration are coalesced.
     pub async fn next(&self) -> Vec<(Readable<Key>, ClientValue)> {
         loop {
             let notified = self.wake.notified();
@@ -178,7 +181,7 @@ impl Watcher {
 }
 
 impl Watcher {
-    /// The client is gone.
+    /// Removes the client and all of its watches from the table.
     pub fn end(&self) {
         let table = &mut *self.watchers.table();
         if let Some(entry) = table.watchers.remove(&self.id) {

@@ -1,4 +1,4 @@
-//! The metrics of configurations.
+//! Metrics of the configuration service.
 
 use diwan_auth::Principal;
 use diwan_metrics::Readings;
@@ -12,15 +12,19 @@ pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
         .filter(|(_, item)| item.live.is_some());
     let (items, revision) = (items.count(), configuration.revision());
     let figures = [
-        ("items", "Configurations that have a value", items as u64),
+        (
+            "items",
+            "Number of configurations that have a live value",
+            items as u64,
+        ),
         (
             "changes_total",
-            "Changes of configurations since the first one",
+            "Total number of configuration changes",
             revision,
         ),
         (
             "clients",
-            "Clients that watch configurations at this node",
+            "Number of clients that watch configurations on this node",
             configuration.watchers().count() as u64,
         ),
     ];
@@ -28,7 +32,7 @@ pub(crate) fn read(configuration: &Configuration, readings: &Readings) {
     for (why, count) in configuration.refusals().snapshot() {
         readings.add(
             "diwan_config_refused_total",
-            "What clients were refused, and why",
+            "Rejected configuration client requests, by reason",
             &[("why", why)],
             count as f64,
         );

@@ -1,4 +1,4 @@
-//! The role of a configuration service: its ports, and the group whose log holds the releases.
+//! The configuration role: its settings, its listeners and the Raft group that stores the releases.
 
 mod metrics;
 mod naming;
@@ -27,13 +27,15 @@ use crate::state::{Command, Configs};
 
 pub use users::users_only;
 
-/// The group whose log holds the releases.
+/// Name of the Raft group that stores the releases.
 const GROUP: &str = "config";
-/// A node that says nothing for so long is left out of an answer.
+/// Timeout for querying another node for its watchers.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL: Duration = Duration::from_millis(50);
-/// Nacos' clients find the port for gRPC by the one for HTTP.
-/// Source: alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/remote/client/grpc/GrpcSdkClient.java
+/// Offset from the Nacos HTTP port to the gRPC port. Nacos clients derive the gRPC port this way.
+///
+/// Source:
+/// alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/remote/client/grpc/GrpcSdkClient.java
 const GRPC_OFFSET: u16 = 1000;
 const NACOS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8848);
 const APOLLO: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
@@ -47,15 +49,15 @@ const APOLLO_PATHS: [&str; 4] = [
 const NAMING_PATHS: [&str; 3] = ["/nacos/v1/ns/", "/nacos/v2/ns/", "/nacos/v3/client/ns/"];
 
 const ROUTES: &str = "\
-GET  /config/v1/items             configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
-PUT  /config/v1/items/{namespace}/{group}/{data id}    a new value; DELETE; POST /rollback, /rollout, /promote, /halt
-GET  /config/v1/users             who may log in; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
+GET  /config/v1/items             list configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
+PUT  /config/v1/items/{namespace}/{group}/{data id}    publish a value; DELETE; POST /rollback, /rollout, /promote, /halt
+GET  /config/v1/users             list users; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
 ";
 
-/// The entry for the node's table of roles.
+/// Descriptor of the configuration role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a configuration service",
-    off: ("no-config", "Serve no configuration"),
+    off: ("no-config", "Disable the configuration service"),
     logs: &[GROUP],
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
@@ -72,7 +74,8 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ..RoleDescriptor::new("config", Config::KEYS, read)
 };
 
-/// A long poll keeps its memory for up to a minute. This fits the 10,000 keys that it may have.
+/// Maximum body size of a long poll, in bytes. A poll holds its memory for up to a minute, so the
+/// limit is just enough for the maximum of 10,000 keys.
 const LISTENER_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the body limit of the routes that do not use the default.
@@ -97,13 +100,13 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 }
 
 role_section! { config: Config {
-    /// serve configurations
+    /// enable the configuration service
     enabled: bool = true,
-    /// Nacos' clients; their gRPC is at the port 1000 higher
+    /// HTTP listen address for Nacos clients; gRPC listens on this port plus 1000
     nacos: SocketAddr = NACOS,
-    /// Apollo's clients
+    /// listen address for Apollo clients
     apollo: SocketAddr = APOLLO,
-    /// Nacos' clients must log in, and Apollo's clients must sign their requests
+    /// require Nacos clients to log in and Apollo clients to sign their requests
     login: bool = false,
     /// allow clients outside loopback to read and change every value without a login
     open: bool = false,
@@ -116,7 +119,9 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     for (key, addr) in [("nacos", table.nacos), ("apollo", table.apollo)] {
         if !addr.ip().is_loopback() && !table.open && !table.login {
             return Err(ConfigError(format!(
-                "config.{key} = {addr}: whoever reaches it reads and changes every configuration; set config.login = true, or config.open = true if that is meant"
+                "config.{key} = {addr}: any client that reaches this address could read and \
+                 change every configuration; set config.login = true, or set config.open = \
+                 true to allow this"
             )));
         }
     }
@@ -185,7 +190,8 @@ impl Config {
 }
 
 impl Config {
-    /// Both ports of Nacos' clients, for configurations and for services.
+    /// Starts the Nacos HTTP and gRPC listeners, which serve both configuration and naming
+    /// requests.
     async fn serve_nacos(&self, node: &Node, configuration: &Configuration) -> std::io::Result<()> {
         let listener = node.ports.listen("config.nacos", grpc(self.nacos))?;
         let files = from_fn_with_state(configuration.clone(), api::export::exchange);
@@ -216,7 +222,7 @@ impl Running for Configuration {
 
     fn stop(&self) -> Task<'_, ()> {
         Configuration::stop(self);
-        // What is on its way to clients leaves before the process does.
+        // Give the pending reset requests time to reach the clients before the process exits.
         Box::pin(tokio::time::sleep(FAREWELL))
     }
 

@@ -1,4 +1,4 @@
-//! What Nacos' clients say of services is for this node's registry.
+//! Forwarding of Nacos naming requests to this node's service registry.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use tower::ServiceExt as _;
 
 use crate::api::{Connection, Naming};
 
-/// Over gRPC.
+/// Forwards naming requests that arrive over gRPC to the local registry.
 pub(crate) struct Registry(pub(crate) Arc<LocalRegistry>);
 
-/// Over HTTP.
+/// Returns a router that forwards HTTP naming requests to the local registry.
 pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
     let forward =
         async |State(registry): State<Arc<LocalRegistry>>, request: Request| match registry
@@ -32,7 +32,7 @@ pub(crate) fn routes(registry: Arc<LocalRegistry>) -> Router {
     Router::new().fallback(forward).with_state(registry)
 }
 
-const WITHOUT_REGISTRY: &str = "this node has no service registry, or it is starting";
+const WITHOUT_REGISTRY: &str = "the service registry on this node is disabled or still starting";
 
 impl Naming for Registry {
     fn answer(

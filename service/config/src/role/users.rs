@@ -1,4 +1,5 @@
-//! The users in the `config` log, which also runs for them on a node that serves no configuration.
+//! Loading of users from the `config` log. A node that serves no configurations also runs this log
+//! if it needs the users.
 
 use std::time::Duration;
 
@@ -17,12 +18,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn load(node: &Node, configuration: &Configuration) {
     // An outdated copy could lack values, or still have a user who was removed.
     while !configuration.read(WARNING_INTERVAL).await {
-        tracing::warn!("configurations wait for a leader of the group `{GROUP}`");
+        tracing::warn!(
+            "the configuration service is waiting for Raft group `{GROUP}` to elect a leader"
+        );
     }
     node.users.attach(configuration.user_store());
 }
 
-/// Returns the role for a node that has `--no-config` and a login. It opens no ports.
+/// Returns the role for a node that runs with `--no-config` but requires logins. The role opens no
+/// ports.
 pub fn users_only() -> Box<dyn Role> {
     Box::new(UsersOnly)
 }

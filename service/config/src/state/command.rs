@@ -1,4 +1,4 @@
-//! What can be done to configurations, and what comes of it.
+//! Commands of the configuration state machine, and their results.
 
 use std::sync::Arc;
 
@@ -7,50 +7,46 @@ use serde::{Deserialize, Serialize};
 
 use super::{About, Audience, Key};
 
-/// A change that somebody asks for.
+/// A change to the configuration state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A new value.
+    /// Publishes a new value.
     Publish(Publish),
-    /// No value any more; of several, only the one of this name.
+    /// Removes a configuration's live value or one of its gray releases.
     Remove {
-        /// The configuration.
         key: Key,
-        /// The name of a release for some clients.
+        /// Name of the gray release to remove, or `None` to remove the live value.
         gray: Option<String>,
     },
-    /// An earlier value again, with all that was said of it.
+    /// Publishes an earlier release again, including its metadata.
     Rollback {
-        /// The configuration.
         key: Key,
-        /// Which release; the one before the current one if none is named.
+        /// Number of the release to restore. Defaults to the previous release.
         number: Option<u64>,
-        /// Who asks.
+        /// Author recorded for the new release.
         author: String,
     },
-    /// Other clients get a release that is for some.
+    /// Replaces the audience of a gray release.
     Widen {
-        /// The configuration.
         key: Key,
-        /// The release's name.
+        /// Name of the gray release.
         gray: String,
-        /// For whom it is from now on.
         audience: Audience,
     },
-    /// A release that is for some becomes that of all.
+    /// Makes a gray release the live release for all clients.
     Promote {
-        /// The configuration.
         key: Key,
-        /// The release's name.
+        /// Name of the gray release.
         gray: String,
     },
-    /// Other people may do other things.
+    /// Changes a user, a grant or an access key.
     Users(UserChange),
-    /// Time has passed.
+    /// Does nothing except pass the log's current time and version to the state machine.
     Tick,
-    /// The log was restored from a backup: clients may know revisions that it has not.
+    /// Advances all revisions after a restore from a backup, because clients may have seen
+    /// revisions that the backup lacks.
     Restored {
-        /// When, in milliseconds since 1970.
+        /// Time of the restore, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
 }
@@ -68,35 +64,35 @@ impl Resource for Command {
     }
 }
 
-/// A new value.
+/// A request to publish a new value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
-    /// The configuration.
     pub key: Key,
-    /// What is said of the value.
+    /// Metadata of the new release.
     pub about: About,
-    /// Only if the current value has this MD5.
+    /// Compare-and-set condition: the MD5 that the current value must have. An empty string
+    /// requires that no value exists.
     pub expected_md5: Option<String>,
-    /// Only for some clients, under a name.
+    /// Name and audience of the gray release, or `None` to publish to all clients.
     pub gray: Option<(String, Audience)>,
-    /// The value. It stands behind the JSON in the log, as it is.
+    /// Content of the release. The log stores it unescaped after the JSON part of the entry.
     #[serde(skip, default = "super::release::empty")]
     pub content: Arc<str>,
 }
 
-/// What came of a command.
+/// Result of a command: the revision at which its change is visible, or the reason for rejection.
 pub type CommandResult = Result<u64, Rejection>;
 
-/// Why a command changed nothing. An [`CommandResult`] without one names the revision with which it can be read.
+/// Reason why a command was rejected. It is the error type of [`CommandResult`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// There is no such configuration, or release.
-    #[error("there is no {0}")]
+    /// The configuration, release or user does not exist.
+    #[error("{0} does not exist")]
     NotFound(String),
-    /// Another value is current than the one expected.
-    #[error("the current value has the MD5 {0:?}, not the expected one")]
+    /// The compare-and-set condition failed. Holds the MD5 of the current value.
+    #[error("compare-and-set failed: the current value has MD5 {0:?}")]
     Changed(String),
-    /// There are too many releases for some clients.
-    #[error("a configuration has at most {0} releases for some clients")]
+    /// The configuration already has the maximum number of gray releases.
+    #[error("a configuration may have at most {0} gray releases")]
     TooManyGrays(usize),
 }

@@ -1,4 +1,4 @@
-//! What commands do.
+//! The configuration state machine and the logic that applies commands to it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,36 +15,41 @@ use super::{
     Client, Command, CommandResult, Gray, Key, Publish, Rejection, Release, entry, md5_of, snapshot,
 };
 
-/// Earlier releases of a configuration that can be had again; older ones are in the archive.
+/// Number of earlier releases kept per configuration for rollback. Older releases move to the
+/// archive.
 pub const RELEASES_KEPT: usize = 10;
-/// As many as Nacos allows.
+/// Maximum number of gray releases per configuration. Nacos has the same limit.
 const GRAYS_MAX: usize = 10;
-/// Configurations without a value whose last one can be had again.
+/// Maximum number of deleted configurations whose history is kept for rollback.
 const REMOVED_KEPT: usize = 10_000;
-/// Since this version of the log a snapshot has equal values of a configuration once.
+/// First log version whose snapshots store identical values of a configuration only once.
 const ONCE_SINCE: u32 = 2;
 /// From this version of the log on, releases are dated by the wall clock.
 const DATED_SINCE: u32 = 3;
 /// From this version of the log on, [`Users::is_upgraded`] is true.
 const SESSIONS_SINCE: u32 = 4;
 
-/// A configuration.
+/// A configuration with its live, gray and earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// The number of its newest release.
+    /// Number of the newest release.
     pub newest: u64,
-    /// The change of all configurations that was its last one.
+    /// Global revision of the last change to this configuration.
     pub revision: u64,
-    /// Everybody's value.
+    /// Release for all clients that match no gray release. `None` if there is none or it was
+    /// deleted.
     pub live: Option<Release>,
-    /// Values that some clients get instead, by name.
+    /// Gray releases, by name.
     pub grays: BTreeMap<String, Gray>,
-    /// What `live` was before, newest first.
+    /// Previous live releases, newest first.
     pub earlier: VecDeque<Release>,
 }
 
 impl Item {
-    /// The value that a client gets. Of several that are for it, addresses go before labels, and those before a percentage.
+    /// Returns the release that a client receives.
+    ///
+    /// If several gray releases match, an IP audience takes precedence over a label, and a label
+    /// over a percentage.
     pub fn release_for(&self, key: &Key, client: &Client) -> Option<&Release> {
         let grays = self.grays.values().filter(|gray| match self.grays.len() {
             0 => false,
@@ -54,7 +59,8 @@ impl Item {
         gray.map(|gray| &gray.release).or(self.live.as_ref())
     }
 
-    /// All releases that it has, the oldest first.
+    /// Returns all releases: the earlier ones from oldest to newest, then the live one, then the
+    /// gray ones.
     pub fn releases(&self) -> impl Iterator<Item = &Release> {
         let grays = self.grays.values().map(|gray| &gray.release);
         self.earlier.iter().rev().chain(&self.live).chain(grays)
@@ -66,37 +72,38 @@ impl Item {
     }
 }
 
-/// All configurations.
+/// The replicated state of the configuration service: all configurations and users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configs {
-    /// Counts changes.
+    /// Global revision, incremented by every change.
     pub(super) revision: u64,
-    /// Shared with snapshots that are being written.
+    /// All configurations by key. The map is shared, copy-on-write, with snapshots in progress.
     pub(super) items: Arc<BTreeMap<Key, Arc<Item>>>,
-    /// Configurations without a value, in the order in which they lost it.
+    /// Deleted configurations in order of deletion, each with the number of its newest release at
+    /// that time.
     pub(super) removed: VecDeque<(u64, Key)>,
     pub(super) users: Arc<Users>,
-    /// Whether the programs of all nodes can read snapshots that have equal values once.
+    /// Whether all nodes can read the snapshot format that stores identical values only once.
     pub(super) writes_once: bool,
 }
 
 impl Configs {
-    /// The number of the newest change.
+    /// Returns the global revision of the latest change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Who may do what.
+    /// Returns the users, grants and access keys.
     pub fn users(&self) -> &Arc<Users> {
         &self.users
     }
 
-    /// A configuration, also one that has no value any more.
+    /// Returns a configuration, even if its value was deleted.
     pub fn item(&self, key: &Key) -> Option<&Arc<Item>> {
         self.items.get(key)
     }
 
-    /// All of them, in order of their names.
+    /// Returns all configurations in key order.
     pub fn items(&self) -> impl Iterator<Item = (&Key, &Arc<Item>)> {
         self.items.iter()
     }
@@ -139,7 +146,7 @@ impl Configs {
         if let (None, Some(same)) = (&gray, same) {
             return Ok(same.revision);
         }
-        // A text that the configuration has already is kept once.
+        // Share the content with an identical retained release to save memory.
         let equal = known.and_then(|item| {
             let mut releases = item.releases();
             let equal = releases.find(|one| one.md5 == md5 && one.content == content);
@@ -172,7 +179,8 @@ impl Configs {
         Ok(self.revision)
     }
 
-    /// Changes a configuration that there is; `change` says whether there was something to change.
+    /// Modifies an existing configuration and advances the revision. The closure returns false if
+    /// the release to change does not exist.
     fn change(
         &mut self,
         key: Key,
@@ -196,7 +204,7 @@ impl Configs {
         Ok(self.revision)
     }
 
-    /// Forgets the oldest of too many configurations without a value.
+    /// Evicts the oldest deleted configurations while more than `REMOVED_KEPT` are retained.
     fn forget(&mut self) {
         while self.removed.len() > REMOVED_KEPT
             && let Some((newest, key)) = self.removed.pop_front()
@@ -210,7 +218,8 @@ impl Configs {
     }
 }
 
-/// Puts another value, or none, in the place of everybody's.
+/// Replaces or removes the live release. The previous one joins the history, and releases beyond
+/// the history limit are archived.
 fn replace(key: &Key, item: &mut Item, live: Option<Release>, output: &mut Output<Configs>) {
     if let Some(before) = std::mem::replace(&mut item.live, live) {
         item.earlier.push_front(before);
@@ -234,10 +243,10 @@ impl Service for Configs {
     type Command = Command;
     type Response = CommandResult;
     type Effect = ();
-    /// The configuration that has changed.
+    /// Key of the configuration that changed.
     type Event = Key;
 
-    /// A value may take half of what an entry holds.
+    /// A single value may fill half of a log entry, so commands are not batched.
     const BATCH_MAX: usize = 1;
 
     fn encode(commands: &[Command]) -> Bytes {
@@ -270,7 +279,7 @@ impl Service for Configs {
         match command {
             Command::Publish(publish) => self.publish(at, publish, output),
             Command::Remove { key, gray } => {
-                let what = gray.as_ref().map(|gray| format!("release {gray:?}"));
+                let what = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
                 let what = what.as_deref().unwrap_or("value");
                 self.change(key, what, output, |key, item, _, output| match gray {
                     Some(name) => item.grays.remove(&name).is_some(),
@@ -309,7 +318,7 @@ impl Service for Configs {
                 audience,
             } => self.change(
                 key,
-                &format!("release {gray:?}"),
+                &format!("gray release {gray:?}"),
                 output,
                 |_, item, _, _| {
                     let gray = item.grays.get_mut(&gray);
@@ -318,7 +327,7 @@ impl Service for Configs {
             ),
             Command::Promote { key, gray } => self.change(
                 key,
-                &format!("release {gray:?}"),
+                &format!("gray release {gray:?}"),
                 output,
                 |key, item, _, output| {
                     let gray = item.grays.remove(&gray);
@@ -339,7 +348,9 @@ impl Service for Configs {
             }
             Command::Tick => Ok(self.revision),
             Command::Restored { wall_ms } => {
-                // Apollo's clients ask again only for a revision above theirs. No cluster has had a change in each millisecond.
+                // Apollo clients refetch only when they see a revision higher than their own. The
+                // wall time in milliseconds exceeds every revision issued before the restore,
+                // because no cluster has averaged one change per millisecond.
                 self.revision = self.revision.max(wall_ms);
                 for item in Arc::make_mut(&mut self.items).values_mut() {
                     self.revision += 1;

@@ -1,4 +1,7 @@
-//! Commands in the log: JSON, and behind it the values as they are, which as JSON might take six times the room.
+//! Encoding of commands in log entries.
+//!
+//! An entry holds the commands as JSON, followed by the raw content of each published value. JSON
+//! escaping could make the content six times as large.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use super::Command;
 
 pub(super) fn write(commands: &[Command]) -> Bytes {
     let mut out = Vec::new();
-    // A vector takes all that is written.
+    // Writing to a `Vec` cannot fail.
     let _ = write_part(&mut out, &serde_json::to_vec(commands).unwrap_or_default());
     for command in commands {
         if let Command::Publish(publish) = command {
@@ -19,7 +22,8 @@ pub(super) fn write(commands: &[Command]) -> Bytes {
     out.into()
 }
 
-/// An entry that cannot be read is an empty batch, on every replica alike.
+/// Decodes the commands in a log entry. Every replica treats an undecodable entry as an empty
+/// batch.
 pub(super) fn read(mut entry: &[u8]) -> io::Result<Vec<Command>> {
     let json = read_part(&mut entry)?.unwrap_or_default();
     let mut commands: Vec<Command> = serde_json::from_slice(&json)?;
@@ -36,7 +40,7 @@ pub(super) fn write_part(out: &mut dyn Write, part: &[u8]) -> io::Result<()> {
     out.write_all(part)
 }
 
-/// The next part; none at the end.
+/// Reads the next length-prefixed part. Returns `None` at the end of the input.
 pub(super) fn read_part(input: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 8];
     if input.read(&mut length[..1])? == 0 {

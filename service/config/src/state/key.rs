@@ -1,54 +1,57 @@
-//! The names of configurations.
+//! Configuration keys and their validation.
 
 use std::fmt;
 
 use diwan_auth::{Resource, Scope};
 use serde::{Deserialize, Serialize};
 
-/// A configuration's name.
+/// The identifier of a configuration: namespace, group and data ID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
-    /// Nacos' namespace (tenant), Apollo's application; empty for everybody's.
+    /// Nacos namespace (tenant) or Apollo application. Empty for the public namespace.
     pub namespace: String,
-    /// Nacos' group, Apollo's cluster.
+    /// Nacos group or Apollo cluster.
     pub group: String,
-    /// Nacos' data id, Apollo's namespace.
+    /// Nacos data ID or Apollo namespace.
     pub data_id: String,
 }
 
-/// Why a name is none.
+/// Error for an invalid configuration key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// A part is missing.
+    /// The group or the data ID is empty.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A part is too long.
-    #[error("{part} has {bytes} bytes, more than {bytes_max}")]
+    /// The namespace, group or data ID exceeds its maximum length.
+    #[error("{part} is too long: {bytes} bytes, maximum {bytes_max}")]
     TooLong {
-        /// Which one.
+        /// Name of the key part that is too long.
         part: &'static str,
-        /// How long it is.
+        /// Actual length, in bytes.
         bytes: usize,
-        /// How long it may be.
+        /// Maximum length, in bytes.
         bytes_max: usize,
     },
-    /// A character is not one of those that names have.
-    #[error("{part} has {character:?}: names have letters, digits and - _ . :")]
+    /// The namespace, group or data ID contains a character that is not allowed.
+    #[error("{part} contains the invalid character {character:?}: use letters, digits and - _ . :")]
     Character {
-        /// Which one.
+        /// Name of the key part that contains the character.
         part: &'static str,
-        /// What it has.
         character: char,
     },
 }
 
 impl Key {
-    /// The limits are Nacos'.
-    /// Source: alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/paramcheck/ParamCheckRule.java
+    /// Validates and creates a key, using the same limits as Nacos.
+    ///
+    /// Source:
+    /// alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/paramcheck/ParamCheckRule.java
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// Fails if a part is missing, is too long or contains an invalid character.
     pub fn new(namespace: &str, group: &str, data_id: &str) -> Result<Self, KeyError> {
-        // Two names of everybody's namespace.
+        // Clients spell the public namespace as either `public` or an empty string.
         let namespace = if namespace == "public" { "" } else { namespace };
         check("the namespace", namespace, 64)?;
         for (part, text, bytes_max) in [("the group", group, 128), ("the data id", data_id, 256)] {
@@ -96,7 +99,7 @@ fn check(part: &'static str, text: &str, bytes_max: usize) -> Result<(), KeyErro
     }
 }
 
-/// `namespace/group/data-id`, as `diwan config` and the archive have it.
+/// Formats the key as `namespace/group/data-id`, the form that `diwan config` and the archive use.
 impl fmt::Display for Key {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let namespace = match &*self.namespace {

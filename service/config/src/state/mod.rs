@@ -1,4 +1,4 @@
-//! All configurations, as a state machine on the log.
+//! The replicated state machine that stores all configurations.
 
 mod command;
 mod configs;

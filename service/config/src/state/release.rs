@@ -1,4 +1,4 @@
-//! Values, and for whom they are.
+//! Releases of a configuration and the audiences of gray releases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,83 +6,83 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// What is said of a value beside its content.
+/// Metadata of a release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct About {
-    /// Its form: `yaml`, `properties`, `json` and so on; empty if nobody said.
+    /// Content format, such as `yaml`, `properties` or `json`. Empty if unspecified.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Words by which it is found.
+    /// Tags for searching, as given by the publisher.
     pub tags: String,
-    /// What it is for.
     pub description: String,
-    /// The application whose it is.
+    /// Name of the application that owns the configuration.
     pub application: String,
-    /// The key with which a client has encrypted the content, encrypted itself.
+    /// Data key with which the client encrypted the content. The key itself is encrypted.
     pub encrypted_data_key: String,
-    /// Who published it.
+    /// User name or IP address of the publisher.
     pub author: String,
 }
 
-/// A value as it was published.
+/// A published version of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
-    /// Counts the releases of its configuration, from 1 on.
+    /// Sequence number within the configuration, starting at 1.
     pub number: u64,
-    /// The change of all configurations with which it came.
+    /// Global revision at which the release was published.
     pub revision: u64,
-    /// The log's time then, since 1970.
+    /// Time of publication, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// MD5 of the content, which clients compare.
+    /// MD5 of the content. Clients compare it to detect changes.
     pub md5: String,
-    /// What is said of it.
+    /// Metadata of the release.
     pub about: About,
-    /// The value.
     #[serde(skip, default = "empty")]
     pub content: Arc<str>,
 }
 
-/// A value before it is read.
+/// Returns the placeholder for content that is read separately after deserialisation.
 pub(super) fn empty() -> Arc<str> {
     "".into()
 }
 
-/// MD5 of a value, as clients write it.
+/// Returns the MD5 of `content` in lower-case hexadecimal, the form that clients use.
 pub fn md5_of(content: &str) -> String {
     format!("{:x}", md5::compute(content))
 }
 
-/// Who asks for a value.
+/// Identity of a client, used to match it against the audiences of gray releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Its address, as it says itself, else as it is seen.
+    /// IP address that the client reports, or its peer address if it reports none.
     pub ip: String,
-    /// The application.
+    /// Name of the client's application.
     pub application: String,
-    /// What else it says of itself: `zone`, `tag` and so on.
+    /// Labels that the client reports, such as `zone` and `tag`.
     pub labels: BTreeMap<String, String>,
 }
 
-/// The clients for whom a release is.
+/// The set of clients that receive a gray release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
-    /// So many in a hundred. Who is among ten stays among twenty.
+    /// A percentage of the clients. Raising the percentage keeps every client that is already
+    /// included.
     Percent(u8),
-    /// Those at these addresses.
+    /// Clients with one of these IP addresses.
     Ips(BTreeSet<IpAddr>),
-    /// Those that say this of themselves.
+    /// Clients that report a label with a given value.
     Label {
-        /// What: `tag`, `zone`.
+        /// Label name, such as `tag` or `zone`.
         name: String,
-        /// Which.
+        /// Value that the label must have.
         value: String,
     },
 }
 
 impl Audience {
-    /// Which of several goes first.
+    /// Returns the precedence of this audience. The lowest rank wins if several gray releases
+    /// match.
     pub(super) fn rank(&self) -> u8 {
         match self {
             Self::Ips(_) => 0,
@@ -91,7 +91,8 @@ impl Audience {
         }
     }
 
-    /// Whether a client is among them. `key` spreads the clients of one configuration differently than those of another one.
+    /// Returns whether `client` is in the audience. `key` salts the hash, so that a percentage
+    /// selects different clients for each configuration.
     pub fn has(&self, client: &Client, key: &str) -> bool {
         match self {
             Self::Percent(percent) => {
@@ -105,11 +106,9 @@ impl Audience {
     }
 }
 
-/// A release for some clients.
+/// A gray release: a release that only a subset of the clients receives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gray {
-    /// For whom.
     pub audience: Audience,
-    /// What they get.
     pub release: Release,
 }

@@ -1,5 +1,8 @@
-//! Snapshots: a head, then each configuration as JSON with its values behind it. Each value has a number before it, by which a later
-//! release of the configuration names an equal one; snapshots of the log's first version have no numbers, and each value whole.
+//! Snapshot format of the configuration state.
+//!
+//! A snapshot has a header, then each configuration as JSON followed by its raw values. Each value
+//! is preceded by an index, which lets a later release of the configuration refer to an identical
+//! value. Snapshots of log version 1 have no indexes and store every value in full.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -11,7 +14,8 @@ use super::{Configs, Item, Key};
 pub(super) fn write(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
     let head = (configs.revision, &configs.removed, &configs.users);
     let head = if configs.writes_once {
-        // A program that does not know the numbers refuses four parts.
+        // The fourth header element makes older binaries, which do not support the indexes, reject
+        // the snapshot.
         serde_json::to_vec(&(head.0, head.1, head.2, true))?
     } else {
         serde_json::to_vec(&head)?

@@ -1,4 +1,5 @@
-//! Nodes that share a log, in one process: what is asked of them goes through their routes, and time is virtual.
+//! An in-process test cluster whose nodes share one log. Tests call the nodes' routers directly and
+//! run in virtual time.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -44,7 +45,8 @@ impl Replica {
 struct Log {
     replicas: Vec<Replica>,
     index: u64,
-    /// Of the next entries: leaders' clocks need not agree.
+    /// Timestamps for the next log entries. They may go backwards, because leaders' clocks can
+    /// differ.
     times: VecDeque<u64>,
 }
 
@@ -104,7 +106,7 @@ impl Cluster {
         }
     }
 
-    /// Entries come at these times of the log, in seconds.
+    /// Sets the log timestamps of the next entries, in seconds.
     pub fn clocks(&self, seconds: &[u64]) {
         self.log.lock().unwrap().times.extend(seconds);
     }
@@ -115,7 +117,7 @@ impl Cluster {
         log.replicas[node].catch_up();
     }
 
-    /// Another one in the place of a node, which has nothing but a snapshot of its state.
+    /// Replaces a node with a new one that is restored from a snapshot of its state.
     pub fn restart(&mut self, node: usize) {
         use diwan_service_host::Service as _;
         let mut snapshot = Vec::new();
@@ -152,7 +154,7 @@ pub fn key() -> Key {
 }
 
 impl Node {
-    /// Publishes a value, for everybody or only for some.
+    /// Publishes a value to all clients, or as a gray release if `for_some` is set.
     pub async fn publish(&self, content: &str, for_some: Option<Audience>) {
         let publish = Publish {
             key: key(),
@@ -168,7 +170,7 @@ impl Node {
         published.await.unwrap();
     }
 
-    /// Status and body of what a client at an address asks.
+    /// Sends an HTTP request from the address `ip` and returns the response's status and body.
     pub async fn ask(
         &self,
         ip: &str,
