@@ -5,7 +5,7 @@ use diwan_service_host::Service as _;
 
 use crate::state::{Broker, Command, StoredMessage};
 
-/// Entries of the log, their answers, and what clients carry about: whatever can be read of them.
+/// Fuzzes the decoders of log entries, command results, snapshots and client handles.
 pub fn fuzz_log(data: &[u8]) {
     let entry = Bytes::copy_from_slice(data);
     let commands = Broker::decode(&entry);
@@ -25,7 +25,7 @@ pub fn fuzz_log(data: &[u8]) {
     crate::api::fuzz_handles(&String::from_utf8_lossy(data));
 }
 
-/// What is in logs.
+/// Returns a valid log entry, snapshot and receipt handle as fuzz seeds.
 pub fn seeds() -> Vec<Vec<u8>> {
     let commands = [
         Command::NewGroup("g".into()),
@@ -39,7 +39,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let mut seeds = vec![Broker::encode(&commands).to_vec()];
     let mut snapshot = Vec::new();
-    // A vector takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = crate::state::write_snapshot(&Broker::default(), &mut snapshot);
     seeds.push(snapshot);
     seeds.push(b"MSBnIHQgMSAyIDM".to_vec());

@@ -1,12 +1,20 @@
-//! The message queue. [`state`] has topics, queues and groups, and goes through a log that keeps its entries: a message's bytes are there and
-//! nowhere else. [`api`] speaks to RocketMQ's clients of both generations.
+//! The message queue, compatible with RocketMQ's remoting and gRPC clients.
 //!
-//! # Why it is so
-//! - A queue is an index into the log: 20 bytes per message. Consumers read from the entries that the log has written anyway.
-//! - What is delivered later, once more, or once its transaction is committed, is the same bytes again: only the index grows.
-//! - The log is deleted only from its start, so long-lived messages are copied forward. A message's
-//!   `Position` is its permanent identity, and a separate map holds the location of its newest copy.
-//! - Every node serves everything. Reading needs what is committed, which each has; what changes something goes to the leader by itself.
+//! Start with [`state`], the replicated state machine that holds topics, queues and consumer
+//! groups. Its log retains entries, and these are the only copy of a message's bytes. [`api`]
+//! implements the client protocols.
+//!
+//! # Design
+//!
+//! - A queue is an index into the log, with 20 bytes per message. Consumers read directly from the
+//!   log's entries.
+//! - Delayed delivery, retries and transaction commits reuse the stored bytes. Only the index
+//!   grows.
+//! - The log is deleted only from its start, so compaction copies old messages forward. A message's
+//!   `Position` is its permanent identity, and a separate map holds the location of its newest
+//!   copy.
+//! - Every node serves every request. Reads use the node's committed state, and changes are
+//!   forwarded to the leader.
 
 pub mod api;
 pub mod fuzz;

@@ -1,4 +1,4 @@
-//! The wall clock is a year ahead for a while, and is then corrected.
+//! Tests in which the wall clock is a year ahead for a while and is then corrected.
 
 use diwan_mq::state::{Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
 

@@ -46,7 +46,8 @@ fn request_compaction(log: &mut Log) {
     log.apply(Command::Compact { before });
 }
 
-/// Does what the leader does, two messages at a time, and restores a snapshot after each step.
+/// Runs compaction as the leader would, two messages at a time, and restores a snapshot after each
+/// step.
 fn compact(log: &mut Log) {
     request_compaction(log);
     loop {

@@ -1,4 +1,4 @@
-//! Groups and what they have consumed.
+//! Tests of consumer groups: offsets, pops, retries and dead letters.
 
 use diwan_mq::state::{
     Back, Command, CommandResult, Delivery, GroupConfig, Pop, Position, Receipt, Rejection,
@@ -32,7 +32,7 @@ impl Log {
         }
     }
 
-    /// Bodies and how often each was given.
+    /// Pops messages and returns each body with its delivery attempt.
     fn popped(&mut self, count: u32) -> Vec<(String, u32)> {
         let found = self.pop(pop(count));
         found
@@ -139,7 +139,7 @@ fn a_member_that_lives_keeps_its_messages_for_three_hours_at_most() {
 #[test]
 fn where_order_counts_the_next_one_waits() {
     the_next_one_waits(VERSION, 4);
-    // Such a log knows no dead letters there.
+    // Log version 2 has no dead letters for ordered groups.
     the_next_one_waits(2, 1);
 }
 
@@ -157,7 +157,7 @@ fn the_next_one_waits(version: u32, retries_max: u32) {
     let first = log.pop(attempt.clone());
     assert_eq!(first.len(), 2);
     assert!(log.popped(9).is_empty());
-    // An answer that was lost is given again.
+    // Repeating the attempt after a lost response returns the same messages.
     let again = log.pop(attempt);
     assert_eq!(
         again.iter().map(|one| one.offset).collect::<Vec<_>>(),
@@ -190,7 +190,7 @@ fn tags_are_chosen_by_the_index() {
         ..pop(9)
     });
     assert_eq!(found.iter().map(|one| one.offset).collect::<Vec<_>>(), [1]);
-    // What nobody wants is done.
+    // Messages that the filter skipped count as consumed.
     let receipt = log.receipt("g", &found[0]);
     assert_eq!(log.ack(receipt), Ok(()));
     assert_eq!(log.offset(), Some(3));
@@ -224,7 +224,7 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
     }
     assert_eq!(log.apply(back(place)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
-    // What the group has consumed again is nobody else's.
+    // Consumed retries are deleted, because no other group reads them.
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("%RETRY%g".into(), 0, 2)],
@@ -288,7 +288,7 @@ fn a_reset_counts_until_members_know_it() {
     });
     log.apply(said(2));
     assert_eq!(log.offset(), Some(2));
-    // One who is given messages one by one goes on there, too.
+    // A pop consumer also resumes from that offset.
     assert_eq!(log.popped(9), [("c".to_owned(), 1)]);
 }
 
@@ -334,7 +334,7 @@ fn what_one_reads_by_offsets_and_refuses_another_is_given() {
     log.restore();
     let done = log.receipt("g", &found[1]);
     assert_eq!(log.ack(done), Ok(()));
-    // It was read once and given twice: that was all.
+    // One pull and two pops exhaust the message's retries.
     log.wait(HIDDEN_MS);
     assert_eq!(log.popped(9), [("refused".to_owned(), 2)]);
     log.wait(HIDDEN_MS);
@@ -357,7 +357,7 @@ fn what_one_was_given_and_has_not_done_another_reads() {
     assert_eq!(log.apply(claim(0)), CommandResult::Claimed(2));
     let late = log.receipt("g", &found[0]);
     assert_eq!(log.ack(late), Err(Rejection::OldReceipt));
-    // What was said before the queue changed hands takes nothing back.
+    // A stale commit from before the claim does not move the offset back.
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 0)],
@@ -431,7 +431,7 @@ fn a_group_with_order_gets_messages_again_in_order_until_they_are_dead_letters()
     log.wait(HIDDEN_MS);
     assert_eq!(log.popped(2), [("b".into(), 1)]);
     assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
-    // An operator sends one again.
+    // An operator resends the dead letter.
     log.apply(Command::Back(Back {
         group: "g".into(),
         place,

@@ -1,4 +1,5 @@
-//! A log of one replica: what is applied has gone through its form there, and any state through a snapshot.
+//! A single-replica test log. Every command is encoded and decoded, and the state can be
+//! round-tripped through a snapshot.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ pub struct Log {
     pub now_ms: u64,
     pub version: u32,
     pub epoch: u64,
-    /// How far the wall clock is ahead. With `None`, entries carry no wall time.
+    /// Offset of the wall clock from the log's time, in milliseconds. With `None`, entries carry no
+    /// wall time.
     pub wall_offset_ms: Option<u64>,
 }
 
@@ -73,7 +75,7 @@ impl Log {
         Broker::decode_answers(&answers[0])
     }
 
-    /// Time passes, and what it makes due happens.
+    /// Advances the time by `ms` and fires the timers that become due.
     pub fn wait(&mut self, ms: u64) {
         let until = self.now_ms + ms;
         loop {
@@ -93,7 +95,7 @@ impl Log {
         bytes
     }
 
-    /// The state as a member has it that comes late.
+    /// Replaces the state with one restored from a snapshot, as on a member that joins late.
     pub fn restore(&mut self) {
         let bytes = self.snapshot();
         let (state, signals) = State::new(Broker::default(), None);
@@ -124,7 +126,7 @@ impl Log {
         self.state.lock().topic(name).unwrap().clone()
     }
 
-    /// The bodies in a queue, read from the log.
+    /// Returns the bodies of a queue's messages, read from the log.
     pub fn bodies(&self, topic: &str, queue: u32) -> Vec<String> {
         let Some(topic) = self.state.lock().topic(topic).cloned() else {
             return Vec::new();
@@ -158,7 +160,7 @@ impl Log {
     }
 }
 
-/// A message to the first queue of the topic `t`, whose body is its id.
+/// Returns a message for queue 0 of topic `t` whose unique ID is its body.
 pub fn message(body: &str) -> Put {
     Put {
         topic: Name::from("t"),

@@ -1,4 +1,4 @@
-//! Messages on their way into queues.
+//! Tests of storing messages: deduplication, delays, transactions and expiry.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn half(body: &str) -> Put {
     }
 }
 
-/// Nobody led for an hour, in which the log's time stood still.
+/// The log has no leader for an hour, during which its time does not advance.
 #[test]
 fn a_timer_is_on_time_however_long_nobody_led() {
     let mut log = Log::default();
@@ -53,7 +53,7 @@ fn a_queue_is_an_index_into_the_log() {
     let expected: Vec<String> = (0..1_200).map(|number| number.to_string()).collect();
     assert_eq!(log.bodies("t", 0), expected);
     assert!(log.bodies("t", 1).is_empty());
-    // The first entry made the topic.
+    // The first entry created the topic.
     assert_eq!(
         diwan_service_host::Service::oldest_needed(&*log.state.lock()),
         Some(2)
@@ -107,7 +107,7 @@ fn a_repetition_is_answered_with_the_first_place() {
     log.restore();
     let again = log.put(put("a", unique));
     assert!(again.is_repeated && again.place == first.place && again.offset == 0);
-    // Another body is another message, and after ten minutes nobody remembers.
+    // A different body is a new message, and the deduplication window ends after ten minutes.
     let other = Unique {
         body_crc: 2,
         ..unique
@@ -182,7 +182,7 @@ fn half_messages_are_seen_only_once_committed() {
     }
     assert_eq!(log.bodies("t", 0), ["committed"]);
 
-    // Its producer is asked after 6 s, then every 30 s, 15 times in all.
+    // The first check is after 6 s. Further checks follow every 30 s, up to 15 in total.
     let asked = |log: &mut Log| {
         let events = log.events().into_iter();
         let asked = events.filter(|event| *event == Event::Check(forgotten));
@@ -204,7 +204,7 @@ fn half_messages_are_seen_only_once_committed() {
 fn old_messages_go_once_they_are_consumed() {
     const HOUR: u64 = 3_600_000;
     let mut log = Log::default();
-    for body in ["old", "older than wanted, too"] {
+    for body in ["old", "also expired"] {
         log.put(message(body));
     }
     log.apply(Command::Consumed {
@@ -272,7 +272,7 @@ fn what_no_group_reads_stays_for_its_whole_time_and_is_counted_then() {
         ..message("late")
     });
     log.wait(101 * HOUR);
-    // As when the disk fills up.
+    // Expire early, as the node does when the disk fills up.
     log.apply(expire(60_000, true));
     log.restore();
     assert_eq!(log.bodies("t", 0), ["at once", "late"]);
@@ -284,7 +284,7 @@ fn what_no_group_reads_stays_for_its_whole_time_and_is_counted_then() {
     assert!(log.bodies("t", 0).is_empty());
     assert_eq!(log.state.lock().totals().unread, 2);
 
-    // While some member's program is older, all do as that one does.
+    // While a member runs an older release, all members use that release's behaviour.
     log.version = 2;
     log.put(message("unread"));
     log.wait(HOUR);

@@ -1,5 +1,5 @@
-//! A group whose members read queues by offsets, or are given messages one by one, in any turn: each message is done by somebody, on its way to
-//! somebody, or a dead letter.
+//! Randomised test of a group that alternates between pull and pop consumers. Every message must be
+//! consumed, pending or a dead letter.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ impl World {
         found.len()
     }
 
-    /// One who has a message is done with it, or wants it later.
+    /// Acknowledges a random in-flight message or changes its invisible time.
     fn end(&mut self) {
         if self.given.is_empty() {
             return;
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// One reads some messages of a queue, as clients do that ask where the group is, then for messages, then say how far they have come.
+    /// Reads some messages as a pull consumer does: queries the offset, pulls, then commits.
     fn read(&mut self, topic: &str) {
         let asked = self.offset(topic);
         let claim = Command::Claim {
@@ -94,7 +94,7 @@ impl World {
         };
         let from = match self.log.apply(claim) {
             CommandResult::Claimed(from) => from,
-            // Nothing has ever come back.
+            // The retry topic does not exist until the first retry.
             CommandResult::Refused(Rejection::NoTopic(_)) => return,
             other => panic!("{other:?}"),
         };
@@ -153,7 +153,8 @@ impl World {
         }
     }
 
-    /// What the group has passed over is done, or comes again, or is a dead letter.
+    /// Checks that every message before the committed offset is consumed, scheduled for a retry, or
+    /// a dead letter.
     fn check(&self) -> Result<(), String> {
         let passed = self.offset("t");
         let state = self.log.state.lock();
@@ -181,7 +182,7 @@ fn no_message_is_lost_between_both_kinds_of_consumers() {
                 .check()
                 .unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
         }
-        // Whoever is there in the end is given all that is left.
+        // Finally, a pop consumer must receive all remaining messages.
         world.log.apply(Command::Unclaim("g".into()));
         for _ in 0..100 {
             while world.pop() > 0 {}

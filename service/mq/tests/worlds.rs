@@ -1,5 +1,7 @@
-//! Three simulated nodes whose leaders die: what was acknowledged is there, once; what was not committed is not; and each message is somebody's
-//! until it is done.
+//! Simulation of three nodes whose leaders crash.
+//!
+//! Acknowledged messages must be stored exactly once, uncommitted ones must not be delivered, and
+//! each message must stay deliverable until it is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,36 +19,36 @@ use crate::log::message;
 
 const QUEUES: u32 = 3;
 const GROUPS: [&str; 2] = ["any order", "in order"];
-/// Its members say themselves how far they are.
+/// Name of the group whose consumers commit their own offsets.
 const READERS: &str = "by offsets";
 
-/// Producers and consumers.
+/// Simulated producers and consumers.
 #[derive(Clone, Default)]
 struct World {
     messages: u32,
-    /// Messages that are to be in a queue in the end, by their numbers.
+    /// Numbers of the messages that must end up in a queue.
     promised: BTreeSet<u32>,
     halves: Vec<(u32, Position)>,
-    /// Whether a half message was committed.
+    /// Outcome of each decided transaction, by message number. True means committed.
     decided: BTreeMap<u32, bool>,
     given: Vec<Receipt>,
-    /// What each group has done, or may have: group, queue, offset.
+    /// Group, queue and offset of each message that was, or may have been, acknowledged.
     done: BTreeSet<(usize, u32, u64)>,
-    /// The log's time, as far as somebody has seen it.
+    /// Latest observed time of the log, in milliseconds.
     now_ms: u64,
     offset_ms: i64,
     epoch: u64,
-    /// Before that nobody may see a message, by its number.
+    /// Earliest time at which each message may become visible, by message number.
     not_before_ms: BTreeMap<u32, u64>,
-    /// How far each queue was looked at.
+    /// Offset up to which each queue has been checked.
     seen: BTreeMap<u32, u64>,
-    /// How far each group was, by queue.
+    /// Last observed offset of each group in each queue.
     offsets: BTreeMap<(usize, u32), u64>,
-    /// What readers have said of a queue.
+    /// Queue and offset of each commit that the pull consumers sent.
     said: BTreeSet<(u32, u64)>,
-    /// A flaw: producers' ids are not looked at.
+    /// A seeded bug: unique IDs are ignored, so retries are not deduplicated.
     forgets: bool,
-    /// A flaw: messages are wanted a moment later than they say.
+    /// A seeded bug: delayed messages become visible slightly earlier than expected.
     hurries: bool,
     /// A seeded bug: the leader releases entries without copying their messages.
     skips_copies: bool,
@@ -112,7 +114,8 @@ impl Script for World {
                 let nth = self.is_set_up as usize - 2;
                 return Command::Group(GroupConfig {
                     is_ordered: nth == 1,
-                    // The order is told by what was acknowledged.
+                    // The order check relies on acknowledgements, so the ordered group must have no
+                    // dead letters.
                     retries_max: if nth == 1 { u32::MAX } else { 2 },
                     ..GroupConfig::new(GROUPS[nth])
                 });
@@ -169,7 +172,7 @@ impl Script for World {
                     .insert((group.unwrap(), receipt.queue, receipt.offset));
                 Command::Ack(vec![receipt])
             }
-            // Nobody led for a while, or so it seems.
+            // Simulate a period without a leader.
             11 => Command::Clock {
                 epoch: self.epoch,
                 wall_ms: self.now_ms + random.below(2_000),
@@ -215,7 +218,8 @@ impl Script for World {
                     if group == 1 && one.attempt == 1 {
                         let mut before = (0..one.offset)
                             .filter(|offset| !self.done.contains(&(group, one.queue, *offset)));
-                        // Those that came in one answer are done in their order by its consumer.
+                        // A consumer processes the messages of one response in order, so a small
+                        // gap is allowed.
                         let first = before.next();
                         assert!(
                             first.is_none_or(|first| first + 4 > one.offset),
@@ -242,11 +246,11 @@ impl Script for World {
 
     fn observe(&mut self, now: LogTime, state: &Broker) -> Result<(), String> {
         let Some(known) = state.wall_clock(now) else {
-            // It has started again, and has read nothing yet.
+            // The node has restarted and has not applied any entry yet.
             return Ok(());
         };
         (self.epoch, self.now_ms) = known;
-        // Delays move along with a clock that is set back, with the precision of store times.
+        // Delays shift when the clock is set back, within the precision of store times.
         let offset_ms = self.now_ms as i64 - (now.0 / 1_000) as i64;
         let step_ms = std::mem::replace(&mut self.offset_ms, offset_ms) - offset_ms;
         if step_ms > 1_000 {
@@ -290,7 +294,7 @@ impl Script for World {
                 && !self.said.contains(&(number, offset))
             {
                 return Err(format!(
-                    "readers of queue {number} are at {offset}, where nobody is"
+                    "the pull consumers of queue {number} are at offset {offset}, which was never committed"
                 ));
             }
         }

@@ -1,4 +1,6 @@
-//! Who may do what. Clients sign what they say with a secret that nobody sends.
+//! Authentication of RocketMQ clients by access key. Clients sign their requests with a secret that
+//! is never transmitted.
+//!
 //! Sources: apache/rocketmq:client/src/main/java/org/apache/rocketmq/acl/common/AclUtils.java,
 //! apache/rocketmq-clients:java/client/src/main/java/org/apache/rocketmq/client/java/rpc/Signature.java
 
@@ -15,34 +17,37 @@ use super::signed_date;
 
 type Known = HashMap<String, Arc<QueueKey>>;
 
-/// All who may do something, by their access keys. Cheap to clone.
+/// The queue's access keys with their secrets and permissions. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
     known: Arc<Known>,
-    /// Those that change, where everybody has to say who it is.
+    /// Access keys that can change at run time. If set, every client must authenticate.
     others: Option<Arc<RwLock<Known>>>,
     client_time_zone: Option<TimeZone>,
 }
 
-/// Why somebody is refused.
+/// Reason why a client's request failed authentication or authorisation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AccessError {
-    #[error("who speaks does not say who it is")]
+    #[error("the request has no access key or no signature")]
     Nobody,
-    #[error("there is no access key {0}, or the signature is not its own")]
+    #[error("access key {0} does not exist or the signature is invalid")]
     Signature(String),
     #[error(
         "the signature has expired or its date {0:?} is invalid: check the client's clock and time zone"
     )]
     Expired(String),
-    #[error("this access key may not do that with {0}")]
+    #[error("this access key lacks permission for this operation on {0}")]
     Forbidden(String),
 }
 
 impl Users {
-    /// Access keys, each with its secret and what it may do: `admin`, or words such as `send:orders-*`, `consume:orders`, `group:billing`.
+    /// Parses static access keys. Each definition has a secret followed by permissions: `admin`, or
+    /// entries such as `send:orders-*`, `consume:orders` and `group:billing`.
+    ///
     /// # Errors
-    /// What is wrong with one of them.
+    ///
+    /// Returns a description of the first invalid definition.
     pub(crate) fn new(lines: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
         Ok(Self {
             known: Arc::new(Self::read(lines)?),
@@ -51,7 +56,8 @@ impl Users {
         })
     }
 
-    /// Nobody may do anything without a key from now on, whoever else may is said later.
+    /// Requires every client to authenticate, and enables the access keys that `set_others`
+    /// supplies at run time.
     #[must_use]
     pub fn with_others(mut self) -> Self {
         self.others = Some(Arc::default());
@@ -66,9 +72,11 @@ impl Users {
         Ok(self)
     }
 
-    /// Whoever may do something beside those that were there from the beginning.
+    /// Replaces the run-time access keys. The static keys are unaffected.
+    ///
     /// # Errors
-    /// What is wrong with one of them; then nothing changes.
+    ///
+    /// Returns a description of the first invalid definition. No key changes in that case.
     pub(crate) fn set_others(
         &self,
         lines: impl IntoIterator<Item = (String, String)>,
@@ -82,13 +90,15 @@ impl Users {
 
     fn read(lines: impl IntoIterator<Item = (String, String)>) -> Result<Known, String> {
         let keys = lines.into_iter().map(|(name, definition)| {
-            let key = QueueKey::parse(&definition).map_err(|error| format!("{name}: {error}"))?;
+            let key = QueueKey::parse(&definition)
+                .map_err(|error| format!("invalid access key {name}: {error}"))?;
             Ok((name, Arc::new(key)))
         });
         keys.collect()
     }
 
-    /// Whether anybody may do anything, because nobody is known.
+    /// Returns whether authentication is disabled, which is the case if no access keys are
+    /// configured.
     pub(super) fn is_open(&self) -> bool {
         self.known.is_empty() && self.others.is_none()
     }
@@ -112,7 +122,8 @@ impl Users {
         })
     }
 
-    /// Who has sent a command: all its fields but the signature are signed, in the order of their names, and its body.
+    /// Authenticates a remoting command. The signature covers the values of all other fields,
+    /// sorted by field name, followed by the body.
     pub(super) fn of_command<'a>(
         &self,
         fields: impl Iterator<Item = (&'a str, &'a str)>,
@@ -132,7 +143,8 @@ impl Users {
         self.verified(name, parts, &decoded[..length])
     }
 
-    /// Who calls over gRPC: `MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
+    /// Authenticates a gRPC call by its authorization header, which has the form `MQv2-HMAC-SHA1
+    /// Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
     pub(super) fn of_call(
         &self,
         authorization: &str,
@@ -149,7 +161,7 @@ impl Users {
         let (name, signature) = of("Credential")
             .zip(of("Signature"))
             .ok_or(AccessError::Nobody)?;
-        // Some clients say where they are behind their key.
+        // Some clients append their region to the access key, after a slash.
         let name = name.split('/').next().unwrap_or_default();
         // A malformed signature is rejected and counted like a wrong one.
         let signature = hex::decode(signature).unwrap_or_default();
@@ -196,7 +208,7 @@ mod tests {
     fn signatures_of_both_generations() {
         let users = users();
         let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
-        // Values in the order of their names: AccessKey, a, b; then the body.
+        // The signature covers the values sorted by field name (AccessKey, a, b), then the body.
         let signature = STANDARD.encode(sign(&key, b"ann12body"));
         let fields = |signature| {
             [

@@ -57,7 +57,7 @@ impl From<ChangeError> for ApiError {
 }
 
 fn missing(kind: &str, name: &str) -> ApiError {
-    ApiError::not_found(format!("there is no {kind} {name}"))
+    ApiError::not_found(format!("{kind} {name} does not exist"))
 }
 
 async fn topics(messages: Messages, call: Call) -> Reply<TopicList> {
@@ -135,14 +135,16 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
     config.perm = new.perm.unwrap_or(config.perm);
     if let Some(kind) = new.kind {
         if !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&&*kind) {
-            return Err(ApiError::invalid(format!("no topic is of the type {kind}")));
+            return Err(ApiError::invalid(format!(
+                "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION or MIXED"
+            )));
         }
         config.attributes.insert("message.type".to_owned(), kind);
     }
     if let Some(durability) = new.durability {
         if !["quorum", "async"].contains(&&*durability) {
             return Err(ApiError::invalid(format!(
-                "durability is quorum or async, not {durability}"
+                "invalid durability {durability}: use quorum or async"
             )));
         }
         config

@@ -1,4 +1,4 @@
-//! Producers are asked what became of a transaction.
+//! Transaction checks: the broker asks producers for the outcome of undecided transactions.
 
 use diwan_rocketmq::codes::request as code;
 use diwan_rocketmq::{Command, OffsetId, key};
@@ -7,11 +7,11 @@ use tokio::sync::mpsc;
 use super::{Messages, grpc};
 use crate::state::Position;
 
-/// Asks whoever can know, for as long as the state wants it.
+/// Sends a transaction check for each half message that the state machine reports as due.
 pub(super) async fn run(messages: Messages, mut checks: mpsc::UnboundedReceiver<Position>) {
     while let Some(place) = checks.recv().await {
         if let Err(error) = ask(&messages, place).await {
-            tracing::error!(%error, "a half message cannot be read");
+            tracing::error!(%error, "cannot read a half message for its transaction check");
         }
     }
 }
@@ -29,16 +29,16 @@ async fn ask(messages: &Messages, place: Position) -> std::io::Result<()> {
         .get(key::PRODUCER_GROUP)
         .unwrap_or_default();
     let producers = messages.clients().producers(group);
-    // Another one each time: the first one may have forgotten.
+    // Rotate through the producers, because one of them may no longer know the transaction.
     let nth = half.checks as usize % producers.len().max(1);
-    // Those who are connected to all nodes are asked by one.
+    // Remoting producers connect to every node, so only one node sends the check.
     let producer = producers.values().nth(nth);
     if producer.is_some() && !messages.is_asked_first() {
         return Ok(());
     }
     let Some(producer) = producer else {
         if !grpc::recover(messages, &message, half.checks) {
-            tracing::debug!(group, topic = %message.topic, "nobody can be asked about a transaction here");
+            tracing::debug!(group, topic = %message.topic, "no producer is connected to this node to answer a transaction check");
         }
         return Ok(());
     };

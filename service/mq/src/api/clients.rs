@@ -1,4 +1,4 @@
-//! Clients of the first generation: who belongs to which group, and the way to them.
+//! Registry of connected remoting clients: their group memberships and connections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -11,14 +11,14 @@ use tokio::sync::{mpsc, oneshot};
 use super::filter::{Filter, UnsupportedFilter};
 use crate::state::Name;
 
-/// What a client is told by the server, and who waits for its answer.
+/// A request from the server to a client, with an optional channel for the client's response.
 pub(super) struct Push {
     pub(super) command: Command,
     pub(super) body: Bytes,
     pub(super) reply: Option<oneshot::Sender<(Command, Bytes)>>,
 }
 
-/// A connection, as others see it.
+/// Handle for sending requests to a remoting client's connection from any thread.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) id: u64,
@@ -27,7 +27,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Tells a client something. One that reads nothing is not told.
+    /// Queues a request to the client without waiting for a response. Returns false if the client's
+    /// queue is full or closed.
     pub(super) fn push(&self, command: Command, body: Bytes) -> bool {
         let push = Push {
             command,
@@ -37,7 +38,8 @@ impl Link {
         self.pushes.try_send(push).is_ok()
     }
 
-    /// Asks a client something.
+    /// Sends a request to the client and waits for its response. Returns `None` if the request
+    /// cannot be queued or the connection closes.
     pub(super) async fn ask(&self, command: Command, body: Bytes) -> Option<(Command, Bytes)> {
         let (reply, answer) = oneshot::channel();
         let push = Push {
@@ -58,11 +60,11 @@ pub(super) struct Subscription {
     pub(super) filter: Result<Filter, UnsupportedFilter>,
 }
 
-/// What a member of a group of consumers says of itself.
+/// A consumer's subscriptions and settings, as reported in its heartbeat.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumer {
     pub(super) subscriptions: BTreeMap<String, Subscription>,
-    /// How it consumes, as it says itself.
+    /// The `consumeType` from the heartbeat, which distinguishes pull from push consumers.
     pub(super) kind: String,
     pub(super) model: String,
     pub(super) from_where: String,
@@ -73,7 +75,7 @@ pub(super) struct Member {
     pub(super) link: Arc<Link>,
     pub(super) language: &'static str,
     pub(super) version: i32,
-    /// None for a producer.
+    /// Consumer settings, or `None` for a producer.
     pub(super) consumer: Option<Consumer>,
 }
 
@@ -85,7 +87,7 @@ pub(super) struct GroupMembers {
     producers: Groups,
 }
 
-/// Clients by their groups.
+/// The connected remoting producers and consumers, by group.
 #[derive(Default)]
 pub(super) struct Clients(Mutex<GroupMembers>);
 
@@ -94,7 +96,8 @@ impl Clients {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client belongs to a group. Whether the group's other members have to know.
+    /// Adds or updates a group member. Returns true if the member is new or its connection or
+    /// topics have changed, so that the group must rebalance.
     pub(super) fn join(&self, group: &Name, client: &str, member: Member) -> bool {
         let mut known = self.lock();
         let groups = match member.consumer {
@@ -111,7 +114,8 @@ impl Clients {
         before.is_none_or(|before| (before.link.id, topics(&before)) != new)
     }
 
-    /// A client says goodbye to a group. Whether the group's other members have to know.
+    /// Removes a client from a group. Returns true if a consumer left, so that the group must
+    /// rebalance.
     pub(super) fn leave(&self, group: &str, client: &str, is_consumer: bool) -> bool {
         let mut known = self.lock();
         let groups = if is_consumer {
@@ -129,7 +133,7 @@ impl Clients {
         left && is_consumer
     }
 
-    /// A connection is gone. The groups of consumers whose other members have to know.
+    /// Removes all members on a closed connection. Returns the consumer groups that must rebalance.
     pub(super) fn closed(&self, link: u64) -> Vec<Name> {
         let mut known = self.lock();
         let mut changed = Vec::new();
@@ -151,7 +155,7 @@ impl Clients {
         changed
     }
 
-    /// The consumers of a group, by name.
+    /// Returns the consumers of a group, by client ID.
     pub(super) fn consumers(&self, group: &str) -> BTreeMap<String, Member> {
         self.lock()
             .consumers
@@ -160,7 +164,7 @@ impl Clients {
             .unwrap_or_default()
     }
 
-    /// The producers of a group, by name.
+    /// Returns the producers of a group, by client ID.
     pub(super) fn producers(&self, group: &str) -> BTreeMap<String, Member> {
         self.lock()
             .producers
@@ -169,7 +173,7 @@ impl Clients {
             .unwrap_or_default()
     }
 
-    /// What the consumer on a connection wants of a topic.
+    /// Returns the filter with which the consumer on connection `link` subscribes to a topic.
     pub(super) fn filter(
         &self,
         group: &str,
@@ -183,7 +187,8 @@ impl Clients {
         Some(subscriptions.get(topic)?.filter.clone())
     }
 
-    /// Whether the consumer on a connection reads all queues for itself.
+    /// Returns whether the consumer on connection `link` is in broadcasting mode, in which it reads
+    /// all queues itself.
     pub(super) fn is_broadcasting(&self, group: &str, link: u64) -> bool {
         let known = self.lock();
         let mut members = known.consumers.get(group).into_iter().flatten();
@@ -192,7 +197,7 @@ impl Clients {
         consumer.is_some_and(|consumer| consumer.model == "BROADCASTING")
     }
 
-    /// The way to a client of that name.
+    /// Returns the connection of the client with this ID.
     pub(super) fn find(&self, client: &str) -> Option<Arc<Link>> {
         let known = self.lock();
         let mut groups = known.producers.values().chain(known.consumers.values());
@@ -200,7 +205,7 @@ impl Clients {
         Some(member.link.clone())
     }
 
-    /// How many consumers and producers there are.
+    /// Returns the numbers of consumers and producers, in that order.
     pub(super) fn count(&self) -> (usize, usize) {
         let known = self.lock();
         let count = |groups: &Groups| groups.values().map(BTreeMap::len).sum();

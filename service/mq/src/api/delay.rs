@@ -1,4 +1,4 @@
-//! When messages are delivered, as their properties say.
+//! Delayed delivery: delay levels, timer properties and recall handles.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
@@ -6,21 +6,26 @@ use diwan_rocketmq::{Properties, key};
 
 use crate::state::{DeliveryTime, GroupConfig};
 
-/// What the levels mean, from the first one on.
-/// Source: apache/rocketmq:store/src/main/java/org/apache/rocketmq/store/config/MessageStoreConfig.java (`messageDelayLevel`)
+/// Delay of each RocketMQ delay level in milliseconds, starting with level 1.
+///
+/// Source:
+/// apache/rocketmq:store/src/main/java/org/apache/rocketmq/store/config/MessageStoreConfig.java
+/// (`messageDelayLevel`)
 pub(super) const LEVELS_MS: [u64; 18] = [
     1_000, 5_000, 10_000, 30_000, 60_000, 120_000, 180_000, 240_000, 300_000, 360_000, 420_000,
     480_000, 540_000, 600_000, 1_200_000, 1_800_000, 3_600_000, 7_200_000,
 ];
 
-/// How long a level waits; those beyond the last one as long as that.
+/// Returns the delay of a level in milliseconds. Level 0 has no delay, and levels above the highest
+/// use the highest.
 pub(super) fn of_level(level: u32) -> u64 {
     let place = (level as usize).min(LEVELS_MS.len());
     place.checked_sub(1).map_or(0, |place| LEVELS_MS[place])
 }
 
 impl GroupConfig {
-    /// How long a message waits that the group has had so often before: as the group says, or as long as the original's brokers let it wait.
+    /// Returns the backoff in milliseconds for a message that has been retried `times` times. Uses
+    /// the group's retry policy, or RocketMQ's default delay levels if it has none.
     pub(super) fn retry_after_ms(&self, times: u32) -> u64 {
         let place = (times as usize).min(self.retry_ms.len().saturating_sub(1));
         let own = self.retry_ms.get(place).copied();
@@ -28,7 +33,7 @@ impl GroupConfig {
     }
 }
 
-/// When a message is due.
+/// Returns the delivery time that a message's properties specify.
 pub(super) fn due(properties: &Properties) -> DeliveryTime {
     let number = |name| {
         properties
@@ -47,13 +52,16 @@ pub(super) fn due(properties: &Properties) -> DeliveryTime {
     at.or_else(after_ms).or_else(after_sec).unwrap_or_default()
 }
 
-/// By which a message can be recalled that waits for its time.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/producer/RecallMessageHandle.java
+/// Builds the handle with which a producer can recall a delayed message before it is delivered.
+///
+/// Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/producer/RecallMessageHandle.java
 pub(super) fn recall_handle(topic: &str, broker: &str, due_ms: u64, id: &str) -> String {
     URL_SAFE.encode(format!("v1 {topic} {broker} {due_ms} {id}"))
 }
 
-/// The topic, the time and the producer's id in a handle; None if it is none.
+/// Parses a recall handle into the topic, the delivery time and the message's unique ID. Returns
+/// `None` if the handle is invalid.
 pub(super) fn read_recall_handle(handle: &str) -> Option<(String, u64, String)> {
     let text = String::from_utf8(URL_SAFE.decode(handle).ok()?).ok()?;
     match text.split(' ').collect::<Vec<_>>()[..] {

@@ -1,4 +1,4 @@
-//! Messages as consumers get them: what stands in the log, and what has become of it.
+//! Reading messages from the log for delivery, and adding their delivery state to them.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -13,15 +13,16 @@ use tokio::time::sleep;
 use super::Messages;
 use crate::state::{Copied, DeliveryTime, Half, Location, Name, Position, StoredMessage, Target};
 
-/// Entries that were read lately stay in memory, up to so many bytes.
+/// Maximum size of the cache of recently read log entries, in bytes.
 const CACHE_BYTES: usize = 16 << 20;
-/// An entry that the others have may be on its way to this node's disk.
+/// Maximum number of attempts to read a log entry. An entry that is committed on other nodes may
+/// not be on this node's disk yet.
 const WRITE_ATTEMPTS: u32 = 200;
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
 type Entry = (u64, Bytes);
 
-/// Entries that were read lately.
+/// Cache of recently read log entries. The oldest entry is evicted first.
 #[derive(Default)]
 pub(super) struct Cache(Mutex<Cached>);
 
@@ -52,7 +53,7 @@ impl Cache {
     }
 }
 
-/// A message as a consumer gets it.
+/// A message prepared for delivery to a consumer.
 #[derive(Clone, Debug)]
 pub(super) struct Delivered {
     pub(super) topic: Name,
@@ -67,7 +68,7 @@ pub(super) struct Delivered {
 }
 
 impl Delivered {
-    /// Appends it as clients of the first generation read it.
+    /// Appends the message to `out` in the encoding of the remoting protocol.
     pub(super) fn write(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
         let is_committed = self.sys_flag & sys_flag::TRANSACTION == sys_flag::COMMIT;
         let message = Message {
@@ -95,7 +96,8 @@ impl Delivered {
 }
 
 impl Messages {
-    /// An entry of the log.
+    /// Returns the store time and content of a log entry, from the cache or the disk. Returns
+    /// `None` if this node does not have the entry within about a second.
     pub(super) async fn entry(&self, index: u64) -> io::Result<Option<Entry>> {
         let inner = &self.0;
         if let Some(entry) = inner.cache.lock().by_index.get(&index) {
@@ -103,7 +105,7 @@ impl Messages {
         }
         for _ in 0..WRITE_ATTEMPTS {
             let entries = inner.log.entries.clone();
-            // It may wait for the disk.
+            // The read may block on the disk.
             let read = tokio::task::spawn_blocking(move || entries(index)).await;
             if let Some((log_ms, entry)) = read.map_err(io::Error::other)?? {
                 let entry = (self.state().lock().stored_ms(index, log_ms), entry);
@@ -131,7 +133,7 @@ impl Messages {
         Ok(None)
     }
 
-    /// Reads a message and its store time in milliseconds since 1970.
+    /// Reads a message and its store time in milliseconds since the Unix epoch.
     async fn stored(&self, place: Position) -> io::Result<Option<(u64, StoredMessage)>> {
         let Some((Location { index, at }, (entry_ms, entry))) = self.entry_of(place).await? else {
             return Ok(None);
@@ -142,12 +144,12 @@ impl Messages {
         Ok(Some((message.stored_ms.unwrap_or(entry_ms), message)))
     }
 
-    /// Returns the store time of a message in milliseconds since 1970.
+    /// Returns the store time of a message in milliseconds since the Unix epoch.
     pub(super) async fn stored_ms(&self, place: Position) -> io::Result<Option<u64>> {
         Ok(self.stored(place).await?.map(|(ms, _)| ms))
     }
 
-    /// What a place is a copy of, if it is one.
+    /// Returns the copy record if `place` refers to a retry or dead-letter copy of a message.
     pub(super) fn origin(&self, place: Position) -> Option<Copied> {
         match place.target() {
             Target::Copy(number) => self.state().lock().copied(number).cloned(),
@@ -155,7 +157,8 @@ impl Messages {
         }
     }
 
-    /// A message of a queue; None if it is gone.
+    /// Reads a message of a queue and prepares it for delivery. Returns `None` if the message was
+    /// deleted or is not on this node yet.
     pub(super) async fn message(
         &self,
         topic: &Name,
@@ -171,7 +174,8 @@ impl Messages {
         let mut properties = Properties::read(&message.properties);
         let mut flags = message.sys_flag;
         if flags & sys_flag::TRANSACTION == sys_flag::PREPARED {
-            // Nobody gets one that is not committed.
+            // Consumers receive a transactional message only after its commit, so mark it as
+            // committed.
             flags = flags & !sys_flag::TRANSACTION | sys_flag::COMMIT;
             properties.remove(key::TRANSACTION);
         }
@@ -182,12 +186,13 @@ impl Messages {
                 key::TIMER_DELAY_SEC,
                 key::TIMER_DELIVER_MS,
             ] {
-                // Who sends it on does not mean to delay it again.
+                // Remove the delay, so that a consumer that forwards the message does not delay it
+                // again.
                 properties.remove(name);
             }
         }
         if properties.get(key::REPLY_TO_CLIENT).is_some() {
-            // Whoever answers sends to a topic of this name.
+            // The consumer derives the name of the reply topic from this cluster name.
             properties.set(key::CLUSTER, &*self.settings().cluster);
         }
         let mut reconsume_times = message.reconsume_times;
@@ -197,7 +202,8 @@ impl Messages {
                 offset: copied.of.offset(),
             };
             reconsume_times = reconsume_times.saturating_add(copied.times);
-            // What a consumer has sent to its group's topic itself says where it is from.
+            // A message that a consumer sent to its group's retry topic itself already names its
+            // source topic.
             let said = properties
                 .get(key::RETRY_TOPIC)
                 .filter(|_| message.topic.starts_with('%'));
@@ -222,24 +228,26 @@ impl Messages {
         }))
     }
 
-    /// A message whose transaction is not decided.
+    /// Returns the half message at `place`, or `None` if there is no undecided transaction there.
     pub(super) async fn half(&self, place: Position) -> Option<Half> {
         let look = || self.state().lock().half(place).cloned();
         if look().is_none() {
-            // The leader's answer may be here before its entry.
+            // The producer may have received the leader's response before this node applied the
+            // entry.
             self.read().await;
         }
         look()
     }
 
-    /// Whether a message has gone since somebody found it.
+    /// Returns whether the message at `offset` has been deleted from its queue.
     pub(super) fn is_gone(&self, topic: &str, queue: u32, offset: u64) -> bool {
         let state = self.state().lock();
         let queue = state.topic(topic).and_then(|topic| topic.queue(queue));
         queue.is_none_or(|queue| offset < queue.first())
     }
 
-    /// The message at a place, whatever queue it is in; with `is_waiting`, one that no queue has yet.
+    /// Reads the message at `place` and looks up its queue and offset. With `is_waiting`, the
+    /// lookup is skipped, because a half or delayed message is in no queue yet.
     pub(super) async fn at(
         &self,
         place: Position,
@@ -249,7 +257,8 @@ impl Messages {
         let Target::Entry { index, .. } = first.target() else {
             return Ok(None);
         };
-        // Whoever makes an id up waits for nothing.
+        // Reject an invalid index here, so that a made-up message ID does not wait for an entry
+        // that does not exist.
         let newest = self.state().lock().newest();
         if index > newest || index == 0 {
             return Ok(None);
@@ -269,7 +278,8 @@ impl Messages {
             Some((message.queue, 0))
         } else {
             let topic = self.state().lock().topic(&topic).cloned();
-            // Copies stand in the first queue, as does what came when its own was gone.
+            // Queue 0 holds retry and dead-letter copies, and messages whose own queue no longer
+            // existed when they arrived.
             [message.queue, 0].into_iter().find_map(|number| {
                 let queue = topic.as_ref()?.queue(number)?;
                 Some((number, queue.find(place, index)?))

@@ -1,4 +1,7 @@
-//! Room on the disk: old messages go. With hardly any, no messages are taken, consumers go on, and what they have consumed goes at once.
+//! Retention and disk space monitoring.
+//!
+//! Expired messages are deleted periodically. When free space falls below the reserve, sends are
+//! rejected, consumers continue, and consumed messages are deleted early.
 
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,21 +12,25 @@ use tokio::time::{Instant, sleep};
 use super::Messages;
 use crate::state::{Command, CommandResult, Name, Retention};
 
-/// How often it is looked how much room there is.
+/// Interval between checks of the free disk space.
 const EVERY: Duration = Duration::from_millis(500);
-/// However full the disk is, what came just now stays.
+/// Minimum retention time in milliseconds. Newer messages are kept however full the disk is.
 const KEEP_MS_MIN: u64 = 60_000;
-/// How often consumed messages go while there is hardly any.
+/// Interval between deletions of consumed messages while free space is below the reserve.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 
-/// Free bytes and all bytes of the disk that a folder lies on.
+/// Returns the free and total bytes of the file system that contains `folder`.
 pub(super) fn room(folder: &Path) -> Option<(u64, u64)> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
 }
 
-/// Whether messages are refused. What small commands need is a part of the reserve, so more has to be free before they are taken again.
+/// Returns whether free space is low enough to reject sends.
+///
+/// Once sends are rejected, free space must exceed the reserve by a quarter before they are
+/// accepted again. This hysteresis keeps the state from flapping, because small commands continue
+/// to use the reserve.
 fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
     free < if was_short {
         reserve.saturating_add(reserve / 4)
@@ -33,7 +40,8 @@ fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
 }
 
 impl Messages {
-    /// Whether so many nodes have hardly any room that no message would be on the disks of a majority much longer.
+    /// Returns whether a majority of the nodes is low on disk space, so that new messages could
+    /// soon no longer be stored on a majority.
     pub(super) fn is_full(&self) -> bool {
         let own = self.0.is_short_of_room.load(Relaxed);
         let settings = self.settings();
@@ -42,12 +50,15 @@ impl Messages {
             return false;
         }
         let members = settings.members.borrow();
+        // Use this node's own measurement, which is fresher than its replicated status, and ignore
+        // the status of nodes that have left the cluster.
         let is_other = |node: &&String| **node != settings.node && members.contains(node);
         let others = state.short_of_room().iter().filter(is_other).count();
         2 * (others + usize::from(own)) > members.len().max(1)
     }
 
-    /// Looks after the room on this node's disk.
+    /// Monitors this node's free disk space, replicates its low-space status, and deletes consumed
+    /// messages early while space is low.
     pub(super) async fn watch_room(self) {
         let settings = self.settings();
         let (folder, _) = &settings.disk;
@@ -72,14 +83,15 @@ impl Messages {
                 } else {
                     tracing::info!(
                         free_mb,
-                        "the disk has enough free space again: sends are accepted"
+                        "free disk space has recovered: sends are accepted again"
                     );
                 }
             }
             let is_known = self.state().lock().short_of_room().contains(&settings.node);
             if is_known != is_short {
                 let node = settings.node.clone();
-                // The others are told again until they know.
+                // A failure can be ignored: the next iteration resubmits until the replicated state
+                // matches.
                 let _ = self.0.host.submit(Command::Room { node, is_short }).await;
             }
             if is_short && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY) {
@@ -89,7 +101,8 @@ impl Messages {
         }
     }
 
-    /// Old messages go.
+    /// Periodically deletes expired messages, and shortens the retention of consumed messages while
+    /// disk usage exceeds its threshold.
     pub(super) async fn expire(self) {
         let settings = &self.0.settings;
         let (data, share_max) = &settings.disk;
@@ -105,32 +118,36 @@ impl Messages {
                 keeps_unread: settings.keeps_unread,
             };
             self.delete_expired(rule).await;
+            // Wait until this node has applied the deletions, so that its totals include them.
             self.read().await;
             let lost = totals().lost.saturating_sub(before.lost);
             if lost > 0 {
                 tracing::warn!(
                     lost,
-                    "messages have gone although a group had not consumed them"
+                    "retention deleted messages that a consumer group had not consumed"
                 );
             }
             let unread = totals().unread.saturating_sub(before.unread);
             if unread > 0 {
                 tracing::warn!(
                     unread,
-                    "old messages have gone that no group reads: mq.keep_unread keeps them"
+                    "retention deleted messages that no consumer group subscribes to; set \
+                     mq.keep_unread to keep them"
                 );
             }
             let used = room(data)
                 .and_then(|(free, all)| (100 * all.saturating_sub(free)).checked_div(all));
             match used {
                 Some(share) if share > *share_max => {
+                    // Halve the retention time on each pass, so that the oldest messages are
+                    // deleted first and no more are deleted than necessary.
                     sooner_ms = (sooner_ms / 2).max(KEEP_MS_MIN);
                     let oldest_topic = self.oldest_topic().await;
                     tracing::warn!(
                         share,
                         oldest_topic = oldest_topic.as_deref(),
                         keep_s = sooner_ms / 1_000,
-                        "the disk fills up: consumed messages go sooner"
+                        "disk usage is above the threshold: deleting consumed messages early"
                     );
                     self.expire_consumed(sooner_ms).await;
                 }
@@ -170,16 +187,20 @@ impl Messages {
         }
     }
 
-    /// Makes room before the usual time.
+    /// Frees disk space by deleting consumed messages older than `keep_ms`, before the configured
+    /// retention time has passed.
     async fn expire_consumed(&self, keep_ms: u64) {
         let settings = self.settings();
         let rule = Retention {
             keep_ms,
             even_unconsumed: false,
+            // Messages that no group reads are unconsumed, so they are deleted early only if the
+            // operator has set `mq.drop_unconsumed`.
             keeps_unread: settings.keeps_unread || !settings.even_unconsumed,
         };
         self.delete_expired(rule).await;
-        // The log is truncated after a snapshot. From version 4 on, compaction requests it.
+        // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
+        // on, the compactor requests that snapshot.
         if !self.state().lock().has_version_4() {
             (self.0.log.shorten)();
         }

@@ -1,8 +1,8 @@
-//! Which messages a consumer wants.
+//! Tag filters of subscriptions.
 
 use crate::state::checksum;
 
-/// Tags that a consumer wants; none for all.
+/// The tags that a consumer subscribes to. An empty filter matches all messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filter {
     tags: Vec<String>,
@@ -15,9 +15,10 @@ pub(super) struct Filter {
 pub(super) struct UnsupportedFilter(String);
 
 impl Filter {
-    /// Parses an expression of the given type. An empty type means tags. Every subscription passes
-    /// through here: another type that is read as tags matches nothing, and the group would then
-    /// commit past all messages.
+    /// Parses an expression of the given type. An empty type means tags.
+    ///
+    /// Every subscription must be parsed here. An expression of another type that is treated as
+    /// tags would match nothing, and the group would then commit past all messages.
     pub(super) fn parse(kind: &str, expression: &str) -> Result<Self, UnsupportedFilter> {
         match kind {
             "" | "TAG" => Ok(Self::tags(expression)),
@@ -25,7 +26,7 @@ impl Filter {
         }
     }
 
-    /// `a || b`, or `*` for all.
+    /// Parses a tag expression such as `a || b`. The tag `*` matches all messages.
     fn tags(expression: &str) -> Self {
         let tags = expression.split("||").map(str::trim);
         let tags: Vec<String> = tags
@@ -41,17 +42,18 @@ impl Filter {
         }
     }
 
-    /// What the index knows the tags by.
+    /// Returns the checksums of the tags, which is the form that the queue index stores.
     pub(super) fn sums(&self) -> &[u32] {
         &self.sums
     }
 
-    /// Whether a message may match, by the checksum of its tag.
+    /// Returns whether a message with this tag checksum may match. Checksums can collide, so false
+    /// positives are possible.
     pub(super) fn may_match(&self, sum: u32) -> bool {
         self.sums.is_empty() || self.sums.contains(&sum)
     }
 
-    /// Whether a message matches.
+    /// Returns whether a message with this tag matches the filter.
     pub(super) fn matches(&self, tag: Option<&str>) -> bool {
         self.tags.is_empty() || tag.is_some_and(|tag| self.tags.iter().any(|one| one == tag))
     }

@@ -30,7 +30,7 @@ impl Submit for Rc<Gatherer> {
             spawn_local(self.clone().flush());
         }
         self.batcher.borrow_mut().push(commands, waiter);
-        let stopped = || SubmitError::Unknown("the thread has stopped".into());
+        let stopped = || SubmitError::Unknown("the worker thread has stopped".into());
         changed(responses.await.unwrap_or_else(|_| Err(stopped())))
     }
 }

@@ -1,4 +1,4 @@
-//! How far groups are behind, in messages and in time, and what has gone through this node.
+//! Consumer group lag, in messages and in time, and this node's traffic counters.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,23 +7,24 @@ use super::Messages;
 use super::deliver::Delivered;
 use crate::state::{Name, Position, StoredMessage};
 
-/// Queues whose oldest message is looked at for its time; that of others does not count.
+/// Maximum number of messages read to determine lag times. Further queues do not contribute to the
+/// times.
 const LOOKS_MAX: usize = 2_000;
 
-/// What a group has not consumed of a topic.
+/// A consumer group's lag on one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Messages that are not done.
+    /// Number of messages after the committed offset.
     pub messages: u64,
-    /// Those among them that members have.
+    /// Number of messages that are delivered but not acknowledged.
     pub in_flight: u64,
-    /// How long the oldest one that is not done has been there, in milliseconds.
+    /// Age of the oldest unconsumed message, in milliseconds.
     pub latency_ms: u64,
-    /// How long the oldest one has been there that no member has had yet, in milliseconds.
+    /// Age of the oldest message that has not been delivered yet, in milliseconds.
     pub queueing_ms: u64,
 }
 
-/// What has gone through this node since it started.
+/// Traffic counters of this node since it started.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     bytes_in: AtomicU64,
@@ -32,29 +33,31 @@ pub(super) struct Traffic {
 }
 
 impl Messages {
-    /// A message came.
+    /// Counts the body bytes received from a producer.
     pub(super) fn count_in(&self, bytes: usize) {
         self.0.traffic.bytes_in.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// A message goes to a consumer.
+    /// Counts a message delivered to a consumer.
     pub(super) fn count_out(&self, message: &Delivered) {
         let (traffic, bytes) = (&self.0.traffic, message.message.body.len());
         traffic.messages_out.fetch_add(1, Relaxed);
         traffic.bytes_out.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Bytes that producers sent to this node, messages that it gave to consumers, and their bytes.
+    /// Returns the bytes received from producers, the number of messages delivered, and the bytes
+    /// delivered.
     pub fn traffic(&self) -> [u64; 3] {
         let traffic = &self.0.traffic;
         let all = [&traffic.bytes_in, &traffic.messages_out, &traffic.bytes_out];
         all.map(|count| count.load(Relaxed))
     }
 
-    /// How far each group is behind in each topic, by their names.
+    /// Returns the lag of each consumer group on each topic, keyed by group and topic.
     pub async fn lags(&self) -> BTreeMap<(Name, Name), Lag> {
         let mut all = BTreeMap::<(Name, Name), Lag>::new();
-        // Whose time is wanted: whether nobody has had it, and where it stands.
+        // The messages whose age is needed: group and topic, whether the message is undelivered,
+        // and its position.
         let mut oldest = Vec::<((Name, Name), bool, Position)>::new();
         let state = self.frozen();
         for (name, group) in state.groups() {
@@ -81,7 +84,7 @@ impl Messages {
             .map(|(.., place)| state.locate(*place));
         let (locations, entries) = (locations.collect::<Vec<_>>(), self.0.log.entries.clone());
         let times = tokio::task::spawn_blocking(move || {
-            // A message that this node has not received yet has no time.
+            // Skip messages whose entry has not reached this node yet.
             let times = locations.into_iter().map(|location| {
                 let location = location?;
                 let (log_ms, entry) = entries(location.index).ok()??;

@@ -1,4 +1,4 @@
-//! Who leads the log: clients are sent there first.
+//! Tracking of the log's leader, to which clients are routed first.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 
 use crate::state::Broker;
 
-/// Notes in `leader` who leads, on the way of the log's signals.
+/// Intercepts the log's signals to record the current leader in `leader`, and forwards them
+/// unchanged.
 pub(super) fn watch(
     options: Options<Broker>,
     node: String,

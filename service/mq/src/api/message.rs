@@ -1,4 +1,4 @@
-//! Messages as producers send them.
+//! A producer's message before it is stored, and its deduplication key.
 
 use std::net::SocketAddr;
 
@@ -7,16 +7,17 @@ use diwan_rocketmq::Properties;
 
 use crate::state::{DeliveryTime, Name, Unique};
 
-/// As the original's.
+/// Maximum size of a message body, in bytes. RocketMQ has the same limit.
 pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
-/// Clients read their length as a signed number of two bytes.
+/// Maximum size of a message's encoded properties, in bytes. Clients read the length as a signed
+/// 16-bit integer.
 pub(super) const PROPERTIES_BYTES_MAX: usize = 32_767;
 
-/// A message that a producer sends.
+/// A message received from a producer and not yet stored.
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     pub(super) topic: Name,
-    /// None: any.
+    /// Target queue, or `None` to let the broker choose.
     pub(super) queue: Option<u32>,
     pub(super) flag: i32,
     pub(super) sys_flag: i32,
@@ -27,14 +28,16 @@ pub(super) struct Outgoing {
     pub(super) body: Bytes,
     pub(super) due: DeliveryTime,
     pub(super) is_half: bool,
-    /// Its producer's id, if it may be a repetition of one that is there.
+    /// Unique ID assigned by the producer. Set only if this send may be a retry of a stored
+    /// message.
     pub(super) repeatable: Option<[u8; 16]>,
     /// The checksum of the producer group (remoting) or of the client ID (gRPC).
     pub(super) producer: u32,
 }
 
 impl Outgoing {
-    /// By which a repetition is known. What a group consumes again, or has given up, keeps its id and is sent many times.
+    /// Returns the key that identifies a retried send. Messages to retry and dead-letter topics
+    /// have none, because they are legitimately sent several times with the same ID.
     pub(super) fn unique(&self) -> Option<Unique> {
         let is_groups = self.topic.starts_with('%');
         Some(Unique {
@@ -43,8 +46,8 @@ impl Outgoing {
         })
     }
 
-    /// A checksum of everything that stays the same when a producer retries a send. A consumer
-    /// that republishes a message keeps its ID and body, so those two are not sufficient.
+    /// Returns a checksum of everything that stays the same when a producer retries a send. A
+    /// consumer that republishes a message keeps its ID and body, so those two are not sufficient.
     fn fingerprint(&self) -> u32 {
         // Some clients serialize the properties in a different order on each attempt.
         let properties = self.properties.iter().map(|(name, value)| {
@@ -69,7 +72,8 @@ impl Outgoing {
     }
 }
 
-/// The bytes of a producer's id: of 32 hexadecimal digits from old clients, of 34 from new ones; of another one its MD5.
+/// Converts a message's unique ID to 16 bytes. Remoting clients use 32 hexadecimal digits, and gRPC
+/// clients use 34. Any other ID is hashed with MD5.
 pub(super) fn unique_id(id: &str) -> [u8; 16] {
     let digits = match id.len() {
         34 => id.strip_prefix("01").unwrap_or_default(),

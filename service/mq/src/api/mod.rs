@@ -1,5 +1,7 @@
-//! Messages for their clients. Connections live on threads of this service; what they have in common is behind locks that nobody holds for
-//! long.
+//! The client and admin APIs of the message queue: RocketMQ remoting, gRPC and `/mq/v1`.
+//!
+//! Connections run on the service's own worker threads. The state that they share is protected by
+//! locks that are held only briefly.
 
 mod access;
 mod admin;
@@ -53,30 +55,32 @@ use waiters::Waiters;
 pub use access::Users;
 pub use lag::Lag;
 
-/// How long a change waits for a leader. Clients give up after 3 s.
+/// Maximum time that a change waits for a leader. It is shorter than the clients' 3 s timeout.
 const SUBMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const PAUSE: Duration = Duration::from_millis(20);
-/// How often old messages go.
+/// Interval between deletions of expired messages.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
-/// Clients are heard every 30 s; the original gives them up after two minutes.
+/// Idle timeout of client connections. Clients send a heartbeat every 30 s, and RocketMQ also
+/// disconnects them after two minutes.
 const IDLE: Duration = Duration::from_secs(120);
 
-/// Reads an entry of the log: its time in milliseconds since 1970, and the commands in it.
+/// Function that reads a log entry. It returns the entry's time in milliseconds since the Unix
+/// epoch, and its encoded commands.
 pub type Entries = Arc<dyn Fn(u64) -> io::Result<Option<(u64, Bytes)>> + Send + Sync>;
 
 /// The indexes after which a log can be truncated, in ascending order.
 pub type TruncationPoints = Pin<Box<dyn Future<Output = Vec<u64>> + Send>>;
 
-/// What is wanted of the log beside commands.
+/// Direct access to the log's storage, for reading messages and for compaction.
 #[derive(Clone)]
 pub struct EntryLog {
-    /// Reads its entries.
+    /// Reads an entry by index.
     pub entries: Entries,
-    /// Gives back what nothing refers to any more, soon.
+    /// Requests a snapshot, after which the log deletes the entries that are no longer referenced.
     pub shorten: Arc<dyn Fn() + Send + Sync>,
-    /// Returns the last deleted entry, followed by the index of each later snapshot.
+    /// Returns the index of the last deleted entry, followed by the index of each later snapshot.
     pub truncation_points: Arc<dyn Fn() -> TruncationPoints + Send + Sync>,
-    /// Returns the disk space of a range of entries.
+    /// Returns the disk space of a range of entries, in bytes.
     pub disk_bytes: Arc<dyn Fn(Range<u64>) -> u64 + Send + Sync>,
 }
 
@@ -91,73 +95,77 @@ pub struct PortPolicies {
     pub grpc: PortPolicy,
 }
 
-/// How a node serves messages.
+/// Settings of one message log on this node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Which of the node's logs of messages it is, from 0 on.
+    /// Index of this log among the node's message logs, starting at 0.
     pub number: u16,
-    /// Where clients ask for routes; one of several logs does it for all.
+    /// Listen address of the name server. Only one of a node's logs has it, and it serves the
+    /// routes of all logs.
     pub name_server: Option<SocketAddr>,
-    /// Where they send and pull.
+    /// Listen address of the broker, for remoting clients.
     pub broker: SocketAddr,
-    /// Where clients of the second generation do.
+    /// Listen address for gRPC clients.
     pub grpc: SocketAddr,
-    /// For clients that speak TLS, on any of these.
+    /// TLS configuration for all three listeners. Clients may still connect without TLS.
     pub tls: Option<ServerTls>,
-    /// Where others find these.
+    /// Addresses that are advertised to clients and other nodes.
     pub advertised: Addresses,
-    /// This node's name.
+    /// Name of this node.
     pub node: String,
-    /// Those of all nodes now: the log remembers others, which have left or belong to the cluster that a backup was taken of.
+    /// Names of the current cluster members. The replicated state may also list nodes that have
+    /// left, or that belong to the cluster from which a backup was taken.
     pub members: watch::Receiver<Vec<String>>,
-    /// What brokers and clusters are called.
+    /// Broker name reported to clients.
     pub broker_name: String,
-    /// See [`Settings::broker_name`].
+    /// Cluster name reported to clients, together with [`Settings::broker_name`].
     pub cluster: String,
-    /// Whether whoever sends to a topic makes it.
+    /// Whether sending to an unknown topic creates it.
     pub creates_topics: bool,
-    /// How long messages are kept.
+    /// Retention time of messages.
     pub keep: Duration,
-    /// Where they lie, and the share of that disk above which those go sooner that all groups have consumed, in percent.
+    /// Data directory, and the disk usage in percent above which messages that all groups have
+    /// consumed are deleted early.
     pub disk: (PathBuf, u64),
-    /// With less room on it no messages are taken.
+    /// Minimum free disk space, in bytes. Below it, sends are rejected.
     pub reserve_bytes: u64,
-    /// The size of a segment of the log.
+    /// Size of a log segment, in bytes.
     pub segment_bytes: u64,
-    /// Whether they go even if some group has not consumed them.
+    /// Whether expired messages are deleted even if a consumer group has not consumed them.
     pub even_unconsumed: bool,
-    /// Whether those stay in whose queue no group has an offset.
+    /// Whether to keep expired messages in queues where no consumer group has an offset.
     pub keeps_unread: bool,
-    /// When producers are asked what became of a transaction.
+    /// Schedule of transaction checks.
     pub checks: Checks,
-    /// Whether a producer's repetition of a message is recognised.
+    /// Whether retried sends are deduplicated.
     pub send_once: bool,
-    /// Who may do what; nobody: all may do everything.
+    /// Access keys and their permissions. If there are none, authentication is disabled.
     pub users: Users,
 }
 
-/// Why a change has not been made, as far as is known.
+/// Error from changing the queue's state. After some of these errors, the change may still have
+/// been committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// It does not fit what is there.
+    /// The state machine rejected the change.
     #[error(transparent)]
     Refused(#[from] Rejection),
-    /// The log did not take it, or nobody knows.
+    /// The log did not accept the change, or the outcome is unknown.
     #[error("{0}")]
     Log(#[from] SubmitError),
-    /// What is in the log cannot be read.
+    /// A message could not be read from the log.
     #[error("{0}")]
     Read(String),
 }
 
 impl From<io::Error> for ChangeError {
     fn from(error: io::Error) -> Self {
-        tracing::error!(%error, "a message cannot be read");
+        tracing::error!(%error, "cannot read a message from the log");
         Self::Read(error.to_string())
     }
 }
 
-/// Reads what clients carry about, as the fuzz target wants it.
+/// Fuzzes the parsers of recall handles and receipt handles.
 pub(crate) fn fuzz_handles(text: &str) {
     let _ = delay::read_recall_handle(text);
     if let Some(receipt) = grpc::read_receipt(text) {
@@ -166,7 +174,7 @@ pub(crate) fn fuzz_handles(text: &str) {
     }
 }
 
-/// What came of commands: the first that was refused speaks for all.
+/// Converts the results of a batch of commands. The first rejection fails the whole batch.
 fn changed(
     answers: Result<Vec<CommandResult>, SubmitError>,
 ) -> Result<Vec<CommandResult>, ChangeError> {
@@ -196,28 +204,28 @@ struct Inner {
     usage: compactor::Usage,
     traffic: lag::Traffic,
     is_short_of_room: AtomicBool,
-    /// Messages that were refused because there was hardly any.
+    /// Number of messages rejected because of low disk space.
     refused_for_room: AtomicU64,
-    /// Messages that were answered when only this node had them, and were lost.
+    /// Number of messages that were acknowledged before replication and then lost.
     not_kept: AtomicU64,
-    /// Requests that were answered with an error.
+    /// Number of requests that received an error response.
     refused: Arc<AtomicU64>,
     expired_signatures: AtomicU64,
-    /// Part of the ids by which clients ask for messages: the same on all nodes.
+    /// Broker address embedded in offset message IDs. It is the same on all nodes.
     store_host: Mutex<SocketAddr>,
     siblings: logs::Siblings,
     on_change: OnceLock<OnChange>,
-    /// The node that leads.
+    /// Name of the last known leader.
     leader: Arc<Mutex<Option<String>>>,
     servers: Mutex<Vec<Server>>,
 }
 
-/// All messages on this node. Cheap to clone.
+/// Handle to one message log on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Messages(Arc<Inner>);
 
 impl Messages {
-    /// Starts the service; what belongs to the log runs on this thread's runtime.
+    /// Starts the service. Its background tasks run on the current thread's runtime.
     pub fn start(options: Options<Broker>, settings: Settings, log: EntryLog) -> Self {
         let waiters = Arc::new(Waiters::default());
         let leader = Arc::new(Mutex::new(None));
@@ -267,15 +275,19 @@ impl Messages {
         messages
     }
 
-    /// Whom to tell of topics, groups and offsets that clients change; said before they are served.
+    /// Registers the callback that is invoked when a client changes a topic, a group or offsets.
+    /// Call this before serving clients.
     pub fn on_change(&self, tell: OnChange) {
-        // Nobody does so twice.
+        // This is called only once, so `set` cannot fail.
         let _ = self.0.on_change.set(tell);
     }
 
-    /// Serves clients. What came of listening at each address: the name server's if it has one, the broker's, that of gRPC.
+    /// Starts the listeners. Returns one result per address: the name server (if configured), the
+    /// broker and gRPC.
+    ///
     /// # Errors
-    /// There are no threads for it.
+    ///
+    /// The worker threads cannot be started.
     pub fn listen(&self) -> io::Result<Vec<io::Result<()>>> {
         self.listen_with(PortPolicies::default())
     }
@@ -298,7 +310,7 @@ impl Messages {
             (settings.grpc, grpc::protocol(self.clone()), policies.grpc),
         ];
         options.tls = settings.tls.clone();
-        // Clients may speak TLS, and need not.
+        // TLS is optional for clients.
         options.without_tls = WithoutTls::Serve;
         let serve = |(addr, protocol, policy)| {
             let options = ServerOptions {
@@ -342,12 +354,12 @@ impl Messages {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the wall time in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64 {
         self.state().wall_ms()
     }
 
-    /// Takes a message back that waits for its time. Its producer's id.
+    /// Recalls a delayed message that has not been delivered yet. Returns its unique ID.
     async fn recall(&self, topic: &Name, handle: &str) -> Result<String, ChangeError> {
         let read = delay::read_recall_handle(handle).filter(|(its, ..)| **its == **topic);
         let (_, due_ms, id) = read.ok_or(Rejection::NotWaiting)?;
@@ -360,37 +372,40 @@ impl Messages {
         Ok(id)
     }
 
-    /// The state on this node.
+    /// Returns this node's replica of the broker state.
     pub fn state(&self) -> &diwan_service_host::State<Broker> {
         self.0.host.state()
     }
 
-    /// The node that leads, or did so last.
+    /// Returns the name of the last known leader.
     pub fn leader(&self) -> Option<String> {
         let leader = self.0.leader.lock();
         leader.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Makes a change on whichever node leads. What was not done is tried again for as long as clients wait.
+    /// Submits a command to the leader and returns its result. A command that was not applied is
+    /// retried for about as long as clients wait.
+    ///
     /// # Errors
+    ///
     /// See [`ChangeError`].
     pub async fn change(&self, command: Command) -> Result<CommandResult, ChangeError> {
         let answers = self.change_all(vec![command]).await?;
-        let unknown = || SubmitError::Unknown("there is no answer".into());
+        let unknown = || SubmitError::Unknown("the log returned no result for the command".into());
         Ok(answers.into_iter().next().ok_or_else(unknown)?)
     }
 
-    /// The same for changes that stand side by side in the log.
+    /// Submits commands that are stored consecutively in the log, and returns their results.
     async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
         changed(self.0.host.submit_all_once(commands, SUBMIT_TIMEOUT).await)
     }
 
-    /// Waits until this node has what is committed now. Whether it has.
+    /// Waits until this node has applied every committed change. Returns false on timeout.
     pub async fn read(&self) -> bool {
         self.0.host.read(SUBMIT_TIMEOUT).await
     }
 
-    /// A topic, which is made if it may be.
+    /// Ensures that a topic exists, creating it if automatic creation is allowed.
     async fn topic_to_write(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
         let is_there = self.state().lock().topic(name).is_some();
         if is_there {
@@ -401,7 +416,7 @@ impl Messages {
     }
 
     async fn make_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
-        // It may have been made on another node a moment ago.
+        // The topic may have just been created on another node, so catch up with the leader.
         self.read().await;
         if self.state().lock().topic(name).is_some() {
             return Ok(());
@@ -421,7 +436,8 @@ impl Messages {
         if !is_groups {
             for log in self.all() {
                 if log.state().lock().topic(name).is_none() {
-                    // Whoever sends there makes it.
+                    // A failure can be ignored, because the first send to that log creates the
+                    // topic.
                     let _ = log.change(Command::NewTopic(config.clone())).await;
                 }
             }
@@ -429,7 +445,8 @@ impl Messages {
         Ok(())
     }
 
-    /// Tells the others where this node's clients find it, and the log what the settings say.
+    /// Keeps this node's advertised addresses and transaction check settings registered in the
+    /// replicated state.
     async fn present(self) {
         let settings = &self.0.settings;
         loop {
@@ -451,14 +468,14 @@ impl Messages {
             }
             for command in commands {
                 if let Err(error) = self.change(command).await {
-                    tracing::debug!(%error, "the log does not know this node yet");
+                    tracing::debug!(%error, "cannot register this node in the queue's log yet; will retry");
                 }
             }
             sleep(if known { EXPIRE_EVERY } else { PAUSE * 10 }).await;
         }
     }
 
-    /// Ends all connections and stops.
+    /// Closes all client connections and stops the listeners.
     pub async fn stop(&self) {
         grpc::send_elsewhere(self);
         let servers = std::mem::take(&mut *self.servers());
@@ -467,34 +484,37 @@ impl Messages {
         }
     }
 
-    /// Members of groups of consumers, of producers, and clients of the second generation.
+    /// Returns the numbers of remoting consumers, remoting producers and gRPC clients.
     pub fn clients_count(&self) -> [usize; 3] {
         let (consumers, producers) = self.clients().count();
         [consumers, producers, self.grpc_clients().count()]
     }
 
-    /// Whether this node's disk has hardly any room, and how many messages were refused for that reason.
+    /// Returns whether this node is low on disk space, and the number of messages rejected for low
+    /// disk space.
     pub fn short_of_room(&self) -> (bool, u64) {
         let is_short = self.0.is_short_of_room.load(Relaxed);
         (is_short, self.0.refused_for_room.load(Relaxed))
     }
 
-    /// Messages of topics with durability `async` that were answered and did not become durable.
+    /// Returns the number of acknowledged messages on topics with durability `async` that did not
+    /// become durable.
     pub fn not_kept(&self) -> u64 {
         self.0.not_kept.load(Relaxed)
     }
 
-    /// Requests that were answered with an error, or could not be read.
+    /// Returns the number of requests that were malformed or received an error response.
     pub fn refused(&self) -> u64 {
         self.0.refused.load(Relaxed)
     }
 
-    /// The number of gRPC calls that were rejected because their signed date was not recent.
+    /// Returns the number of gRPC calls that were rejected because their signed date was not
+    /// recent.
     pub fn expired_signatures(&self) -> u64 {
         self.0.expired_signatures.load(Relaxed)
     }
 
-    /// Connections of clients.
+    /// Returns the number of open client connections.
     pub fn connections(&self) -> usize {
         self.servers().iter().map(Server::connections).sum()
     }

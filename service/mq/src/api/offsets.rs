@@ -1,9 +1,10 @@
-//! Offsets by time, and groups that go on elsewhere.
+//! Searching offsets by time, and resetting a consumer group's offsets.
 
 use super::{ChangeError, Messages};
 use crate::state::{Command, Name, Position, Rejection};
 
-/// The first offset whose message came into its queue at a time or later; the end if there is none.
+/// Returns the first offset whose message entered the queue at or after `from_ms`, or the end of
+/// the queue if there is none.
 pub(super) async fn by_time(
     messages: &Messages,
     topic: &str,
@@ -20,7 +21,9 @@ pub(super) async fn by_time(
     let Ok(from_ms) = u64::try_from(from_ms) else {
         return Ok(high);
     };
-    // Those before it that had waited were sent earlier still: times of sending are in order as far as the search can tell.
+    // Delayed and transactional messages enter the queue later than they were stored. Limit the
+    // search to the first one that entered at or after `from_ms`. Earlier ones were stored before
+    // `from_ms`, so they do not mislead the binary search.
     let late = messages
         .state()
         .lock()
@@ -41,7 +44,8 @@ pub(super) async fn by_time(
     Ok(low)
 }
 
-/// Lets a group go on from a time, or from an offset that is given, in one queue or in all. Where it does.
+/// Resets a group's offsets to a time, in all queues or only in the queue `only`. For a single
+/// queue, `given` sets the offset directly. Returns the new offsets.
 pub(super) async fn reset(
     messages: &Messages,
     group: &Name,

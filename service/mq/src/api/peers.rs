@@ -1,4 +1,4 @@
-//! The other nodes, and which of them serve clients now.
+//! Tracking of the other nodes and of whether their broker ports are reachable.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,16 +11,16 @@ use tokio::time::{sleep, timeout};
 use super::Messages;
 use crate::state::Addresses;
 
-/// How often each node is looked for, and how long it may take to answer.
+/// Interval between reachability probes of the other nodes.
 const EVERY: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Addresses where nobody answers.
+/// Broker addresses that failed the last reachability probe.
 #[derive(Default)]
 pub(super) struct Silent(Mutex<BTreeSet<String>>);
 
 impl Messages {
-    /// Where the other nodes serve clients, those first that answer.
+    /// Returns the other members and their client addresses, with reachable nodes first.
     pub(super) fn others(&self) -> Vec<(String, Addresses)> {
         let own = &self.settings().node;
         let nodes = self.state().lock().nodes().clone();
@@ -36,14 +36,15 @@ impl Messages {
         nodes
     }
 
-    /// Whether a node's clients are answered, as far as this one knows.
+    /// Returns whether a node's broker port passed the last reachability probe.
     pub(super) fn answers(&self, at: &Addresses) -> bool {
         let silent = self.0.silent.0.lock();
         let silent = silent.unwrap_or_else(PoisonError::into_inner);
         !silent.contains(&at.broker)
     }
 
-    /// Whether clients that ask all nodes have their answer from this one: it leads, or the one that does is silent.
+    /// Returns whether this node should handle requests that clients send to every node. It does so
+    /// if it is the leader or the leader is unreachable.
     pub(super) fn is_asked_first(&self) -> bool {
         let leader = self.leader();
         let mut others = self.others().into_iter();
@@ -51,14 +52,15 @@ impl Messages {
         leads.is_none_or(|(_, at)| !self.answers(&at))
     }
 
-    /// Where the first of all members serves clients: a message has one id, whichever node speaks of it.
+    /// Returns the broker address of the member whose name sorts first. Every node uses it in
+    /// offset message IDs, so a message has the same ID on all nodes.
     fn first_host(&self) -> Option<SocketAddr> {
         let first = self.settings().members.borrow().iter().min().cloned()?;
         let state = self.state().lock();
         state.nodes().get(&first)?.broker.parse().ok()
     }
 
-    /// Looks for the others again and again.
+    /// Periodically probes the other nodes and updates the address used in offset message IDs.
     pub(super) async fn look_for_others(self) {
         loop {
             if let Some(first) = self.first_host() {

@@ -1,4 +1,4 @@
-//! Messages on their way into the log.
+//! Storing producers' messages in the log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,23 +13,24 @@ use crate::state::{
     checksum, key_checksum,
 };
 
-/// What a producer is told of a message that was taken.
+/// Result of storing one message.
 pub(super) struct SendResult {
     pub(super) queue: u32,
-    /// None while only the leader has it, which its topic allows.
+    /// Location of the stored message. `None` if the topic has durability `async` and the message
+    /// is not committed yet.
     pub(super) stored: Option<Stored>,
 }
 
 impl SendResult {
-    /// Its place in its queue, as clients see it; -1 if it has none yet.
+    /// Returns the queue offset reported to the producer, or -1 if none is assigned yet.
     pub(super) fn offset(&self) -> i64 {
         self.stored.map_or(-1, |stored| stored.offset as i64)
     }
 }
 
-/// How changes come into the log.
+/// A way to submit commands to the log, either directly or through a worker's batcher.
 pub(super) trait Submit {
-    /// Makes changes that stand side by side there.
+    /// Submits commands that are stored consecutively in the log, and returns their results.
     async fn change_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError>;
 }
 
@@ -40,18 +41,23 @@ impl Submit for Messages {
 }
 
 impl Messages {
-    /// Brings a message into the log. Once this returns it is on the disks of a majority, unless its topic is content with less.
+    /// Stores a message. On success it is on the disks of a majority, unless its topic has
+    /// durability `async`.
+    ///
     /// # Errors
-    /// It was not stored, or that is unknown.
+    ///
+    /// The message was not stored, or the outcome is unknown.
     pub(super) async fn send(&self, message: Outgoing) -> Result<SendResult, ChangeError> {
         let sent = self.send_all(vec![message]).await?;
-        let unknown = || SubmitError::Unknown("there is no answer".into());
+        let unknown = || SubmitError::Unknown("the log returned no result for the message".into());
         Ok(sent.into_iter().next().ok_or_else(unknown)?)
     }
 
-    /// The same for messages to one topic. Those to one queue stand side by side there.
+    /// Stores messages for one topic. Messages for the same queue get consecutive offsets.
+    ///
     /// # Errors
-    /// Some were not stored, or that is unknown.
+    ///
+    /// Some messages were not stored, or the outcome is unknown.
     pub(super) async fn send_all(
         &self,
         messages: Vec<Outgoing>,
@@ -59,9 +65,11 @@ impl Messages {
         self.send_all_by(messages, self).await
     }
 
-    /// The same by way of `log`.
+    /// Stores messages for one topic, submitting them through `log`.
+    ///
     /// # Errors
-    /// Some were not stored, or that is unknown.
+    ///
+    /// Some messages were not stored, or the outcome is unknown.
     pub(super) async fn send_all_by(
         &self,
         messages: Vec<Outgoing>,
@@ -119,7 +127,8 @@ impl Messages {
         Ok(sent)
     }
 
-    /// Messages that the log takes as one entry.
+    /// Stores messages as one log entry. With `is_early`, returns as soon as the leader has
+    /// accepted the entry.
     async fn store_entry(
         &self,
         puts: Vec<Put>,
@@ -153,14 +162,15 @@ impl Messages {
                 stored: Some(stored),
             }),
             other => {
-                let why = format!("an unexpected answer: {other:?}");
+                let why = format!("unexpected result from storing a message: {other:?}");
                 Err(SubmitError::Unknown(why).into())
             }
         });
         answers.collect()
     }
 
-    /// Counts messages that were answered before they were durable, and did not become so.
+    /// Waits for the outcome of messages that were acknowledged before their commit, and counts
+    /// them if it fails.
     async fn follow(
         self,
         count: usize,
@@ -168,11 +178,11 @@ impl Messages {
     ) {
         if let Err(why) = changed(outcome.await) {
             self.0.not_kept.fetch_add(count as u64, Relaxed);
-            tracing::warn!(%why, count, "messages of a topic with durability async are lost, or may be");
+            tracing::warn!(%why, count, "acknowledged messages of a topic with durability async may have been lost");
         }
     }
 
-    /// The command for a message to a topic with so many queues.
+    /// Builds the command that stores a message in a topic with `queues` write queues.
     fn put(&self, message: Outgoing, queues: u32) -> Put {
         let unique = message.unique().filter(|_| self.0.settings.send_once);
         let Outgoing {
@@ -181,7 +191,7 @@ impl Messages {
         let id = checksum(properties.get(key::UNIQUE_ID).unwrap_or_default());
         let immunity = properties.get(key::CHECK_IMMUNITY_SEC);
         Put {
-            // The rest of an id differs least between two messages: its end does.
+            // Without a requested queue, spread the messages by the checksum of their unique ID.
             queue: message.queue.unwrap_or_else(|| id % queues.max(1)),
             tag: checksum(properties.get(key::TAGS).unwrap_or_default()),
             id,
@@ -208,7 +218,7 @@ impl Messages {
     }
 }
 
-/// The keys of a message.
+/// Returns the first 256 keys of a message.
 pub(super) fn keys(properties: &Properties) -> impl Iterator<Item = &str> {
     let keys = properties.get(key::KEYS).unwrap_or_default();
     keys.split(' ').filter(|key| !key.is_empty()).take(256)

@@ -1,4 +1,4 @@
-//! Where clients are sent.
+//! Topic routes: the brokers and queues that the name server reports to clients.
 
 use std::time::Duration;
 
@@ -8,17 +8,23 @@ use tokio::time::timeout;
 use super::Messages;
 use crate::state::{TopicConfig, WRITABLE};
 
-/// Queues of a topic that is made because somebody sends to it.
+/// Number of queues of an automatically created topic.
 pub(super) const AUTO_QUEUES: u32 = 8;
-/// While nobody leads, clients are told of the topics that this node knows: their own patience of 3 s is for several questions, and those of version
-/// 4 do not start if it ends.
+/// Maximum wait for the leader during a route query. After it, the node responds from its local
+/// state.
+///
+/// A client's 3 s timeout covers several queries, and RocketMQ 4 clients fail to start if it
+/// expires.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The topic whose route producers ask for when theirs is not there.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
+/// Default topic whose route producers request when their own topic does not exist.
+///
+/// Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 const AUTO_TOPIC: &str = "TBW102";
 
 impl Messages {
-    /// The broker with its addresses: that of the node that leads, then those of the others.
+    /// Returns this log's broker entry for a route. The leader's address comes first, as broker ID
+    /// 0.
     pub(super) fn broker(&self) -> Broker {
         Broker {
             name: self.settings().broker_name.clone(),
@@ -27,7 +33,8 @@ impl Messages {
         }
     }
 
-    /// Where nodes serve clients: the one that leads first, then those that answer.
+    /// Returns the broker addresses of all nodes. Reachable nodes come first, starting with the
+    /// leader.
     fn addresses(&self) -> Vec<String> {
         let settings = self.settings();
         let leader = self.leader();
@@ -38,8 +45,11 @@ impl Messages {
         nodes.into_iter().map(|(_, at)| at.broker).collect()
     }
 
-    /// Names under which the other nodes take messages, too. A producer whose broker does not answer tries another name at once, and asks for
-    /// a new route only after half a minute. There are as many whoever lives, for producers choose a queue by its place among all.
+    /// Returns additional broker names under which the other nodes accept sends.
+    ///
+    /// When a broker does not respond, a producer immediately tries another broker name, but it
+    /// refreshes its route only after 30 s. The number of names stays the same when nodes fail,
+    /// because producers select a queue by its index in the route.
     fn stand_ins(&self) -> Vec<Broker> {
         let addresses = self.addresses();
         let living = self
@@ -56,7 +66,7 @@ impl Messages {
         stand_ins.collect()
     }
 
-    /// The route of a topic in all logs; None if there is no such topic.
+    /// Returns a topic's route across all logs, or `None` if the topic does not exist.
     pub(super) async fn route(&self, name: &str) -> Option<Route> {
         let mut route = Route::default();
         for log in self.all() {
@@ -71,7 +81,7 @@ impl Messages {
     async fn own_route(&self, name: &str) -> Option<Route> {
         let mut config = self.topic_config(name);
         if config.is_none() {
-            // It may have been made on another node a moment ago.
+            // The topic may have just been created on another node, so catch up with the leader.
             let _ = timeout(ROUTE_TIMEOUT, self.read()).await;
             config = self.topic_config(name);
         }
@@ -84,7 +94,8 @@ impl Messages {
         };
         if config.perm & WRITABLE != 0 && config.write_queues > 0 && !name.starts_with('%') {
             for stand_in in self.stand_ins() {
-                // Producers that make the topic take the queues to read for those to write.
+                // Also report one read queue, because a producer that creates the topic uses the
+                // read queue count as its write queue count.
                 route.queues.push((stand_in.name.clone(), 1, 1, WRITABLE));
                 route.brokers.push(stand_in);
             }
@@ -97,7 +108,8 @@ impl Messages {
         if let Some(topic) = state.topic(name) {
             return Some(topic.config.clone());
         }
-        // A client asks for it before its heartbeat has made its group, and then not again for half a minute.
+        // Report a route for a retry topic that does not exist yet. A client queries it before its
+        // heartbeat has created the group, and does not query again for 30 s.
         let is_retry = name.starts_with("%RETRY%");
         let is_auto = name == AUTO_TOPIC && self.0.settings.creates_topics;
         (is_retry || is_auto).then(|| {

@@ -22,7 +22,7 @@ impl Messages {
         let permit = self.0.scans.clone().acquire_owned().await;
         let (permit, state) = (permit.map_err(io::Error::other)?, self.frozen());
         let task = tokio::task::spawn_blocking(move || {
-            // The scan continues if its caller is cancelled, so it holds the permit itself.
+            // The scan continues if its caller is cancelled, so the task holds the permit itself.
             let _permit = permit;
             scan(&state)
         });

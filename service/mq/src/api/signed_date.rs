@@ -10,14 +10,14 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 
-/// The accepted difference between a signed date and the node's clock.
+/// Maximum difference between a signed date and the node's clock, in seconds.
 const TOLERANCE_S: i64 = 15 * 60;
-/// The offsets of all time zones lie between these two.
+/// Smallest UTC offset of any time zone, in seconds.
 const WESTERNMOST_S: i64 = -12 * 3_600;
 const EASTERNMOST_S: i64 = 14 * 3_600;
 
-/// Returns true if a client in `zone` can have signed `date` at about `now`. Without a zone, the
-/// client may be in any.
+/// Returns whether a client in `zone` could have signed `date` at about `now`. If `zone` is `None`,
+/// every time zone is accepted.
 pub(super) fn is_recent(date: &str, now: Timestamp, zone: Option<&TimeZone>) -> bool {
     let Ok(local) = DateTime::strptime("%Y%m%dT%H%M%SZ", date) else {
         let signed = date.parse::<Timestamp>();

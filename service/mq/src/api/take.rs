@@ -1,4 +1,4 @@
-//! Messages that members of a group are given one by one, whatever their generation.
+//! Pop consumption with long polling, shared by remoting and gRPC consumers.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use crate::state::{
     Command, CommandResult, Delivery, Name, Pop, READABLE, Receipt, Rejection, retry_topic,
 };
 
-/// Nobody waits longer.
+/// Maximum long-polling time of a pop, in milliseconds.
 pub(super) const WAIT_MS_MAX: u64 = 60_000;
 
-/// Where a message stands that somebody was given.
+/// Returns the topic that holds a delivered message: the group's retry topic or the requested
+/// topic.
 pub(super) fn topic_of(pop: &Pop, delivery: &Delivery) -> Name {
     if delivery.is_retry {
         retry_topic(&pop.group)
@@ -24,7 +25,7 @@ pub(super) fn topic_of(pop: &Pop, delivery: &Delivery) -> Name {
     }
 }
 
-/// The receipt for a message.
+/// Returns the receipt with which a delivered message is acknowledged.
 pub(super) fn receipt(pop: &Pop, delivery: &Delivery) -> Receipt {
     Receipt {
         group: pop.group.clone(),
@@ -36,7 +37,8 @@ pub(super) fn receipt(pop: &Pop, delivery: &Delivery) -> Receipt {
     }
 }
 
-/// Tells of messages that the log may have given to a member who does not get them, if it is dropped before they are at hand.
+/// Drop guard that invokes a callback if a pop fails or is cancelled after the log may have
+/// assigned messages to the consumer.
 struct Undelivered<'a, F: Fn()>(Option<&'a F>);
 
 impl<F: Fn()> Drop for Undelivered<'_, F> {
@@ -48,10 +50,14 @@ impl<F: Fn()> Drop for Undelivered<'_, F> {
 }
 
 impl Messages {
-    /// Gives a member messages, as soon as there are some; none if there are none until then. `on_lost` is called if it fails, or is given
-    /// up, after the log was asked.
+    /// Pops messages for a consumer, waiting for some to become available. Returns an empty list if
+    /// there are none by `until`.
+    ///
+    /// `on_lost` is called if the pop fails or is cancelled after its command was submitted.
+    ///
     /// # Errors
-    /// There is no such topic, or the log does not take it now.
+    ///
+    /// The topic does not exist or may not be consumed, or the log is unavailable.
     pub(super) async fn take(
         &self,
         pop: &Pop,
@@ -76,14 +82,17 @@ impl Messages {
                         undelivered.0.take();
                     }
                     let CommandResult::Popped(found) = answer? else {
-                        return Err(ChangeError::Read("an unexpected answer".to_owned()));
+                        return Err(ChangeError::Read(
+                            "unexpected result from a pop command".to_owned(),
+                        ));
                     };
                     let found = self.read_taken(pop, filter, found).await?;
                     undelivered.0.take();
                     if !found.is_empty() || Instant::now() >= until {
                         return Ok(found);
                     }
-                    // The state's clock may be a little behind this node's.
+                    // The state machine's clock may lag slightly behind this node's, so pause
+                    // before retrying.
                     sleep(PAUSE).await;
                     continue;
                 }
@@ -101,7 +110,8 @@ impl Messages {
         }
     }
 
-    /// Checks for a deliverable message. The inner error is the time until one becomes visible.
+    /// Checks whether a message is deliverable now. The inner error is the time in milliseconds
+    /// until one becomes visible.
     fn is_ready(&self, pop: &Pop, retries: &Name) -> Result<Result<(), u64>, ChangeError> {
         let state = self.state().lock();
         let now_ms = state.timeout_ms(self.now_ms());
@@ -152,7 +162,8 @@ impl Messages {
             let Some(message) = message.await? else {
                 continue;
             };
-            // Another tag may have the same checksum.
+            // The state machine matched only the tag's checksum, which can collide. Compare the tag
+            // itself.
             if one.is_retry || filter.matches(message.tag()) {
                 self.count_out(&message);
                 read.push((one, message));

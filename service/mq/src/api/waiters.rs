@@ -1,4 +1,4 @@
-//! Those who wait for messages.
+//! Wake-ups for long polls that wait for new messages.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,10 +7,10 @@ use tokio::sync::Notify;
 
 use crate::state::Name;
 
-/// Entries that nobody waits for any more are looked for when there are so many more.
+/// Number of new entries after which the table is swept for entries without waiters.
 const SWEEP: usize = 1_024;
 
-/// Who waits for which queue, or for any queue of a topic.
+/// Notifiers for waiting consumers, per queue and per topic.
 #[derive(Default)]
 pub(super) struct Waiters(Mutex<WaitingQueues>);
 
@@ -25,8 +25,11 @@ impl Waiters {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is notified when a message comes to a queue of a topic, or to any. Whoever waits creates the future, then looks whether something
-    /// is there, then waits.
+    /// Returns the notifier for new messages in a queue, or in any queue of the topic if `queue` is
+    /// `None`.
+    ///
+    /// To avoid missing a message, create the `notified` future first, then check the queue, then
+    /// await the future.
     pub(super) fn of(&self, topic: &Name, queue: Option<u32>) -> Arc<Notify> {
         let mut known = self.lock();
         if known.by_queue.len() >= known.sweep_at {

@@ -1,5 +1,7 @@
-//! The metrics of the message queue. Where RocketMQ has one, it has that name.
-//! Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/metrics/BrokerMetricsConstant.java
+//! Metrics of the message queue. A metric that RocketMQ also has uses RocketMQ's name.
+//!
+//! Source:
+//! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/metrics/BrokerMetricsConstant.java
 
 use std::collections::BTreeMap;
 
@@ -8,10 +10,10 @@ use diwan_metrics::Readings;
 use crate::api::{Lag, Messages};
 use crate::state::{Name, Totals};
 
-/// What a gauge shows of a group.
+/// Extracts a gauge's value from a consumer group's lag.
 type Reading = fn(&Lag) -> u64;
 
-/// Sums over all logs.
+/// Reports the queue's metrics, aggregated over all logs.
 pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
     let sum = |of: &dyn Fn(&Messages) -> u64| logs.iter().map(of).sum::<u64>();
     let total = |of: fn(&Totals) -> u64| sum(&|log| of(log.state().lock().totals()));
@@ -20,27 +22,27 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
     let figures = [
         (
             "rocketmq_messages_in_total",
-            "Messages that came",
+            "Messages stored",
             total(|totals| totals.messages),
         ),
         (
             "rocketmq_throughput_in_total",
-            "Bytes of messages that producers sent to this node",
+            "Bytes of message bodies that producers sent to this node",
             traffic(0),
         ),
         (
             "rocketmq_messages_out_total",
-            "Messages that this node gave to consumers",
+            "Messages that this node delivered to consumers",
             traffic(1),
         ),
         (
             "rocketmq_throughput_out_total",
-            "Bytes of these messages",
+            "Bytes of message bodies that this node delivered to consumers",
             traffic(2),
         ),
         (
             "rocketmq_send_to_dlq_messages_total",
-            "Messages that a group has given up",
+            "Messages moved to a dead-letter queue",
             total(|totals| totals.dead),
         ),
         (
@@ -55,12 +57,12 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
         (
             "diwan_mq_expired_unread_total",
-            "Old messages that went from queues in which no group has an offset",
+            "Expired messages deleted from queues in which no consumer group has an offset",
             total(|totals| totals.unread),
         ),
         (
             "diwan_mq_requests_refused_total",
-            "Requests that were answered with an error, or could not be read",
+            "Client requests that were malformed or received an error response",
             sum(&Messages::refused),
         ),
         (
@@ -70,52 +72,52 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
         (
             "rocketmq_half_messages",
-            "Messages whose transaction is not decided",
+            "Half messages whose transaction is undecided",
             sum(&|log| log.state().lock().half_count() as u64),
         ),
         (
             "rocketmq_timing_messages",
-            "Messages that wait for their time",
+            "Messages that are waiting for their delivery time",
             sum(&|log| log.state().lock().timed_count() as u64),
         ),
         (
             "rocketmq_consumer_connections",
-            "Members of groups of consumers",
+            "Remoting consumers connected to this node, counted once per group",
             clients(0),
         ),
         (
             "rocketmq_producer_connections",
-            "Members of groups of producers",
+            "Remoting producers connected to this node, counted once per group",
             clients(1),
         ),
         (
             "diwan_mq_grpc_clients",
-            "Clients with a stream of telemetry",
+            "gRPC clients with an open telemetry stream",
             clients(2),
         ),
         (
             "diwan_mq_connections",
-            "Connections of clients",
+            "Open client connections",
             sum(&|log| log.connections() as u64),
         ),
         (
             "diwan_mq_repeated_total",
-            "Repetitions of messages that were there already",
+            "Retried sends that were recognised as duplicates of stored messages",
             total(|totals| totals.repeated),
         ),
         (
             "diwan_mq_lost_total",
-            "Messages that went although a group had not consumed them",
+            "Messages deleted by retention before a consumer group had consumed them",
             total(|totals| totals.lost),
         ),
         (
             "diwan_mq_log_bytes",
-            "Disk space of the queue's log entries on this node",
+            "Disk space of the queue's log entries on this node, in bytes",
             sum(&|log| log.disk_usage().0),
         ),
         (
             "diwan_mq_retained_bytes",
-            "Disk space of the retained messages on this node",
+            "Disk space of the retained messages on this node, in bytes",
             sum(&|log| log.disk_usage().1),
         ),
         (
@@ -125,27 +127,27 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
         (
             "diwan_mq_disk_full",
-            "Whether this node's disk has less room than mq.reserve_mb",
+            "1 if this node's free disk space is below mq.reserve_mb, otherwise 0",
             u64::from(logs.iter().any(|log| log.short_of_room().0)),
         ),
         (
             "diwan_mq_refused_total",
-            "Messages that were refused because the disk was full",
+            "Messages rejected because of low disk space",
             sum(&|log| log.short_of_room().1),
         ),
         (
             "diwan_mq_not_kept_total",
-            "Messages that were answered before they were durable, and may be lost: of topics with durability async",
+            "Acknowledged messages of topics with durability async that may have been lost",
             sum(&Messages::not_kept),
         ),
         (
             "diwan_mq_remembered",
-            "Messages whose repetition would be recognised",
+            "Messages in the deduplication window",
             sum(&|log| log.state().lock().remembered().0 as u64),
         ),
         (
             "diwan_mq_forgotten_early_total",
-            "Messages that were forgotten before ten minutes, for there were too many",
+            "Messages evicted early from the ten-minute deduplication window because it was full",
             sum(&|log| log.state().lock().remembered().1),
         ),
     ];
@@ -163,27 +165,27 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
     let gauges: [(&str, &str, Reading); 5] = [
         (
             "rocketmq_consumer_lag_messages",
-            "Messages that a group has not consumed",
+            "Messages that a consumer group has not consumed",
             |lag| lag.messages,
         ),
         (
             "rocketmq_consumer_inflight_messages",
-            "Those among them that members have",
+            "Messages delivered to a consumer group and not yet acknowledged",
             |lag| lag.in_flight,
         ),
         (
             "rocketmq_consumer_ready_messages",
-            "Those among them that no member has",
+            "Messages ready for a consumer group and not yet delivered",
             |lag| lag.messages.saturating_sub(lag.in_flight),
         ),
         (
             "rocketmq_consumer_lag_latency",
-            "How long the oldest message has been there that a group has not consumed, in milliseconds",
+            "Age of the oldest message that a consumer group has not consumed, in milliseconds",
             |lag| lag.latency_ms,
         ),
         (
             "rocketmq_consumer_queueing_latency",
-            "How long the oldest message has been there that no member has had, in milliseconds",
+            "Age of the oldest message not yet delivered to a consumer group, in milliseconds",
             |lag| lag.queueing_ms,
         ),
     ];

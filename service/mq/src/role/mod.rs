@@ -1,4 +1,4 @@
-//! The role of a message queue: its ports, and the group whose log holds the messages.
+//! The message queue role: its settings, its listeners and the Raft groups that store the messages.
 
 mod metrics;
 
@@ -23,20 +23,20 @@ use diwan_service_host::{Options, Service as _};
 use crate::api::{EntryLog, Messages, PortPolicies, Settings, Users};
 use crate::state::{Addresses, Broker, Checks, Command};
 
-/// The groups whose logs hold the messages, the first one all of them unless `mq.logs` says otherwise.
+/// Names of the Raft groups that store messages. The first `mq.logs` of them are used.
 const GROUPS: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 const ROUTES: &str = "\
-GET  /mq/v1/topics                topics, if this node queues messages; /{topic}; PUT, DELETE; /{topic}/messages; POST sends one
-GET  /mq/v1/groups                groups of consumers; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
-GET  /mq/v1/messages/{id}         what has become of a message; /mq/v1/transactions?stuck=true
+GET  /mq/v1/topics                list topics, if this node runs the queue; /{topic}; PUT, DELETE; /{topic}/messages; POST sends a message
+GET  /mq/v1/groups                list consumer groups; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
+GET  /mq/v1/messages/{id}         show a message and its delivery state; /mq/v1/transactions?stuck=true
 ";
 
-/// The entry for the node's table of roles.
+/// Descriptor of the message queue role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a message queue",
-    off: ("no-mq", "Queue no messages"),
+    off: ("no-mq", "Disable the message queue"),
     logs: &GROUPS,
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
@@ -57,44 +57,45 @@ const fn port(key: &'static str) -> PortKind {
 }
 
 role_section! { mq: Config {
-    /// queue messages
+    /// enable the message queue
     enabled: bool = true,
-    /// RocketMQ's clients that ask where the queue is
+    /// listen address of the RocketMQ name server, which clients query for routes
     name_server: SocketAddr = SocketAddr::new(LOOPBACK, 9876),
-    /// RocketMQ's clients
+    /// listen address of the broker, for RocketMQ remoting clients
     broker: SocketAddr = SocketAddr::new(LOOPBACK, 10911),
-    /// RocketMQ's clients of the second generation
+    /// listen address for RocketMQ 5 gRPC clients
     grpc: SocketAddr = SocketAddr::new(LOOPBACK, 8081),
-    /// address that clients are given, if it differs from the listening address
+    /// address advertised to clients, if it differs from the listen address
     advertise: Option<String> = None,
-    /// number of logs over which queues are spread; each further log uses the next ports
+    /// number of logs over which queues are spread; each additional log uses the next broker and
+    /// gRPC port
     logs: u16 = 1,
     /// allow clients outside loopback to read and send every message without a key
     open: bool = false,
-    /// sending to an unknown topic creates it
+    /// create a topic automatically when a producer first sends to it
     create_topics: bool = true,
-    /// how long messages are kept
+    /// retention time of messages, in hours
     keep_hours: u64 = 72,
-    /// above this disk usage, messages that all groups have consumed are deleted early
+    /// disk usage in percent above which messages that all groups have consumed are deleted early
     disk_percent: u64 = 75,
-    /// with less free disk space, sends are rejected; consumers continue
+    /// minimum free disk space in MiB; below it, sends are rejected and consumers continue
     reserve_mb: u64 = 256,
-    /// above disk_percent, also delete messages that some group has not consumed
+    /// delete messages older than keep_hours even if a consumer group has not consumed them
     drop_unconsumed: bool = false,
     /// keep expired messages that no group reads, including dead letters
     keep_unread: bool = false,
-    /// a message that is sent again after a lost response is stored once
+    /// deduplicate messages that a producer sends again after a lost response
     send_once: bool = true,
-    /// a line for each access key: the key, its secret, and what it may do
+    /// file with one access key per line: the key, its secret and its permissions
     users_file: Option<PathBuf> = None,
-    /// clients must sign their requests with keys of `diwan user key`
+    /// require clients to sign their requests with access keys created by `diwan user key`
     login: bool = false,
     /// time zone of gRPC clients, such as Asia/Shanghai; their signed dates must be current there
     /// or in UTC
     client_time_zone: Option<String> = None,
-    /// delay before a producer is asked for the outcome of a transaction
+    /// delay in milliseconds before a producer is first asked for the outcome of a transaction
     transaction_check_after_ms: u64 = 6_000,
-    /// interval at which that check is repeated
+    /// interval in milliseconds between further checks of an undecided transaction
     transaction_check_every_ms: u64 = 30_000,
 } }
 
@@ -104,7 +105,9 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         let is_guarded = table.login || table.users_file.is_some();
         if !addr.ip().is_loopback() && !table.open && !is_guarded {
             return Err(ConfigError(format!(
-                "{key} = {addr}: whoever reaches it reads and sends every message; set mq.login = true and give keys to those who may (`diwan user key`), or mq.open = true if that is meant"
+                "{key} = {addr}: any client that reaches this address could read and send \
+                 every message; set mq.login = true and create access keys with `diwan user \
+                 key`, or set mq.open = true to allow this"
             )));
         }
     }
@@ -191,12 +194,14 @@ impl Config {
     }
 }
 
-/// Each log has the port behind that of the one before.
+/// Returns the listen address of log number `log`. The logs use consecutive ports, starting at
+/// `first`.
 fn behind(first: SocketAddr, log: u16) -> SocketAddr {
     SocketAddr::new(first.ip(), first.port().saturating_add(log))
 }
 
-/// The same for where clients are sent.
+/// Returns the advertised address of log number `log`. The logs use consecutive ports, starting at
+/// `first`.
 fn advertised_behind(first: String, log: u16) -> String {
     let parts = first.rsplit_once(':');
     match parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
@@ -213,7 +218,8 @@ impl Queue {
         options: Options<Broker>,
     ) -> Result<Messages, RoleError> {
         let table = &self.table;
-        let gone = || RoleError::io("the log of messages")(ErrorKind::NotFound.into());
+        let gone =
+            || RoleError::io("cannot open the message queue's log")(ErrorKind::NotFound.into());
         let log = node.cluster.entries(group).await.ok_or_else(gone)?;
         let at = |addr| {
             let first = node.advertised("mq", addr, table.advertise.as_deref());
@@ -275,8 +281,9 @@ impl Queue {
             grpc: node.ports.policy("mq.grpc"),
         };
         let listen = |log: &Messages| {
-            log.listen_with(policies.clone())
-                .map_err(RoleError::io("the message queue's threads"))
+            log.listen_with(policies.clone()).map_err(RoleError::io(
+                "cannot start the message queue's worker threads",
+            ))
         };
         let listens: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
         for (port, listens) in table.ports().into_iter().zip(listens.into_iter().flatten()) {
@@ -302,10 +309,13 @@ async fn follow_keys(authenticator: Authenticator, keys: Users) {
     }
 }
 
-/// Clients of the second generation speak TLS unless told otherwise, and take any certificate.
+/// Generates a self-signed certificate. RocketMQ gRPC clients use TLS by default and accept any
+/// certificate.
 fn certificate() -> Result<ServerTls, RoleError> {
     let failed = |error: &dyn ToString| {
-        RoleError::io("a certificate")(std::io::Error::other(error.to_string()))
+        RoleError::io("cannot generate the message queue's TLS certificate")(std::io::Error::other(
+            error.to_string(),
+        ))
     };
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
     let made = made.map_err(|error| failed(&error))?;
@@ -318,12 +328,12 @@ fn certificate() -> Result<ServerTls, RoleError> {
     ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).map_err(|error| failed(&error))
 }
 
-/// The message queue that runs, by its logs.
+/// The running message queue, with one handle per log.
 struct Queues(Vec<Messages>);
 
 impl Running for Queues {
     fn routes(&self) -> Router {
-        // The first one speaks for all.
+        // The first log's routes cover all logs.
         let first = self.0.first().cloned();
         first.map_or_else(Router::new, Messages::operator)
     }

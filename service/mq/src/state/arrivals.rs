@@ -1,5 +1,6 @@
-//! When messages came into their queues that had waited: for their time, their transaction, or a consumer that gave them up. Their entries
-//! only say when they were sent.
+//! Arrival times of messages that entered their queue later than they were stored: delayed
+//! messages, transactional messages, retries and dead letters. Their log entries record only the
+//! store time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::group::entries;
 use super::position::Name;
 
-/// Arrivals within so long share a mark, which has the time of the last one.
+/// Granularity of arrival marks, in milliseconds. Arrivals in the same interval share a mark, which
+/// has the time of the last one.
 const STEP_MS: u64 = 1_000;
 
-/// By topic and queue: offsets, and since when the queue has what stands there.
+/// Arrival marks by topic and queue. Each mark is an offset and its arrival time in milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct LateArrivals(
     #[serde(with = "entries")] BTreeMap<(Name, u32), VecDeque<(u64, u64)>>,
@@ -26,14 +28,14 @@ impl LateArrivals {
         }
     }
 
-    /// The first offset of a message that came late, at a time or after it.
+    /// Returns the first offset of a message that arrived late, at or after `from_ms`.
     pub(super) fn first_since(&self, topic: &Name, queue: u32, from_ms: u64) -> Option<u64> {
         let marks = self.0.get(&(topic.clone(), queue))?;
         let first = marks.get(marks.partition_point(|(_, ms)| *ms < from_ms));
         first.map(|(offset, _)| *offset)
     }
 
-    /// The queue begins with `first` now.
+    /// Discards the marks that are obsolete now that the queue starts at `first`.
     pub(super) fn trim(&mut self, topic: &Name, queue: u32, first: u64) {
         if let Some(marks) = self.0.get_mut(&(topic.clone(), queue)) {
             let before = marks.partition_point(|(offset, _)| *offset <= first);
@@ -41,7 +43,7 @@ impl LateArrivals {
         }
     }
 
-    /// Replaces all times after `now_ms` with it.
+    /// Clamps all arrival times to `now_ms` after the wall clock was set back.
     pub(super) fn set_back(&mut self, now_ms: u64) {
         for marks in self.0.values_mut() {
             let future = marks.iter_mut().rev().take_while(|(_, ms)| *ms > now_ms);

@@ -1,4 +1,5 @@
-//! All topics and groups of a log, and what its commands do to them.
+//! The broker state machine: all topics and consumer groups of one log, and the dispatch of
+//! commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -26,10 +27,14 @@ use super::store_times::StoreTimes;
 use super::topic::Topic;
 use super::{entry, result, snapshot};
 
-/// The newest version of the log. From 3 on:
-/// - messages that no group reads do not go before their time, which counts from when they came into their queue;
-/// - a group with order gets messages again in their order, has dead letters, and gets those that are sent again;
-/// - a message that was rolled back or recalled may be sent anew, and says itself when its producer is asked first.
+/// The newest log version that this release supports.
+///
+/// From version 3 on:
+/// - messages that no group reads are not deleted before their retention time, which starts when
+///   they enter their queue;
+/// - an ordered group gets redeliveries in order, has dead letters, and receives resent messages;
+/// - a message that was rolled back or recalled may be sent again, and a half message may specify
+///   the delay of its first transaction check.
 ///
 /// From version 4 on:
 /// - retained messages are copied forward, and the log is truncated only up to the released start;
@@ -39,19 +44,19 @@ use super::{entry, result, snapshot};
 /// - locks, invisibility and transaction checks advance with the log's time;
 /// - a restore is marked in the log, and a commit beyond the end of a queue is not accepted.
 pub const VERSION: u32 = 4;
-/// More messages that wait for their time or their transaction are refused.
+/// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const WAITING_MAX: usize = 10_000_000;
-/// How far from its time a message is looked for that is recalled.
+/// Tolerance around the delivery time within which a recalled message is searched, in milliseconds.
 const RECALL_MS: u64 = 60_000;
 
-/// When producers are asked what became of a transaction.
+/// Schedule on which producers are asked for the outcome of undecided transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checks {
-    /// So long after its half message came.
+    /// Delay between storing a half message and its first check, in milliseconds.
     pub first_ms: u64,
-    /// Then again and again.
+    /// Interval between checks, in milliseconds.
     pub every_ms: u64,
-    /// So often.
+    /// Maximum number of checks per half message.
     pub count_max: u32,
 }
 
@@ -65,7 +70,7 @@ impl Default for Checks {
     }
 }
 
-/// All topics and groups of a log.
+/// The replicated state of one message log: its topics, consumer groups and pending messages.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
     pub(super) head: Head,
@@ -74,25 +79,27 @@ pub struct Broker {
     pub(super) waiting: Waiting,
     pub(super) copies: SharedMap<u64, Copied>,
     pub(super) locations: Locations,
-    /// Messages by the checksum of each of their keys, which stands for the tag.
+    /// Index of messages by key, with one record per key. Each record's `tag` field holds the key's
+    /// checksum.
     pub(super) keys: Queue,
     pub(super) recent: Recent,
 }
 
-/// What there is one of.
+/// The counters, clocks and other small parts of the broker state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) nodes: BTreeMap<String, Addresses>,
-    /// The newest entry.
+    /// Index of the last applied log entry.
     pub(super) index: u64,
     pub(super) receipts: u64,
     pub(super) copies: u64,
     pub(super) halves: u64,
     pub(super) checks: Checks,
-    /// Which entry the log had come to at which time, oldest first.
+    /// Pairs of wall time and log index, oldest first. Retention uses them to find the entries that
+    /// are older than a given time.
     pub(super) marks: VecDeque<(u64, u64)>,
     pub(super) totals: Totals,
-    /// Nodes whose disks have hardly any room.
+    /// Names of the nodes that are low on disk space.
     #[serde(default)]
     short_of_room: BTreeSet<String>,
     #[serde(default)]
@@ -110,51 +117,51 @@ pub(super) struct Head {
     pub(super) restored_ends: Option<SharedMap<(Name, u32), u64>>,
 }
 
-/// What has happened since the log began.
+/// Counters since the creation of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// Messages that came.
+    /// Number of messages stored.
     pub messages: u64,
-    /// Repetitions of messages that were there already.
+    /// Number of retried sends that were recognised as duplicates.
     pub repeated: u64,
-    /// Dead letters.
+    /// Number of dead letters created.
     pub dead: u64,
-    /// Transactions committed, and rolled back.
+    /// Number of committed transactions.
     pub committed: u64,
-    /// See `committed`.
+    /// Number of rolled-back transactions.
     pub rolled_back: u64,
-    /// Messages that went although a group had not consumed them.
+    /// Number of messages deleted before a consumer group had consumed them.
     pub lost: u64,
-    /// Messages that went, when their time was over, from queues in which no group has an offset.
+    /// Number of expired messages deleted from queues in which no group has an offset.
     #[serde(default)]
     pub unread: u64,
 }
 
-/// Messages that no queue has yet.
+/// Delayed and half messages, which are stored but not yet in a queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Waiting {
-    /// Until their time has come, by that and their place.
+    /// Delayed messages, ordered by delivery time and position.
     pub(super) timed: SharedMap<(u64, Position), Waiter>,
-    /// Until their transaction is decided.
+    /// Half messages whose transaction is undecided.
     pub(super) halves: SharedMap<Position, Half>,
-    /// When their producers are to be asked.
+    /// Half messages, ordered by the time of their next transaction check.
     #[serde(with = "shared_map::keys")]
     pub(super) checks: SharedMap<(u64, Position), ()>,
 }
 
-/// What is known of a message that no queue has yet.
+/// Index data of a message that is stored but not yet in a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
-    /// Where it will come.
+    /// Topic to which the message will be delivered.
     pub topic: Name,
-    /// The queue there.
+    /// Queue to which the message will be delivered.
     pub queue: u32,
     pub(super) tag: u32,
-    /// The checksum of its producer's id for it.
+    /// Checksum of the message's unique ID.
     pub id: u32,
-    /// The entry in which it was first stored.
+    /// Index of the log entry in which the message was first stored.
     pub(super) oldest: u64,
-    /// Its size in the log, or 0 if it was stored before log version 4.
+    /// Size of the message in the log, in bytes, or 0 if it was stored before log version 4.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) bytes: u32,
     /// Whether the producer specified a delivery time instead of a delay. Recorded from log version 4 on.
@@ -162,35 +169,36 @@ pub struct Waiter {
     pub(super) has_fixed_time: bool,
 }
 
-/// A message whose transaction is not decided.
+/// A half message: a transactional message that is neither committed nor rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Half {
-    /// What will be delivered.
+    /// The message to deliver if the transaction commits.
     pub waiter: Waiter,
-    /// When it came.
+    /// Time at which the message was stored, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// How often its producer was asked.
+    /// Number of transaction checks so far.
     pub checks: u32,
     /// The time of the next check, on the timeout clock.
     pub(super) check_ms: u64,
     pub(super) due_ms: u64,
 }
 
-/// A message that a group has again, or has given up: the same bytes under another topic.
+/// A retry or dead letter. It refers to the stored bytes of the source message, under another
+/// topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copied {
-    /// The first one.
+    /// Position of the source message.
     pub of: Position,
-    /// Whose it is.
+    /// Consumer group that owns this retry or dead letter.
     pub group: Name,
-    /// How often the group had it before.
+    /// Number of retries so far.
     pub times: u32,
-    /// It has been given up.
+    /// Whether this is a dead letter rather than a retry.
     pub is_dead: bool,
 }
 
 impl Broker {
-    /// Whether the log has come to version 3, see [`VERSION`].
+    /// Returns true once the log has reached version 3. See [`VERSION`].
     pub(super) fn has_version_3(&self) -> bool {
         self.head.clock.version >= 3
     }
@@ -222,17 +230,18 @@ impl Broker {
         }
     }
 
-    /// The number of messages whose transaction is undecided.
+    /// Returns the number of half messages whose transaction is undecided.
     pub fn half_count(&self) -> usize {
         self.waiting.halves.len()
     }
 
-    /// The number of messages that wait for their delivery time.
+    /// Returns the number of messages that are waiting for their delivery time.
     pub fn timed_count(&self) -> usize {
         self.waiting.timed.len()
     }
 
-    /// The oldest entry in which a retained message may have been stored first. This is a scan.
+    /// Returns a lower bound for the log entries in which retained messages were first stored. This
+    /// scans the index.
     pub(super) fn oldest_origin(&self) -> Option<u64> {
         let queues = self.topics.values().flat_map(|topic| &topic.queues);
         let queues = queues.filter_map(Queue::oldest);
@@ -241,7 +250,7 @@ impl Broker {
         queues.chain(timed).chain(halves).min()
     }
 
-    /// Whether a group's members are given what stands in its topic of retries.
+    /// Returns whether a group's pop consumers also receive the messages in its retry topic.
     pub fn pops_retries(&self, group: &str) -> bool {
         self.has_version_3()
             || self
@@ -249,52 +258,53 @@ impl Broker {
                 .is_none_or(|group| !group.config.is_ordered)
     }
 
-    /// The first offset of a message that had waited, and came into a queue at a time or after it.
+    /// Returns the first offset of a delayed, transactional or retried message that entered the
+    /// queue at or after `from_ms`.
     pub fn first_late_since(&self, topic: &Name, queue: u32, from_ms: u64) -> Option<u64> {
         self.head.late.first_since(topic, queue, from_ms)
     }
 
-    /// A topic.
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
 
-    /// All topics.
+    /// Returns all topics in name order.
     pub fn topics(&self) -> impl Iterator<Item = (&Name, &Arc<Topic>)> {
         self.topics.iter()
     }
 
-    /// A group.
+    /// Returns the consumer group with this name.
     pub fn group(&self, name: &str) -> Option<&Arc<Group>> {
         self.groups.get(name)
     }
 
-    /// All groups.
+    /// Returns all consumer groups in name order.
     pub fn groups(&self) -> impl Iterator<Item = (&Name, &Arc<Group>)> {
         self.groups.iter()
     }
 
-    /// The nodes, and where their clients find them.
+    /// Returns the advertised addresses of the nodes, by node name.
     pub fn nodes(&self) -> &BTreeMap<String, Addresses> {
         &self.head.nodes
     }
 
-    /// When producers are asked what became of a transaction.
+    /// Returns the schedule of transaction checks.
     pub fn checks(&self) -> Checks {
         self.head.checks
     }
 
-    /// The newest entry that it has seen.
+    /// Returns the index of the last applied log entry.
     pub fn newest(&self) -> u64 {
         self.head.index
     }
 
-    /// A copy, by its number.
+    /// Returns the retry or dead letter with this copy number.
     pub fn copied(&self, number: u64) -> Option<&Copied> {
         self.copies.get(&number)
     }
 
-    /// What a group has had again, or given up, of a message.
+    /// Returns a consumer group's retries and dead letters of the message at `place`.
     pub fn copies_of<'a>(
         &'a self,
         place: Position,
@@ -304,7 +314,7 @@ impl Broker {
         copies.filter(move |copied| copied.of == place && copied.group == *group)
     }
 
-    /// Messages whose transaction is not decided.
+    /// Returns all half messages whose transaction is undecided.
     pub fn halves(&self) -> impl Iterator<Item = (Position, &Half)> {
         self.waiting
             .halves
@@ -312,18 +322,19 @@ impl Broker {
             .map(|(place, half)| (*place, half))
     }
 
-    /// A message whose transaction is not decided.
+    /// Returns the half message at `place` if its transaction is undecided.
     pub fn half(&self, place: Position) -> Option<&Half> {
         self.waiting.halves.get(&place)
     }
 
-    /// Messages whose time has not come, the next one first.
+    /// Returns the delayed messages in order of delivery time.
     pub fn timed(&self) -> impl Iterator<Item = (u64, Position, &Waiter)> {
         let timed = self.waiting.timed.iter();
         timed.map(|((due_ms, place), waiter)| (*due_ms, *place, waiter))
     }
 
-    /// Places of messages that may have a key, the newest first.
+    /// Returns the positions of the messages that may have `key`, newest first. Checksum collisions
+    /// can cause false positives.
     pub fn by_key(&self, topic: &str, key: &str) -> Vec<Position> {
         let sum = key_checksum(topic, key);
         let keyed = self.keys.iter(0).filter(|(_, record)| record.tag == sum);
@@ -332,29 +343,31 @@ impl Broker {
         places
     }
 
-    /// What has happened since the log began.
+    /// Returns the counters since the creation of the log.
     pub fn totals(&self) -> &Totals {
         &self.head.totals
     }
 
-    /// Producers' ids that are remembered, and how many were forgotten before their time.
+    /// Returns the number of messages in the deduplication window, and the number evicted from it
+    /// early.
     pub fn remembered(&self) -> (usize, u64) {
         (self.recent.len(), self.recent.forgotten_early)
     }
 
-    /// Returns the leadership of the last entry and the wall time at the log time `time`, or `None`
-    /// before log version 2.
+    /// Returns the leader epoch of the last entry and the wall time at the log time `time`, or
+    /// `None` before log version 2.
     pub fn wall_clock(&self, time: LogTime) -> Option<(u64, u64)> {
         let clock = &self.head.clock;
         (clock.version >= 2).then(|| (clock.epoch, clock.offset.wall_ms(time)))
     }
 
-    /// When an entry came, by the log's time in it, in milliseconds since 1970.
+    /// Converts the log time of entry `index` to its store time in milliseconds since the Unix
+    /// epoch.
     pub fn stored_ms(&self, index: u64, log_ms: u64) -> u64 {
         self.head.clock.of_entry(index, log_ms)
     }
 
-    /// Nodes whose disks have hardly any room.
+    /// Returns the names of the nodes that are low on disk space.
     pub fn short_of_room(&self) -> &BTreeSet<String> {
         &self.head.short_of_room
     }
@@ -517,7 +530,8 @@ impl Service for Broker {
             }
             Command::Recall { topic, due_ms, id } => {
                 let timed = &mut self.waiting.timed;
-                // Who was told the time may have counted from another moment than the log.
+                // The time in the recall handle came from the receiving node's clock and may differ
+                // from the log's, so search a window around it.
                 let from = due_ms.saturating_sub(RECALL_MS);
                 let to = due_ms.saturating_add(RECALL_MS);
                 let found = timed
@@ -571,7 +585,7 @@ impl Service for Broker {
                 self.head.checks = checks;
                 CommandResult::Done
             }
-            // Who hears what the time is finds out what is due.
+            // The time has advanced, so process the timers that are due.
             Command::Tick | Command::Clock { .. } => {
                 self.correct_timers();
                 self.tick(now, output);
@@ -609,7 +623,8 @@ impl Service for Broker {
         Command::Tick
     }
 
-    /// Producers are asked again in time, whoever leads.
+    /// Returns `None`: a new leader has no effects to replay, because transaction checks repeat on
+    /// their own schedule.
     fn outstanding(&self, _: u64, _: usize) -> Option<Vec<Infallible>> {
         None
     }

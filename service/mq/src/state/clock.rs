@@ -14,12 +14,13 @@ use super::broker::Broker;
 use super::position::{Position, Target};
 use super::store_times::StoreTimes;
 
-/// A smaller step back only delays what is due.
+/// Minimum backward clock step that triggers a correction, in milliseconds. A smaller step only
+/// delays timers briefly.
 const STEP_MS_MIN: u64 = 5_000;
 /// The number of timers that one command corrects.
 const CORRECTION_BATCH: usize = 2_000;
 
-/// One moment on both clocks.
+/// An instant, expressed on both the wall clock and the timeout clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub(super) wall_ms: u64,
@@ -49,7 +50,7 @@ pub(super) struct TimerCorrection {
 }
 
 impl TimerCorrection {
-    /// Returns by how much the timer of the message at `place` is too late.
+    /// Returns by how many milliseconds the timer of the message at `place` is too late.
     fn error_ms(&self, place: Position) -> u64 {
         match place.target() {
             Target::Entry { index, .. } if self.suspects.contains(&index) => {
@@ -63,9 +64,11 @@ impl TimerCorrection {
 }
 
 impl Broker {
-    /// Takes the time from an entry and returns it. `reported_ms` is the time in a `Clock` command.
+    /// Advances the clocks to an entry's time and returns the wall time. `reported_ms` is the time
+    /// in a `Clock` command.
     pub(super) fn update_clock(&mut self, context: Context, reported_ms: Option<u64>) -> u64 {
-        // The marks also show a future time that an earlier release left in the state.
+        // Also consult the retention marks, which reveal a future time that an earlier release left
+        // in the state.
         let last_mark_ms = self.head.marks.back().map_or(0, |(ms, _)| *ms);
         let latest_ms = self.head.clock.last_ms.max(last_mark_ms);
         self.head.clock.update(context, reported_ms);
@@ -104,7 +107,8 @@ impl Broker {
     }
 
     fn set_back(&mut self, index: u64, now_ms: u64, step_ms: u64) {
-        // Messages from the future count as stored now, so none of them expires early.
+        // Treat messages with a future store time as stored now, so that none of them expires
+        // early.
         let marks = &mut self.head.marks;
         let past = marks.partition_point(|(ms, _)| *ms <= now_ms);
         let first_suspect = past.checked_sub(1).map_or(0, |last| marks[last].1);

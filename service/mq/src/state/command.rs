@@ -1,4 +1,4 @@
-//! What can be done, and what comes of it.
+//! Commands of the broker state machine, and their results, rejections and events.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,149 +14,129 @@ use super::position::{Name, Position};
 use super::retention::Retention;
 use super::topic::TopicConfig;
 
-/// A change that somebody asks for.
+/// A change to the broker state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// A message. It is not written as JSON.
+    /// Stores a message. It has a binary encoding in the log instead of JSON.
     #[serde(skip)]
     Put(Arc<Put>),
-    /// A topic, or another form of one.
+    /// Creates a topic or replaces its configuration.
     Topic(TopicConfig),
-    /// A topic that somebody sends to: one that is there stays as it is.
+    /// Creates a topic if it does not exist. Used for automatic creation on send.
     NewTopic(TopicConfig),
-    /// No such topic any more, with all that is in it.
+    /// Deletes a topic and all of its messages.
     DeleteTopic(Name),
-    /// A group, or another form of one.
+    /// Creates a consumer group or replaces its configuration.
     Group(GroupConfig),
-    /// A group that somebody belongs to: one that is there stays as it is.
+    /// Creates a consumer group with the default configuration if it does not exist.
     NewGroup(Name),
-    /// No such group any more.
+    /// Deletes a consumer group and its offsets.
     DeleteGroup(Name),
-    /// What a group has consumed.
+    /// Commits a consumer group's offsets.
     Consumed {
-        /// The group.
         group: Name,
-        /// Topic, queue, and the offset of the next message.
+        /// Topic, queue, and the offset of the next message to consume.
         offsets: Vec<(Name, u32, u64)>,
     },
-    /// A group goes on elsewhere, whatever its members say until they know it.
+    /// Resets a consumer group's offsets. Commits are ignored until a consumer has acknowledged the
+    /// reset.
     Reset {
-        /// The group.
         group: Name,
-        /// Topic, queue, and the offset of the next message.
+        /// Topic, queue, and the offset of the next message to consume.
         offsets: Vec<(Name, u32, u64)>,
     },
-    /// A member knows of a reset.
+    /// Records that a consumer has been informed of an offset reset.
     ResetKnown {
-        /// The group.
         group: Name,
-        /// The topic.
         topic: Name,
-        /// The queue.
         queue: u32,
     },
-    /// Queues for one member of a group alone, or no more.
+    /// Locks queues for exclusive use by one consumer of a group, or unlocks them.
     Lock {
-        /// The group.
         group: Name,
-        /// The member.
+        /// Client ID of the consumer.
         client: String,
-        /// Topics and queues.
+        /// Topic and number of each queue.
         queues: Vec<(Name, u32)>,
-        /// For so long; 0 ends it.
+        /// Duration of the lock, in milliseconds. 0 unlocks the queues.
         ms: u64,
     },
-    /// A group wants a message again, later.
+    /// Sends a message back for a later retry, or to the dead-letter topic.
     Back(Back),
-    /// What becomes of a half message.
+    /// Commits or rolls back a half message.
     End {
-        /// The message.
+        /// Position of the half message.
         place: Position,
-        /// Whether consumers are to have it.
+        /// True to commit, false to roll back.
         commit: bool,
     },
-    /// Messages for a member of a group, hidden from the others.
+    /// Assigns messages to a consumer and makes them invisible to the rest of its group.
     Pop(Pop),
-    /// Messages of a group are done.
+    /// Acknowledges popped messages.
     Ack(Vec<Receipt>),
-    /// A message stays hidden for another time.
+    /// Changes the invisible time of a popped message.
     Hide {
-        /// The message.
         receipt: Receipt,
-        /// From now on.
+        /// New invisible time from now, in milliseconds.
         ms: u64,
     },
-    /// A message becomes a dead letter.
+    /// Moves a popped message to the dead-letter topic.
     Bury(Receipt),
-    /// A member lives: what it has stays hidden.
+    /// Extends the invisibility of a consumer's auto-renewed messages after a heartbeat.
     Renew {
-        /// The group.
         group: Name,
-        /// The member.
+        /// Number that identifies the consumer.
         client: u64,
-        /// For so long.
+        /// New invisible time from now, in milliseconds.
         ms: u64,
     },
-    /// A message is not to be delivered when its time comes.
+    /// Cancels a delayed message before it is delivered.
     Recall {
-        /// The topic.
         topic: Name,
-        /// Its time.
+        /// Delivery time from the recall handle, in milliseconds since the Unix epoch.
         due_ms: u64,
-        /// The checksum of its producer's id for it.
+        /// Checksum of the message's unique ID.
         id: u32,
     },
-    /// A member of a group reads a queue by offsets, while others of the group are given messages one by one: those are given none of this
-    /// queue for so long.
+    /// Reserves a queue for a pull consumer, so that the group's pop consumers receive none of its
+    /// messages.
     Claim {
-        /// The group.
         group: Name,
-        /// The topic.
         topic: Name,
-        /// The queue.
         queue: u32,
-        /// From now on.
+        /// Duration of the claim from now, in milliseconds.
         ms: u64,
     },
-    /// Nobody reads a group's queues by offsets any more.
+    /// Releases all of a group's queue claims after its pull consumers have left.
     Unclaim(Name),
-    /// Whether a node's disk has hardly any room.
+    /// Records whether a node is low on disk space.
     Room {
-        /// Its name.
         node: String,
-        /// Whether it is so.
+        /// Whether the node's free disk space is below the reserve.
         is_short: bool,
     },
-    /// A node and where its clients find it.
-    Node {
-        /// Its name.
-        name: String,
-        /// Where.
-        at: Addresses,
-    },
-    /// What stands before an offset of a queue is gone.
+    /// Registers a node's advertised addresses.
+    Node { name: String, at: Addresses },
+    /// Deletes the messages before an offset of a queue.
     Drop {
-        /// The topic.
         topic: Name,
-        /// The queue.
         queue: u32,
-        /// The offset.
+        /// Offset of the first message to keep.
         before: u64,
     },
-    /// What is older is gone.
+    /// Deletes expired messages in one pass. Used before log version 4.
     Expire {
-        /// How old messages may get.
+        /// Retention time, in milliseconds.
         keep_ms: u64,
-        /// Whether those go, too, that some group has not consumed.
+        /// Whether to also delete messages that a consumer group has not consumed.
         even_unconsumed: bool,
-        /// Those stay in whose queue no group has an offset.
+        /// Whether to keep the messages of queues in which no group has an offset.
         #[serde(default)]
         keeps_unread: bool,
     },
     /// Deletes expired messages with a bounded amount of work. It replaces `Expire` from log
     /// version 4 on. The response is [`CommandResult::Resume`] until all queues have been visited.
     ExpireBatch {
-        /// The retention rule.
         rule: Retention,
         /// The longest retention time in use. The ages of older messages are no longer tracked.
         horizon_ms: u64,
@@ -168,7 +148,8 @@ pub enum Command {
         /// The requested start of the log.
         before: u64,
     },
-    /// A new copy of a retained message. It is not written as JSON.
+    /// Stores a new copy of a retained message. It has a binary encoding in the log instead of
+    /// JSON.
     #[serde(skip)]
     Move(Move),
     /// Confirms that no retained message is located before an entry.
@@ -180,293 +161,283 @@ pub enum Command {
     },
     /// Marks the point at which the log was restored from a backup or lost its newest entries.
     Restored,
-    /// When producers are asked what became of a transaction, from now on.
+    /// Sets the schedule of transaction checks.
     Checks(Checks),
-    /// Time has passed.
+    /// Advances the clock and fires the timers that are due.
     Tick,
-    /// The leader's wall clock. Entries that carry their own wall time ignore the fields.
+    /// Reports the leader's wall clock. Entries that carry their own wall time ignore the fields.
     Clock {
-        /// Its leadership: what an earlier one says counts no more.
+        /// Leader epoch of the sender. A report from an earlier epoch is ignored.
         epoch: u64,
-        /// In milliseconds since 1970.
+        /// Wall time, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
 }
 
-/// A message on its way into the log, or what the state has to know of one that is there.
+/// A message to store, or the index data of a message decoded from the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
-    /// The topic.
     pub topic: Name,
-    /// The queue.
     pub queue: u32,
-    /// The checksum of its tag.
+    /// Checksum of the message's tag.
     pub tag: u32,
-    /// That of its producer's id for it.
+    /// Checksum of the message's unique ID.
     pub id: u32,
-    /// Those of its keys.
+    /// Checksums of the message's keys.
     pub keys: Vec<u32>,
-    /// When it is to be delivered.
     pub due: DeliveryTime,
-    /// Whether consumers have it only once its transaction is committed.
+    /// Whether this is a half message, which is delivered only after its transaction commits.
     pub is_half: bool,
-    /// Its producer is not asked about its transaction before so many seconds; 0 for the usual time.
+    /// Delay before the first transaction check, in seconds. 0 selects the default.
     pub check_after_s: u32,
-    /// By which a repetition is known.
+    /// Deduplication key, or `None` if the message is not deduplicated.
     pub unique: Option<Unique>,
-    /// The message itself.
     pub content: Content,
 }
 
-/// When a message is to be delivered.
+/// The time at which a message becomes available to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DeliveryTime {
-    /// At once.
+    /// Immediately.
     #[default]
     Now,
-    /// After so many milliseconds.
+    /// After this many milliseconds, counted from when the message is stored.
     After(u64),
-    /// At this time, in milliseconds since 1970.
+    /// At this time, in milliseconds since the Unix epoch.
     At(u64),
 }
 
-/// What tells a producer's repetition from another message.
+/// Deduplication key that distinguishes a retried send from a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unique {
-    /// Its id for it.
+    /// Unique ID that the producer assigned to the message.
     pub id: [u8; 16],
     /// A checksum of the body, the properties and the producer. A message with the same ID and a
     /// different checksum is a new message.
     pub body_crc: u32,
 }
 
-/// A message itself.
+/// A message's content, or its location once it is in the log.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Content {
-    /// To be written.
+    /// Content that has not been written to the log yet.
     New(NewMessage),
     /// The message is in the log.
     Stored {
-        /// The offset of its part in the entry.
+        /// Byte offset of the message in its log entry.
         at: usize,
-        /// Its size in the log.
+        /// Size of the message in the log, in bytes.
         bytes: u32,
     },
 }
 
-/// A message that comes.
+/// Content of a message received from a producer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewMessage {
-    /// The application's.
+    /// Application-defined flag.
     pub flag: i32,
-    /// See [`diwan_rocketmq::sys_flag`].
+    /// RocketMQ system flags. See [`diwan_rocketmq::sys_flag`].
     pub sys_flag: i32,
-    /// When its producer sent it.
+    /// Time at which the producer sent the message, in milliseconds since the Unix epoch.
     pub born_ms: u64,
-    /// From where.
+    /// Address of the producer.
     pub born_host: SocketAddr,
-    /// How often it was consumed before, as its producer says.
+    /// Number of earlier consumption attempts, as reported by the sender.
     pub reconsume_times: u32,
-    /// Its properties as one text.
+    /// Properties, encoded as one string.
     pub properties: String,
-    /// Its body.
     pub body: Bytes,
 }
 
-/// A message that a group wants again.
+/// A request to retry a message later or to make it a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Back {
-    /// The group.
     pub group: Name,
-    /// The message, which may be a copy.
+    /// Position of the message, which may itself be a retry.
     pub place: Position,
-    /// The checksum of its tag.
+    /// Checksum of the message's tag.
     pub tag: u32,
-    /// That of its producer's id for it.
+    /// Checksum of the message's unique ID.
     pub id: u32,
-    /// After so long; None for a dead letter.
+    /// Delay before the retry, in milliseconds. `None` makes the message a dead letter.
     pub after_ms: Option<u64>,
-    /// It is a dead letter after so many times.
+    /// Maximum number of retries before the message becomes a dead letter.
     pub times_max: u32,
     /// The size of the message in the log, or 0 if it is unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bytes: u32,
 }
 
-/// Who wants messages, and which.
+/// A consumer's request to pop messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pop {
-    /// The group.
     pub group: Name,
-    /// The topic.
     pub topic: Name,
-    /// The queue; None for any.
+    /// Queue to pop from, or `None` for any queue.
     pub queue: Option<u32>,
-    /// The member.
+    /// Number that identifies the consumer.
     pub client: u64,
-    /// So many at most.
+    /// Maximum number of messages to return.
     pub count: u32,
-    /// Checksums of tags; none for all.
+    /// Checksums of the subscribed tags. An empty list matches all messages.
     pub tags: Vec<u32>,
-    /// Hidden from others for so long.
+    /// Time for which the messages are invisible to other consumers, in milliseconds.
     pub hide_ms: u64,
-    /// They stay hidden while the member lives.
+    /// Whether the consumer's heartbeats extend the invisible time.
     pub renews: bool,
-    /// The same attempt again is given the same messages, where order counts.
+    /// Checksum of the attempt ID, or 0. In an ordered group, repeating an attempt returns the same
+    /// messages.
     pub attempt: u64,
-    /// A group that is new in a queue begins with its first message, however old that is.
+    /// Whether a group without an offset starts at the queue's first message, however old it is.
     #[serde(default)]
     pub from_first: bool,
 }
 
-/// A message that a member of a group has.
+/// Identifies one delivery of a popped message, for acknowledging it or changing its invisible
+/// time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The group.
     pub group: Name,
-    /// The topic.
     pub topic: Name,
-    /// The queue.
     pub queue: u32,
-    /// The message.
+    /// Queue offset of the message.
     pub offset: u64,
-    /// Another one for each time that it was given to somebody, or hidden.
+    /// Receipt number. It changes whenever the message is redelivered or its invisible time is
+    /// changed.
     pub number: u64,
-    /// In place of the number, until when it was hidden: clients of the first generation carry only that about.
+    /// End of the invisible time, in milliseconds since the Unix epoch. Remoting clients return
+    /// this instead of a receipt number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
 }
 
-/// Where a node's clients find it.
+/// The addresses that a node advertises to clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Clients of the first generation.
+    /// Address for remoting clients.
     pub broker: String,
-    /// Those of the second.
+    /// Address for gRPC clients.
     pub grpc: String,
 }
 
-/// What came of a command.
+/// Result of applying a command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CommandResult {
-    /// It is done.
+    /// The command succeeded and returns no data.
     Done,
-    /// It was not done.
+    /// The command was rejected.
     Refused(Rejection),
-    /// A message has come, now or before.
+    /// The message was stored, either now or by an earlier attempt.
     Stored(Stored),
-    /// Those of the queues that the member has.
+    /// The requested queues that the consumer has locked.
     Locked(Vec<(Name, u32)>),
-    /// Messages that a member has now.
+    /// The messages assigned to the consumer.
     Popped(Vec<Delivery>),
-    /// How it went with each.
+    /// One result for each acknowledged receipt.
     Each(Vec<Result<(), Rejection>>),
-    /// The number of the new receipt, or until when the message is hidden if the old one said that.
+    /// The new receipt number, or the new end of the invisible time if the old receipt used that
+    /// form.
     Receipt(u64),
-    /// The member has the queue, and goes on with this offset at least.
+    /// The claim succeeded. Holds the minimum offset from which the consumer must pull.
     Claimed(u64),
     /// Expiry has used its budget, and must be resumed at this topic and queue.
     Resume(Name, u32),
 }
 
-/// Where a message has come.
+/// Location of a stored message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// The queue.
     pub queue: u32,
-    /// Its offset there; 0 for one that is not there yet.
+    /// Queue offset. It is 0 for a delayed message and a sequence number for a half message,
+    /// because neither is in a queue yet.
     pub offset: u64,
-    /// Where it stands.
+    /// Permanent position of the message in the log.
     pub place: Position,
-    /// It was there before.
+    /// Whether the send was a duplicate of a message that was already stored.
     pub is_repeated: bool,
 }
 
-/// A message that a member of a group has now.
+/// A message assigned to a consumer by a pop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// The queue.
     pub queue: u32,
-    /// Its offset there.
+    /// Queue offset of the message.
     pub offset: u64,
-    /// Where it stands.
+    /// Permanent position of the message in the log.
     pub place: Position,
-    /// The how manieth time it is given to somebody.
+    /// Delivery attempt, starting at 1.
     pub attempt: u32,
-    /// See [`Receipt::number`].
+    /// Receipt number of this delivery. See [`Receipt::number`].
     pub receipt: u64,
-    /// Nobody else has it until then.
+    /// End of the invisible time, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub until_ms: u64,
-    /// It is one that the group wants again, and stands in the topic for those.
+    /// Whether the message comes from the group's retry topic.
     #[serde(default)]
     pub is_retry: bool,
 }
 
-/// Why a command changed nothing.
+/// Reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// There is no such topic.
-    #[error("there is no topic {0}")]
+    #[error("topic {0} does not exist")]
     NoTopic(Name),
-    /// There is no such group.
-    #[error("there is no group {0}")]
+    #[error("consumer group {0} does not exist")]
     NoGroup(Name),
-    /// The topic has no such queue.
-    #[error("the topic {topic} has no queue {queue} to write to, it has {queues}")]
+    /// The queue number is not one of the topic's write queues.
+    #[error("cannot write to queue {queue}: topic {topic} has {queues} write queues")]
     NoQueue {
-        /// The topic.
         topic: Name,
-        /// The queue.
         queue: u32,
-        /// How many there are.
+        /// Number of write queues that the topic has.
         queues: u32,
     },
-    /// Nobody may send to the topic.
-    #[error("nobody may send to the topic {0}")]
+    /// The topic lacks write permission.
+    #[error("topic {0} is not writable")]
     NotWritable(Name),
-    /// A topic without the permission to read it, or a group that is turned off.
-    #[error("consuming is turned off for {0}")]
+    /// The topic lacks read permission, or the consumer group is disabled.
+    #[error("consumption is disabled for {0}")]
     NotReadable(Name),
-    /// There is no such half message: it is decided, or never was.
-    #[error("there is no half message that this could decide")]
+    /// The half message was already committed or rolled back, or never existed.
+    #[error("the half message does not exist or its transaction is already decided")]
     NoHalf,
-    /// The receipt is of another time.
-    #[error("the message was given to somebody else meanwhile, or is done")]
+    /// The receipt is not for the message's current delivery.
+    #[error("the message was already acknowledged or has been redelivered")]
     OldReceipt,
-    /// No message waits for its time that this could be.
-    #[error("no such message waits for its time")]
+    /// No pending delayed message matches the recall.
+    #[error("no pending delayed message matches the recall handle")]
     NotWaiting,
-    /// There are too many.
-    #[error("there are too many {0}")]
+    /// A limit was reached. Holds the name of the limited resource.
+    #[error("limit reached: too many {0}")]
     TooMany(String),
-    /// Somebody else has what is wanted.
-    #[error("another member of the group has messages of this queue, whose order counts")]
+    /// The queue cannot be claimed, because another consumer has ordered messages in flight.
+    #[error("another consumer in the group has ordered messages of this queue in flight")]
     InUse,
-    /// Hardly any room is left.
-    #[error("the disk is full: no messages are taken until there is room")]
+    /// Free disk space is below the reserve.
+    #[error("the disk is full: sends are rejected until space is freed")]
     DiskFull,
     /// A retained message is located before the requested start of the log.
-    #[error("the log entries are still needed")]
+    #[error("cannot release the log entries: a retained message still needs them")]
     StillNeeded,
 }
 
-/// What every node is told.
+/// A notification that the state machine emits on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// There may be something for those who wait for a queue's messages.
+    /// Messages may have become available in this topic and queue.
     Arrived(Name, u32),
     /// A group's offsets were reset.
     Reset(Name),
-    /// Producers that are there are to be asked what became of the transaction of a half message.
+    /// A transaction check is due for the half message at this position.
     Check(Position),
 }
 
-/// Attributes and the like, by name.
+/// Attributes of a topic or consumer group, by name.
 pub type Attributes = BTreeMap<String, String>;
 
 impl Command {
-    /// The bytes of a message; the others are small.
+    /// Returns the size of the message that the command carries, or 0 for the other commands, which
+    /// are small.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Put(put) => put.bytes(),

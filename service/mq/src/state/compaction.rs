@@ -24,53 +24,55 @@ use super::entry::Move;
 use super::position::{Position, Target};
 use super::shared_map::SharedMap;
 
-/// The number of locations that are checked for removal when one is added.
+/// Number of locations that are checked for removal each time one is added.
 const SWEEP_PER_MOVE: usize = 4;
 
-/// The progress of compaction.
+/// Progress of log compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
     /// The highest log start that a node has requested.
     pub requested: u64,
-    /// No retained message is located before this entry.
+    /// Released start of the log. No retained message is located before this entry.
     pub released: u64,
     /// The number of messages that have been copied forward.
     pub moved: u64,
-    /// The place at which the removal of obsolete locations resumes.
+    /// Position at which the removal of obsolete locations resumes.
     sweep_from: Position,
 }
 
 /// The current location of a message's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The index of the entry.
+    /// Index of the log entry.
     pub index: u64,
-    /// The offset of the message's part in the entry.
+    /// Byte offset of the message in the entry.
     pub at: usize,
 }
 
 /// A message that a queue, a timer or an open transaction refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retained {
-    /// The place at which the message was first stored.
+    /// Position at which the message was first stored.
     pub origin: Position,
-    /// The current location of its bytes.
+    /// Current location of the message's bytes.
     pub location: Location,
-    /// Its size in the log, or 0 if it was stored before log version 4 and has not been copied.
+    /// Size of the message in the log, or 0 if it was stored before log version 4 and has not been
+    /// copied.
     pub bytes: u32,
 }
 
-/// The newest copy and the size of each message that has been copied forward, by original place.
+/// The newest copy and the size of each message that has been copied forward, by the message's
+/// permanent position.
 pub(super) type Locations = SharedMap<Position, (Position, u32)>;
 
 impl Broker {
-    /// The progress of compaction.
+    /// Returns the progress of log compaction.
     pub fn compaction(&self) -> Compaction {
         self.head.compaction
     }
 
-    /// Returns the place at which a message was first stored. It differs from `place` for retries
-    /// and dead letters.
+    /// Returns the position at which a message was first stored. It differs from `place` for
+    /// retries and dead letters.
     pub fn origin_of(&self, place: Position) -> Option<Position> {
         match place.target() {
             Target::Entry { .. } => Some(place),
@@ -109,7 +111,8 @@ impl Broker {
         let halves = self
             .halves()
             .map(|(place, half)| (place, half.waiter.bytes));
-        // Retries and dead letters share the bytes of their original, which may also be retained.
+        // Retries and dead letters share the bytes of their source message, which may also be
+        // retained. Track those messages so that each is visited only once.
         let shared = self.copies.values().map(|copy| (copy.of, false));
         let mut is_visited: BTreeMap<Position, bool> = shared.collect();
         for (place, bytes) in queued.chain(timed).chain(halves) {
@@ -134,6 +137,7 @@ impl Broker {
         self.for_each_retained(|message| {
             if message.location.index < self.head.compaction.requested {
                 found.push(message);
+                // Bound the memory by trimming whenever the list reaches twice the limit.
                 if found.len() / 2 > limit {
                     keep_first(&mut found);
                 }
@@ -160,6 +164,7 @@ impl Broker {
 
     pub(super) fn request_compaction(&mut self, before: u64) -> CommandResult {
         let requested = &mut self.head.compaction.requested;
+        // Each node requests a start for its own log. The highest request satisfies all of them.
         *requested = before.min(self.head.index).max(*requested);
         CommandResult::Done
     }
@@ -169,6 +174,8 @@ impl Broker {
             let copy = Position::entry(self.head.index, at);
             self.locations.insert(moved.origin, (copy, bytes));
             self.head.compaction.moved += 1;
+            // Deleting a message does not remove its location. Checking several locations for each
+            // one that is added keeps the map bounded without a full scan.
             self.sweep_locations(SWEEP_PER_MOVE);
         }
         CommandResult::Done
@@ -195,6 +202,8 @@ impl Broker {
         let released = Position::entry(compaction.released, 0);
         let mut entries = self.locations.iter_from(compaction.sweep_from);
         let checked = entries.by_ref().take(count);
+        // A retained message is always copied before its entry is released. A newest copy before
+        // the released start therefore belongs to a deleted message.
         let obsolete = checked.filter(|(_, (copy, _))| *copy < released);
         let obsolete: Vec<Position> = obsolete.map(|(origin, _)| *origin).collect();
         compaction.sweep_from = entries.next().map_or(Position(0), |(origin, _)| *origin);

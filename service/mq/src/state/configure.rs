@@ -1,4 +1,4 @@
-//! Topics and groups that are made, changed and deleted.
+//! Creating, updating and deleting topics and consumer groups.
 
 use std::sync::Arc;
 
@@ -8,11 +8,12 @@ use super::group::{Group, GroupConfig};
 use super::position::{Name, retry_topic};
 use super::topic::{QUEUES_MAX, Topic, TopicConfig, WRITABLE};
 
-/// More topics, or groups, are refused.
+/// Maximum number of topics, and of consumer groups.
 const NAMES_MAX: usize = 1_000_000;
 
 impl Broker {
-    /// Topics that belong to groups: dead letters are read only once somebody allows it.
+    /// Creates a group's retry or dead-letter topic if it does not exist. A dead-letter topic is
+    /// not readable until an operator permits it.
     pub(super) fn make_group_topic(&mut self, name: &Name, is_dead: bool) {
         if !self.topics.contains_key(name) {
             let mut config = TopicConfig::new(name, 1);
@@ -90,7 +91,8 @@ impl Broker {
         CommandResult::Done
     }
 
-    /// A group, which is made if there is none: its members may be there before anybody has made it. None if there are too many.
+    /// Returns a consumer group, creating it if necessary, because consumers may connect before
+    /// their group is created. Returns `None` if the group limit is reached.
     pub(super) fn group_mut(&mut self, name: &Name) -> Option<&mut Group> {
         if !self.groups.contains_key(name) {
             self.set_group(GroupConfig::new(name), false);
@@ -121,7 +123,8 @@ impl Broker {
         CommandResult::Done
     }
 
-    /// Those of queues that are there: nobody fills the memory with others.
+    /// Drops the offsets of queues that do not exist, so that clients cannot fill the memory with
+    /// made-up names.
     pub(super) fn known(&self, mut offsets: Vec<(Name, u32, u64)>) -> Vec<(Name, u32, u64)> {
         offsets.retain(|(topic, queue, _)| self.has_queue(topic, *queue));
         offsets

@@ -1,4 +1,4 @@
-//! What groups consume: by offsets, or one by one.
+//! Consumption commands: offset commits for pull consumers, and pop, acknowledge and claim.
 
 use std::mem;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ impl Broker {
         for (topic, queue, offset) in &offsets {
             group.of(topic, *queue).consumed(*offset);
         }
-        // Nobody else reads what a group wanted again.
+        // Only the owning group reads a retry topic, so consumed retries can be deleted
+        // immediately.
         for (topic, queue, offset) in offsets {
             if topic == retries {
                 self.trim(&topic, queue, offset);
@@ -57,7 +58,8 @@ impl Broker {
         }
     }
 
-    /// Gives a member messages of a topic, and before those what its group wants again, whichever topic that was sent to.
+    /// Assigns messages of a topic to a consumer. The group's due retries come first, whichever
+    /// topic they were sent to.
     pub(super) fn pop(
         &mut self,
         pop: &Pop,
@@ -107,7 +109,7 @@ impl Broker {
         }
         let queues = match pop.queue {
             Some(queue) => queue..queue.saturating_add(1),
-            // Another one is the first each time.
+            // Rotate the starting queue, so that no queue is starved.
             None => {
                 let start = (popped.receipts % u64::from(count)) as u32;
                 start..start + count
@@ -122,7 +124,8 @@ impl Broker {
             let Some(queue) = topic.queue(number) else {
                 continue;
             };
-            // In the others it gets its place at least: else it would begin behind what comes while it is away.
+            // Even when the batch is full, visit queues that are new to the group to record a start
+            // offset. Otherwise the group would skip messages that arrive while it is offline.
             let is_new =
                 || has_version_3 && !group.progress.contains_key(&(pop.topic.clone(), number));
             if popped.deliveries.len() >= pop.count as usize && !is_new() {
@@ -142,7 +145,7 @@ impl Broker {
         dead.extend(
             records.filter_map(|(queue, offset)| topic.queue(queue).and_then(|it| it.get(offset))),
         );
-        // Else what follows would copy it.
+        // Drop the shared clone first. Otherwise the writes below would trigger a copy-on-write.
         drop(copies);
         for record in dead {
             self.bury(&pop.group, record, now_ms, output);
@@ -151,7 +154,7 @@ impl Broker {
         CommandResult::Popped(popped.deliveries)
     }
 
-    /// What a group has consumed once more is nobody else's.
+    /// Deletes the retries that a group has consumed. No other group reads them.
     fn trim_retries(&mut self, group: &Name) {
         let retries = retry_topic(group);
         let progress = self
@@ -191,7 +194,7 @@ impl Broker {
                 .get(&receipt.group)
                 .is_some_and(|group| group.config.is_ordered)
             {
-                // The next one has waited for it.
+                // In an ordered group, the acknowledgement unblocks the next message.
                 output.event(Event::Arrived(receipt.topic.clone(), receipt.queue));
             } else if receipt.topic.starts_with("%RETRY%") {
                 self.trim_retries(&receipt.group);
@@ -207,7 +210,8 @@ impl Broker {
         Arc::make_mut(group).ack(receipt)
     }
 
-    /// A message is given up by whoever has it.
+    /// Acknowledges a popped message and moves it to the dead-letter topic, at its consumer's
+    /// request.
     pub(super) fn give_up(
         &mut self,
         receipt: Receipt,
@@ -227,8 +231,10 @@ impl Broker {
         CommandResult::Done
     }
 
-    /// A member reads a queue by offsets from now on, and nobody is given messages of it one by one. Those that somebody has come again, but
-    /// where order counts: there it begins with them, once nobody has them.
+    /// Reserves a queue for a pull consumer and stops pops from it.
+    ///
+    /// In an unordered group, messages in flight become retries. In an ordered group, the claim is
+    /// rejected until their invisible time has ended, and the pull consumer then starts with them.
     pub(super) fn claim(
         &mut self,
         (name, topic, number): (&Name, &Name, u32),

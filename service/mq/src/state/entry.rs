@@ -1,10 +1,16 @@
-//! Commands as an entry of the log holds them. A message stands there as it is, so that it can be read from there; all else is JSON.
+//! Encoding of commands in log entries. A message is stored in binary form so that it can be read
+//! in place. All other commands are JSON.
 //!
-//! An entry is a row of parts, each at a multiple of 16 bytes: `u8 kind, 3 zeros, u32 bytes`, then the bytes. Numbers are little-endian.
-//! A message: `u8 version, u8 flags, u16 topic bytes, u32 queue, u32 tag, u32 id, u64 due ms, u64 born ms, u32 flag, u32 sys flag,
-//! u32 reconsumed, u16 keys, u16 property bytes, 16 born host, u32 born port, u32 body bytes, 16 unique id, u32 body checksum,
-//! u32 seconds before the first check`, then keys, topic, properties, body.
-//! A message that was copied forward: `u64 original place, u64 store time in ms`, then the message.
+//! An entry is a sequence of parts, each aligned to 16 bytes: `u8 kind, 3 zeros, u32 bytes`, then
+//! the bytes. Numbers are little-endian.
+//!
+//! A message is `u8 version, u8 flags, u16 topic bytes, u32 queue, u32 tag, u32 id, u64 due ms, u64
+//! born ms, u32 flag, u32 sys flag, u32 reconsumed, u16 keys, u16 property bytes, 16 born host, u32
+//! born port, u32 body bytes, 16 unique id, u32 body checksum, u32 seconds before the first check`,
+//! then the keys, topic, properties and body.
+//!
+//! A message that was copied forward is `u64 permanent position, u64 store time in ms`, then the
+//! message.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -23,42 +29,42 @@ const VERSION: u8 = 1;
 const HEAD: usize = 96;
 const HALF: u8 = 1;
 const UNIQUE: u8 = 2;
-/// The time for its delivery counts from when it comes.
+/// Flag for a delivery time that is a delay relative to the store time.
 const AFTER: u8 = 4;
 
-/// A message as it stands in the log. It shares the entry's memory.
+/// A message read from the log. Its body shares the entry's memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// The topic that it was sent to.
+    /// Topic that the message was sent to.
     pub topic: Name,
-    /// And the queue.
+    /// Queue that the message was sent to.
     pub queue: u32,
-    /// The application's.
+    /// Application-defined flag.
     pub flag: i32,
-    /// See [`diwan_rocketmq::sys_flag`].
+    /// RocketMQ system flags. See [`diwan_rocketmq::sys_flag`].
     pub sys_flag: i32,
-    /// When its producer sent it.
+    /// Time at which the producer sent the message, in milliseconds since the Unix epoch.
     pub born_ms: u64,
-    /// From where.
+    /// Address of the producer.
     pub born_host: SocketAddr,
-    /// How often it was consumed before, as its producer says.
+    /// Number of earlier consumption attempts, as reported by the sender.
     pub reconsume_times: u32,
-    /// When it was to be delivered.
+    /// Delivery time that the producer requested.
     pub due: DeliveryTime,
-    /// Its properties as one text.
+    /// Properties, encoded as one string.
     pub properties: String,
-    /// Its body.
     pub body: Bytes,
-    /// Its size in the log.
+    /// Size of the message in the log, in bytes.
     pub bytes: u32,
-    /// Its original store time if it was copied forward. Otherwise the entry's time applies.
+    /// Initial store time of a message that was copied forward. If `None`, the entry's time
+    /// applies.
     pub stored_ms: Option<u64>,
 }
 
 /// A copy of a retained message at the end of the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Move {
-    /// The place at which the message was first stored.
+    /// Position at which the message was first stored.
     pub origin: Position,
     content: MoveContent,
 }
@@ -83,7 +89,8 @@ impl Move {
         Some(Self { origin, content })
     }
 
-    /// The offset of the copy in its entry and its size, once it is in the log.
+    /// Returns the copy's byte offset in its entry and its size, or `None` if it is not in the log
+    /// yet.
     pub(super) fn stored_at(&self) -> Option<(usize, u32)> {
         match self.content {
             MoveContent::New { .. } => None,
@@ -117,8 +124,8 @@ impl Move {
     }
 }
 
-/// The size of a message includes the header of a copy. Compaction would otherwise count that
-/// header as garbage, and copy small messages forever.
+/// Returns the size that a message is accounted with. It always includes the header of a copy.
+/// Compaction would otherwise count that header as garbage and copy small messages forever.
 fn size_in_log(message: &[u8]) -> u32 {
     (PART_HEAD + MOVED_HEAD + message.len()).next_multiple_of(ALIGNMENT) as u32
 }
@@ -151,7 +158,7 @@ pub(super) fn encode(commands: &[Command]) -> Vec<u8> {
                 MOVED
             }
             other => {
-                // A vector takes everything, and commands always have a form.
+                // Writing to a `Vec` cannot fail, and these commands are always serialisable.
                 let _ = serde_json::to_writer(&mut out, other);
                 JSON
             }
@@ -163,7 +170,7 @@ pub(super) fn encode(commands: &[Command]) -> Vec<u8> {
     out
 }
 
-/// What cannot be read does nothing, on every replica alike.
+/// Decodes the commands in an entry. Every replica treats an undecodable command as a tick.
 pub(super) fn decode(entry: &[u8]) -> Vec<Command> {
     let mut commands = Vec::new();
     let mut at = 0;
@@ -225,7 +232,7 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
     out.extend_from_slice(&message.body);
 }
 
-/// Where the variable parts of a message are.
+/// Byte offsets of the variable-length fields in an encoded message.
 struct Layout {
     topic: usize,
     properties: usize,
@@ -283,7 +290,7 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
 }
 
 impl StoredMessage {
-    /// The message whose part begins with byte `at` of an entry; None if there is none.
+    /// Reads the message at byte `at` of an entry. Returns `None` if there is none.
     pub fn read(entry: &Bytes, at: usize) -> Option<Self> {
         let (stored_ms, part) = message_part(entry, at)?;
         let layout = layout(part)?;
@@ -308,7 +315,7 @@ impl StoredMessage {
 }
 
 impl Put {
-    /// Bytes of a message in the log, without what its entry adds.
+    /// Returns the approximate encoded size of the message, excluding the entry's framing.
     pub(crate) fn bytes(&self) -> usize {
         match &self.content {
             Content::New(NewMessage {

@@ -1,6 +1,6 @@
-//! Groups of consumers, and how far each has come.
+//! Consumer groups and their progress in each queue.
 //!
-//! All deadlines are on the timeout clock, see [`super::Broker::timeout_ms`].
+//! All deadlines are on the timeout clock. See [`super::Broker::timeout_ms`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,32 +11,32 @@ use super::command::{Attributes, Delivery, Pop, Receipt, Rejection};
 use super::position::{Name, Position};
 use super::queue::Queue;
 
-/// A member that lives keeps a message for so long at most.
+/// Maximum total time for which heartbeats can keep a message invisible, in milliseconds.
 const RENEWED_MAX_MS: u64 = 3 * 3_600_000;
-/// Messages of one queue that members of a group have and have not done; no further ones are given out.
+/// Maximum number of unacknowledged messages per group and queue. At this limit, no new messages
+/// are delivered.
 const FLYING_MAX: usize = 20_000;
 
-/// What a group is.
+/// Configuration of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// Its name.
     pub name: Name,
-    /// Whether it may consume.
+    /// Whether the group may consume messages.
     pub is_enabled: bool,
-    /// Whether the next message of a queue waits until the one before is done.
+    /// Whether a queue's next messages are delivered only after the previous ones are acknowledged.
     pub is_ordered: bool,
-    /// A message is a dead letter after so many repetitions.
+    /// Maximum number of retries before a message becomes a dead letter.
     pub retries_max: u32,
-    /// How long each repetition waits, in milliseconds; the last one counts for all further ones. None for the usual ones.
+    /// Backoff before each retry, in milliseconds. The last value applies to all further retries.
+    /// An empty list selects the default backoffs.
     #[serde(default)]
     pub retry_ms: Vec<u64>,
-    /// By name.
     #[serde(default)]
     pub attributes: Attributes,
 }
 
 impl GroupConfig {
-    /// A usual group.
+    /// Returns the default configuration for a group.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.into(),
@@ -49,50 +49,51 @@ impl GroupConfig {
     }
 }
 
-/// A group with what it has consumed.
+/// A consumer group: its configuration and its progress in each queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Group {
-    /// What it is.
     pub config: GroupConfig,
-    /// By topic and queue.
+    /// Progress by topic and queue.
     #[serde(with = "entries")]
     pub(super) progress: BTreeMap<(Name, u32), Progress>,
-    /// When a member was last given messages one by one.
+    /// Time of the group's last pop, in milliseconds on the timeout clock.
     #[serde(default)]
     pub popped_ms: u64,
 }
 
-/// How far a group has come in a queue.
+/// A consumer group's progress in one queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// The next message; None if nobody has said so.
+    /// Committed offset: the next message to consume. `None` if the group has no offset yet.
     pub offset: Option<u64>,
-    /// Its members are to go on there, and do not all know it.
+    /// Offset of a reset that no consumer has acknowledged yet.
     pub reset: Option<u64>,
-    /// What is said of earlier offsets is of a time before somebody began to read it by them.
+    /// Offset at which a pull consumer took over the queue. Commits of lower offsets are stale and
+    /// are ignored.
     #[serde(default)]
     claimed_from: u64,
-    /// Who has it alone, and until when.
+    /// Client ID of the consumer that has locked the queue, and the lock's deadline.
     lock: Option<(String, u64)>,
-    /// Messages that were given out one by one.
+    /// State of pop consumption, if the queue is consumed that way.
     #[serde(default)]
     handed: Option<PopState>,
-    /// A member reads it by offsets until then, and others are given nothing.
+    /// Deadline of a pull consumer's claim. Until then, pop consumers receive nothing from this
+    /// queue.
     #[serde(default)]
     pub claimed_until_ms: u64,
 }
 
-/// Messages that were given out one by one.
+/// State of pop consumption in one queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct PopState {
-    /// The next message that nobody had yet.
+    /// Offset of the first message that has never been delivered.
     next: u64,
-    /// Those that are not done, by offset.
+    /// Delivered but unacknowledged messages, by offset.
     #[serde(with = "entries")]
     flying: BTreeMap<u64, InFlightMessage>,
-    /// When they are to be given out again, with their offsets.
+    /// Redelivery time and offset of each unacknowledged message, in time order.
     due: BTreeSet<(u64, u64)>,
-    /// The attempt that was given the last ones.
+    /// Attempt ID of the last pop that returned messages.
     attempt: u64,
 }
 
@@ -106,7 +107,8 @@ struct InFlightMessage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wall_until_ms: Option<u64>,
     client: u64,
-    /// Its member's life is a reason to hide it until then; 0 if it is none.
+    /// Deadline until which heartbeats may extend the invisibility, or 0 if the message is not
+    /// auto-renewed.
     renewed_until_ms: u64,
 }
 
@@ -117,21 +119,22 @@ impl InFlightMessage {
     }
 }
 
-/// What [`Group::pop`] came to.
+/// Accumulated result of [`Group::pop`].
 #[derive(Debug, Default)]
 pub(super) struct Popped {
     pub(super) deliveries: Vec<Delivery>,
-    /// The number of the last receipt that was made.
+    /// Number of the last receipt issued.
     pub(super) receipts: u64,
-    /// Queue and offset of what has been given out too often.
+    /// Queue and offset of each message that has exhausted its retries.
     pub(super) dead: Vec<(u32, u64)>,
 }
 
-/// What [`Group::claim`] came to.
+/// Result of [`Group::claim`].
 pub(super) struct QueueClaim {
-    /// The member goes on there at least.
+    /// Minimum offset from which the pull consumer must read.
     pub(super) from: u64,
-    /// What others had: offset, how often it was given to somebody, and until when it is hidden.
+    /// Messages that were in flight: offset, number of delivery attempts, and end of the invisible
+    /// time.
     pub(super) given: Vec<(u64, u32, u64)>,
 }
 
@@ -144,8 +147,11 @@ impl Group {
         }
     }
 
+    /// Checks that the group may consume messages.
+    ///
     /// # Errors
-    /// It is turned off.
+    ///
+    /// The group is disabled.
     pub fn may_consume(&self) -> Result<(), Rejection> {
         if self.config.is_enabled {
             Ok(())
@@ -154,7 +160,7 @@ impl Group {
         }
     }
 
-    /// How far it has come in a queue.
+    /// Returns the group's progress in a queue.
     pub fn progress(&self, topic: &str, queue: u32) -> Option<&Progress> {
         self.progress.get(&(topic.into(), queue))
     }
@@ -167,7 +173,7 @@ impl Group {
         queues.any(|(_, progress)| progress.offset.is_some())
     }
 
-    /// How far it has come everywhere.
+    /// Returns the group's progress in every queue, with the topic and queue number.
     pub fn all(&self) -> impl Iterator<Item = (&Name, u32, &Progress)> {
         let all = self.progress.iter();
         all.map(|((topic, queue), progress)| (topic, *queue, progress))
@@ -177,7 +183,8 @@ impl Group {
         self.progress.entry((topic.clone(), queue)).or_default()
     }
 
-    /// Gives messages of a queue to a member. `times` says how often the group had one before it came to this queue.
+    /// Assigns messages of one queue to a consumer: due redeliveries first, then new messages.
+    /// `times` returns the number of retries that a message had before it entered this queue.
     pub(super) fn pop(
         &mut self,
         pop: &Pop,
@@ -234,7 +241,8 @@ impl Group {
         };
         let is_repeated = pop.attempt != 0 && handed.attempt == pop.attempt;
         if is_ordered && !handed.flying.is_empty() && is_repeated {
-            // The answer was lost.
+            // The consumer repeats its attempt because the response was lost, so return the same
+            // messages.
             for (offset, flying) in &mut handed.flying {
                 give(flying, *offset);
             }
@@ -259,7 +267,8 @@ impl Group {
             };
             handed.due.remove(&(flying.hidden_until_ms, offset));
             let before = queue.get(offset).map_or(0, |record| times(record.place));
-            // Where order counts, those behind the first one have only waited for it.
+            // In an ordered group, only the first message was attempted. The others were just
+            // waiting for it.
             let was_tried = nth == 0 || !(is_ordered && has_version_3);
             if was_tried
                 && flying.attempts.saturating_add(before) > retries_max
@@ -301,7 +310,8 @@ impl Group {
         progress.settle();
     }
 
-    /// Whether a member could be given something now; or else when, if nothing comes.
+    /// Checks whether a pop would have an effect now. If not, the error is the time at which it
+    /// will, unless a new message arrives first.
     pub fn is_ready(
         &self,
         topic: &str,
@@ -310,7 +320,8 @@ impl Group {
         now_ms: u64,
     ) -> Result<(), u64> {
         let Some(progress) = self.progress(topic, number) else {
-            // Also if it is empty: the group's place there has to be in the log, or it would begin behind what comes while it is away.
+            // Pop even if the queue is empty, so that the group's start offset is recorded in the
+            // log. Otherwise the group would skip messages that arrive while it is offline.
             return Ok(());
         };
         if progress.claimed_until_ms > now_ms {
@@ -340,7 +351,8 @@ impl Group {
         }
     }
 
-    /// What a receipt is for, if it is the newest one for it.
+    /// Returns the in-flight message for a receipt, or `None` if the receipt is not the message's
+    /// latest.
     fn flying(&mut self, receipt: &Receipt) -> Option<&mut InFlightMessage> {
         let queue = (receipt.topic.clone(), receipt.queue);
         let progress = self.progress.get_mut(&queue)?;
@@ -352,7 +364,7 @@ impl Group {
         is_newest.then_some(flying)
     }
 
-    /// A message is done.
+    /// Acknowledges a message and advances the committed offset if possible.
     pub(super) fn ack(&mut self, receipt: &Receipt) -> Result<(), Rejection> {
         let flying = self.flying(receipt).ok_or(Rejection::OldReceipt)?;
         let until = flying.hidden_until_ms;
@@ -365,7 +377,7 @@ impl Group {
         Ok(())
     }
 
-    /// A message stays hidden until then, with a new receipt.
+    /// Makes a message invisible until `until` and gives it the receipt number `next`.
     pub(super) fn hide(
         &mut self,
         receipt: &Receipt,
@@ -376,7 +388,8 @@ impl Group {
         let before = flying.hidden_until_ms;
         flying.hide(until);
         flying.receipt = next;
-        // Whoever hides it has given it up, or says itself for how long it wants it.
+        // Stop auto-renewal: the consumer has either released the message or now manages its
+        // invisible time itself.
         flying.renewed_until_ms = 0;
         if let Some(handed) = &mut self.of(&receipt.topic, receipt.queue).handed {
             handed.due.remove(&(before, receipt.offset));
@@ -385,7 +398,8 @@ impl Group {
         Ok(())
     }
 
-    /// A member reads a queue by offsets for so long. None while somebody has messages of it whose order counts.
+    /// Reserves a queue for a pull consumer for `ms` milliseconds. Returns `None` while ordered
+    /// messages of the queue are in flight.
     pub(super) fn claim(
         &mut self,
         topic: &Name,
@@ -423,20 +437,20 @@ impl Group {
         Some(claimed)
     }
 
-    /// Nobody reads its queues by offsets any more.
+    /// Releases all of the group's queue claims.
     pub(super) fn unclaim(&mut self) {
         for progress in self.progress.values_mut() {
             progress.claimed_until_ms = 0;
         }
     }
 
-    /// Whether somebody reads one of its queues by offsets, and others must not be given messages of it.
+    /// Returns whether a pull consumer has a current claim on any of the group's queues.
     pub fn is_claimed(&self, now_ms: u64) -> bool {
         let mut progress = self.progress.values();
         progress.any(|progress| progress.claimed_until_ms > now_ms)
     }
 
-    /// Whether a member has messages that stay hidden while it lives.
+    /// Returns whether a consumer has unacknowledged messages that its heartbeats renew.
     pub fn is_renewed(&self, client: u64, now_ms: u64) -> bool {
         let handed = self
             .progress
@@ -446,7 +460,8 @@ impl Group {
         flying.any(|one| one.client == client && one.renewed_until_ms > now_ms)
     }
 
-    /// What a member has stays hidden, since it lives.
+    /// Extends the invisibility of a consumer's auto-renewed messages to `ms` milliseconds from
+    /// now.
     pub(super) fn renew(&mut self, client: u64, now_ms: u64, ms: u64) {
         for progress in self.progress.values_mut() {
             let Some(handed) = &mut progress.handed else {
@@ -468,7 +483,8 @@ impl Group {
     }
 }
 
-/// Where a group begins in a queue of a topic: it wants all again that it has sent back.
+/// Returns the start offset of a group that has none in this queue. A retry topic is always
+/// consumed from its first message.
 fn beginning(topic: &str, queue: &Queue, now_ms: u64) -> u64 {
     if topic.starts_with("%RETRY%") {
         queue.first()
@@ -477,7 +493,8 @@ fn beginning(topic: &str, queue: &Queue, now_ms: u64) -> u64 {
     }
 }
 
-/// Where a group begins that nobody has heard of: with the first message of a young queue, else with the next one, as the original does.
+/// Returns the start offset for a new consumer group, as RocketMQ does: the first message of a
+/// recently created queue, and otherwise the end of the queue.
 pub fn first_offset(queue: &Queue, now_ms: u64) -> u64 {
     const YOUNG_MS: u64 = 3_600_000;
     if queue.first() == 0 && now_ms < queue.since_ms + YOUNG_MS {
@@ -488,34 +505,36 @@ pub fn first_offset(queue: &Queue, now_ms: u64) -> u64 {
 }
 
 impl Progress {
-    /// The member that has the queue alone.
+    /// Returns the client ID of the consumer that currently holds the queue's lock.
     pub fn owner(&self, now_ms: u64) -> Option<&str> {
         let lock = self.lock.as_ref().filter(|(_, until)| *until > now_ms);
         lock.map(|(client, _)| &**client)
     }
 
-    /// Messages that members have and have not done.
+    /// Returns the number of delivered but unacknowledged messages.
     pub fn flying(&self) -> usize {
         self.handed.as_ref().map_or(0, |handed| handed.flying.len())
     }
 
-    /// The next message that no member has had yet, where they are given messages one by one.
+    /// Returns the offset of the first message that has never been delivered, if the queue is
+    /// consumed by pop.
     pub fn untouched(&self) -> Option<u64> {
         self.handed.as_ref().map(|handed| handed.next)
     }
 
-    /// Whether members are, or were, given messages of it one by one.
+    /// Returns whether the queue has pop consumption state.
     pub fn is_handed(&self) -> bool {
         self.handed.is_some()
     }
 
-    /// How often a message was given out, if somebody has it.
+    /// Returns the number of delivery attempts of a message that is in flight.
     pub fn attempts(&self, offset: u64) -> Option<u32> {
         let flying = self.handed.as_ref()?.flying.get(&offset)?;
         Some(flying.attempts)
     }
 
-    /// Whether the member has it alone now.
+    /// Locks the queue for `client`, or unlocks it if `ms` is 0. Returns false if another consumer
+    /// holds the lock.
     pub(super) fn lock(&mut self, client: &str, now_ms: u64, ms: u64) -> bool {
         let is_free = self.owner(now_ms).is_none_or(|owner| owner == client);
         if is_free {
@@ -524,7 +543,7 @@ impl Progress {
         is_free
     }
 
-    /// Members say how far they have come.
+    /// Commits a pull consumer's offset, unless it is stale or a reset is pending.
     pub(super) fn consumed(&mut self, offset: u64) {
         if offset < self.claimed_from {
             return;
@@ -532,7 +551,7 @@ impl Progress {
         self.claimed_from = 0;
         if self.reset.is_none() {
             self.offset = Some(offset);
-            // Who consumes by offsets decides where the others go on.
+            // Discard the idle pop state, so that pop consumers resume from the committed offset.
             if let Some(handed) = &self.handed
                 && handed.flying.is_empty()
             {
@@ -548,7 +567,7 @@ impl Progress {
         self.handed = None;
     }
 
-    /// All before the first one that is not done is done.
+    /// Sets the committed offset to the first message that is not acknowledged.
     fn settle(&mut self) {
         if let Some(handed) = &self.handed {
             let first = handed.flying.first_key_value();
@@ -564,7 +583,7 @@ impl PopState {
         self.due = due.collect();
     }
 
-    /// The queue begins with `first` now.
+    /// Drops the in-flight messages before `first`, which have been deleted from the queue.
     fn forget_before(&mut self, first: u64) {
         if self
             .flying
@@ -577,7 +596,7 @@ impl PopState {
     }
 }
 
-/// Maps whose keys are no texts, as lists.
+/// Serde adapter that encodes a map as a list of pairs, because JSON allows only string keys.
 pub(super) mod entries {
     use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Messages on their way into queues: at once, when their time comes, once their transaction is committed, or once more.
+//! Adding messages to queues: immediately, at their delivery time, on transaction commit, or as a
+//! retry or dead letter.
 
 use std::sync::Arc;
 
@@ -10,11 +11,12 @@ use super::position::{Position, Target, dead_topic, retry_topic};
 use super::queue::Record;
 use super::topic::WRITABLE;
 
-/// More copies, as dead letters are, than that are refused.
+/// Maximum number of retries and dead letters together. Further send-backs are rejected.
 const COPIES_MAX: usize = 10_000_000;
 
 impl Broker {
-    /// The entry in which a message was first stored. It determines the age of the message.
+    /// Returns the index of the entry in which a message was first stored. That entry determines
+    /// the age of the message.
     pub(super) fn oldest_of(&self, place: Position) -> u64 {
         match place.target() {
             Target::Entry { index, .. } => index,
@@ -25,7 +27,7 @@ impl Broker {
         }
     }
 
-    /// The index records sizes from log version 4 on.
+    /// Returns the size to store in the index: `bytes` from log version 4 on, and 0 before.
     fn recorded_size(&self, bytes: u32) -> u32 {
         if self.has_version_4() { bytes } else { 0 }
     }
@@ -38,7 +40,8 @@ impl Broker {
         output: &mut Output<Self>,
     ) -> Stored {
         let Some(topic) = self.topics.get_mut(&waiter.topic) else {
-            // The topic has been deleted in the meantime, or belongs to a group.
+            // The topic was deleted while the message was waiting, or it is a group's topic that
+            // does not exist yet.
             self.make_group_topic(&waiter.topic, false);
             return self.deliver(waiter, place, now_ms, output);
         };
@@ -104,7 +107,7 @@ impl Broker {
         }
         let waits = self.waiting.timed.len() + self.waiting.halves.len();
         if waits >= WAITING_MAX && (put.is_half || put.due != DeliveryTime::Now) {
-            return Err(Rejection::TooMany("messages that wait".into()));
+            return Err(Rejection::TooMany("delayed and half messages".into()));
         }
         self.head.totals.messages += 1;
         let place = Position::entry(index, at);
@@ -157,7 +160,8 @@ impl Broker {
         Ok(stored)
     }
 
-    /// A message will not be delivered.
+    /// Records that a message was rolled back or recalled, so that sending it again is not treated
+    /// as a duplicate.
     pub(super) fn withdraw(&mut self, place: Position, now_ms: u64) {
         if self.has_version_3() {
             let since_ms = self.deduplication_ms(now_ms);
@@ -217,7 +221,8 @@ impl Broker {
         }
     }
 
-    /// The message once more for a group, later or as a dead letter.
+    /// Schedules a retry of a message for a group, or makes it a dead letter. Fails if the limit on
+    /// copies is reached.
     pub(super) fn back(
         &mut self,
         back: Back,
@@ -231,7 +236,10 @@ impl Broker {
         }
     }
 
-    /// The same after the group has had it so many times more. Nobody else has it then, so there is always room.
+    /// Creates a retry or dead letter after `more` further attempts.
+    ///
+    /// From log version 3 on, this ignores the limit on copies. The message is no longer in flight,
+    /// so a rejection would lose it.
     pub(super) fn back_after(
         &mut self,
         back: Back,
@@ -299,5 +307,5 @@ impl Broker {
 }
 
 fn too_many_copies() -> CommandResult {
-    CommandResult::Refused(Rejection::TooMany("messages to be consumed again".into()))
+    CommandResult::Refused(Rejection::TooMany("retries and dead letters".into()))
 }

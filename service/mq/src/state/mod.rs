@@ -1,4 +1,4 @@
-//! Topics, queues and groups, as a state machine on the log.
+//! The replicated state machine that stores topics, queues and consumer groups.
 
 mod arrivals;
 mod broker;

@@ -1,11 +1,11 @@
-//! Where a message stands.
+//! Message positions, topic and group names, and the checksums that the index uses.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What parts of an entry are aligned to.
+/// Alignment of the parts of a log entry, in bytes.
 pub(super) const ALIGNMENT: usize = 16;
 const SLOT_BITS: u32 = 19;
 const COPY: u64 = 1 << 62;
@@ -18,32 +18,33 @@ const COPY: u64 = 1 << 62;
 )]
 pub struct Position(pub u64);
 
-/// What a [`Position`] refers to.
+/// The decoded form of a [`Position`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// A part of an entry, by its first byte.
+    /// A message stored in a log entry.
     Entry {
-        /// The entry.
+        /// Index of the log entry.
         index: u64,
-        /// The byte.
+        /// Byte offset of the message in the entry.
         at: usize,
     },
-    /// A copy, by its number.
+    /// A retry or dead letter, identified by its copy number.
     Copy(u64),
 }
 
 impl Position {
-    /// The part of an entry that begins with byte `at`, which is aligned.
+    /// Returns the position of the message at byte `at` of entry `index`. `at` must be aligned to
+    /// 16 bytes.
     pub fn entry(index: u64, at: usize) -> Self {
         Self(index << SLOT_BITS | (at / ALIGNMENT) as u64)
     }
 
-    /// A copy.
+    /// Returns the position of the retry or dead letter with this copy number.
     pub fn copy(number: u64) -> Self {
         Self(COPY | number)
     }
 
-    /// What it refers to.
+    /// Decodes the position.
     pub fn target(self) -> Target {
         match self.0 & COPY {
             0 => Target::Entry {
@@ -54,7 +55,7 @@ impl Position {
         }
     }
 
-    /// As clients see it.
+    /// Returns the position as the physical offset that clients see.
     pub fn offset(self) -> i64 {
         self.0 as i64
     }
@@ -108,22 +109,23 @@ impl<'de> Deserialize<'de> for Name {
     }
 }
 
-/// The topic of what a group is to have again.
+/// Returns the name of a consumer group's retry topic.
 pub fn retry_topic(group: &str) -> Name {
     Name::from(&*format!("%RETRY%{group}"))
 }
 
-/// The topic of what a group has given up.
+/// Returns the name of a consumer group's dead-letter topic.
 pub fn dead_topic(group: &str) -> Name {
     Name::from(&*format!("%DLQ%{group}"))
 }
 
-/// The checksum by which the index knows a key of a topic.
+/// Returns the checksum under which the index stores a message key of a topic.
 pub fn key_checksum(topic: &str, key: &str) -> u32 {
     checksum(&format!("{topic}#{key}"))
 }
 
-/// The checksum by which the index knows a tag, a key or an id; 0 is none.
+/// Returns the checksum under which the index stores a tag, a key or an ID. It is 0 only for the
+/// empty string.
 pub fn checksum(text: &str) -> u32 {
     match text {
         "" => 0,

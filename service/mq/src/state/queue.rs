@@ -1,37 +1,39 @@
-//! A queue: for each message where it stands, and what it is asked for by.
+//! The index of a queue: each message's position and the checksums by which it is filtered and
+//! found.
 
 use std::sync::Arc;
 
 use super::position::{Position, Target};
 use super::shared_map::SharedMap;
 
-/// A queue is copied in pieces of so many messages where a snapshot shares them.
+/// Number of records per chunk. A chunk is the unit of copy-on-write while a snapshot shares the
+/// queue.
 const CHUNK: u64 = 512;
-/// Bytes of a record in a snapshot.
+/// Size of a record in a snapshot, in bytes.
 const RECORD_BYTES: usize = 16;
 
-/// A message of a queue.
+/// The index record of one message in a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Where it stands.
+    /// Permanent position of the message in the log.
     pub place: Position,
-    /// Its tag's [checksum](super::checksum).
+    /// [Checksum](super::checksum) of the message's tag.
     pub tag: u32,
-    /// That of its producer's id for it.
+    /// Checksum of the message's unique ID.
     pub id: u32,
-    /// Its size in the log, or 0 if it was stored before log version 4.
+    /// Size of the message in the log, in bytes, or 0 if it was stored before log version 4.
     pub bytes: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Chunk {
-    /// The place, tag and ID of each record.
+    /// Position, tag checksum and ID checksum of each record.
     records: Vec<(Position, u32, u32)>,
     /// The size of each record. Unknown sizes at the end are omitted.
     sizes: Vec<u32>,
     /// The oldest entry in which one of the messages was first stored.
     oldest: u64,
-    /// The highest place among the records.
+    /// Highest position among the records.
     highest: Position,
 }
 
@@ -57,29 +59,29 @@ impl Chunk {
     }
 }
 
-/// A queue's index. Offsets grow by one with each message, and are never used again.
+/// The index of one queue. Offsets increase by one per message and are never reused.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     first: u64,
     next: u64,
     /// The chunks by their first offset divided by [`CHUNK`].
     chunks: SharedMap<u64, Arc<Chunk>>,
-    /// When its first message came.
+    /// Time at which the queue received its first message, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl Queue {
-    /// The offset of the oldest message that is there, or that of the next one.
+    /// Returns the offset of the oldest retained message, or the next offset if the queue is empty.
     pub fn first(&self) -> u64 {
         self.first
     }
 
-    /// The offset of the next message that comes.
+    /// Returns the offset that the next message will get.
     pub fn next(&self) -> u64 {
         self.next
     }
 
-    /// The message at an offset.
+    /// Returns the record at `offset`.
     pub fn get(&self, offset: u64) -> Option<Record> {
         if !(self.first..self.next).contains(&offset) {
             return None;
@@ -89,7 +91,7 @@ impl Queue {
             .get((offset % CHUNK) as usize)
     }
 
-    /// The messages from an offset on.
+    /// Iterates over the offsets and records, starting at `from`.
     pub fn iter(&self, from: u64) -> impl Iterator<Item = (u64, Record)> {
         let from = from.max(self.first);
         self.chunks
@@ -117,7 +119,7 @@ impl Queue {
         offset.filter(|offset| *offset >= self.first)
     }
 
-    /// Adds a message that needs entries from `oldest` on. Its offset.
+    /// Appends a record for a message that was first stored in entry `oldest`. Returns its offset.
     pub(super) fn push(&mut self, record: Record, oldest: u64) -> u64 {
         let offset = self.next;
         if let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK)) {
@@ -164,7 +166,7 @@ impl Queue {
         self.first = first;
     }
 
-    /// A lower bound for the entries in which its messages were first stored.
+    /// Returns a lower bound for the entries in which the queue's messages were first stored.
     pub(super) fn oldest(&self) -> Option<u64> {
         self.chunks.values().map(|chunk| chunk.oldest).min()
     }
@@ -196,7 +198,7 @@ impl Queue {
         Some(())
     }
 
-    /// Appends all that a snapshot holds of it.
+    /// Appends the queue's snapshot encoding to `out`.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         for number in [self.first, self.next, self.since_ms] {
             out.extend(number.to_le_bytes());
@@ -212,7 +214,7 @@ impl Queue {
         }
     }
 
-    /// What [`Queue::write`] wrote; None if it is not that.
+    /// Reads the output of [`Queue::write`]. Returns `None` if it is invalid.
     pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
         let mut queue = Self {
             first: take(&mut bytes)?,

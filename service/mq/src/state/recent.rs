@@ -1,5 +1,5 @@
-//! Messages that came lately, by their producers' ids: one that comes again because its answer was lost is answered with the first one's
-//! place.
+//! The deduplication window: recently stored messages by unique ID. A send that is retried after a
+//! lost response gets the location of the stored message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
@@ -11,26 +11,27 @@ use super::command::{Stored, Unique};
 use super::group::entries;
 use super::position::{Name, Position, checksum};
 
-/// How long a message is remembered.
+/// Duration of the deduplication window, in milliseconds.
 const WINDOW_MS: u64 = 600_000;
-/// How many are.
+/// Maximum number of messages in the deduplication window.
 const COUNT_MAX: usize = 200_000;
 
-/// What is known of a message: the checksum of its topic, and where it came.
+/// A remembered message: its topic checksum, its content checksum and its location.
 type RecentMessage = (u32, u32, Stored);
 
 #[derive(Clone, Debug)]
 pub(super) struct Recent {
     by_id: Table<[u8; 16], RecentMessage>,
     order: VecDeque<(u64, [u8; 16])>,
-    /// Forgotten before their time, because there were too many.
+    /// Number of messages evicted early because the window was full.
     pub(super) forgotten_early: u64,
 }
 
 impl Default for Recent {
     fn default() -> Self {
         Self {
-            // Ids come from strangers, but the order of nothing depends on them.
+            // The hash seed is fixed. The IDs come from untrusted clients, but no ordering depends
+            // on them.
             by_id: Table::new(0x6d71),
             order: VecDeque::new(),
             forgotten_early: 0,
@@ -39,7 +40,7 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// Where a message came that is the same.
+    /// Returns the location of a remembered message with the same ID, topic and content.
     pub(super) fn find(&self, topic: &Name, unique: &Unique) -> Option<Stored> {
         let (its_topic, body_crc, stored) = self.by_id.get(&unique.id)?;
         let is_same = *its_topic == checksum(topic) && *body_crc == unique.body_crc;
@@ -85,7 +86,7 @@ impl Recent {
         Ok(())
     }
 
-    /// What [`Recent::write`] wrote.
+    /// Reads the output of [`Recent::write`].
     pub(super) fn read(bytes: &[u8]) -> Self {
         const BYTES: usize = 52;
         let mut recent = Self::default();
@@ -108,7 +109,8 @@ impl Recent {
     }
 }
 
-/// Messages that were rolled back or recalled lately, and when: whoever sends one of them again means a new one.
+/// Recently rolled-back or recalled messages, with the time of withdrawal. Sending one of them
+/// again stores a new message.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Withdrawn(#[serde(with = "entries")] BTreeMap<Position, u64>);
 

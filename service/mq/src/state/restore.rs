@@ -1,4 +1,4 @@
-//! Protects consumers that outlive a restore.
+//! Protection for consumers that keep running across a restore.
 //!
 //! A restore shortens the queues, and new messages reuse the lost offsets. A consumer that still
 //! holds an offset from before the restore would skip those messages.
@@ -17,7 +17,7 @@ const RECEIPT_GAP: u64 = 1 << 40;
 
 impl Broker {
     /// Records the end of each queue, and resets each group to its committed offset. Commits are
-    /// then ignored until a member has been sent to that offset.
+    /// then ignored until a consumer has acknowledged the reset.
     pub(super) fn restored(&mut self, output: &mut Output<Self>) -> CommandResult {
         let queues = self.topics.iter().flat_map(|(name, topic)| {
             let ends = topic.queues().filter(|(_, queue)| queue.next() > 0);
@@ -28,7 +28,7 @@ impl Broker {
         for (name, group) in self.groups.clone().iter() {
             let mut group = Arc::clone(group);
             for ((topic, number), progress) in &mut Arc::make_mut(&mut group).progress {
-                // The server holds the position of members that pop, so it is never stale.
+                // Pop consumers hold no offset of their own, so they need no reset.
                 if let Some(offset) = progress.offset.filter(|_| !progress.is_handed()) {
                     progress.reset(offset.min(self.queue_end(topic, *number)));
                 }

@@ -1,4 +1,5 @@
-//! Answers as they leave the log: where a message has come in a form of its own, for there are many of these, all else as JSON.
+//! Encoding of command results. The frequent `Stored` result has a compact binary form, and all
+//! others are JSON.
 
 use super::command::{CommandResult, Stored};
 use super::position::Position;
@@ -20,7 +21,7 @@ pub(super) fn encode(answers: &[CommandResult]) -> Vec<u8> {
         }
         let start = out.len();
         out.extend([JSON, 0, 0, 0, 0]);
-        // A vector takes everything, and answers always have a form.
+        // Writing to a `Vec` cannot fail, and results are always serialisable.
         let _ = serde_json::to_writer(&mut out, answer);
         let bytes = (out.len() - start - 5) as u32;
         out[start + 1..start + 5].copy_from_slice(&bytes.to_le_bytes());

@@ -1,4 +1,8 @@
-//! Deletes expired messages from the index.
+//! Retention: deletes expired messages from the index.
+//!
+//! Index records carry no timestamp. A message's age is derived from the log entry that first
+//! stored it, using *marks* that pair a wall time with a log index. Deleting a record frees no disk
+//! space by itself. Compaction later truncates the entries that are no longer referenced.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,17 +11,18 @@ use super::command::CommandResult;
 use super::position::Name;
 use super::queue::Queue;
 
-/// How often it is noted which entry the log had come to.
+/// Minimum interval between two marks, in milliseconds. It determines the precision of message
+/// ages.
 const MARK_MS: u64 = 60_000;
-/// The number of queues, groups and records that one batch of expiry visits.
+/// Maximum number of queues, groups and records that one batch of expiry visits.
 const BATCH_VISITS: u64 = 50_000;
 
 /// The rule that decides which messages expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// The minimum age of an expired message.
+    /// Minimum age of an expired message, in milliseconds.
     pub keep_ms: u64,
-    /// Whether messages expire that a group has not consumed.
+    /// Whether messages expire even if a consumer group has not consumed them.
     pub even_unconsumed: bool,
     /// Whether messages are kept in queues in which no group has an offset.
     pub keeps_unread: bool,
@@ -30,7 +35,7 @@ pub(super) struct Batch {
 }
 
 impl Broker {
-    /// Notes now and then which entry the log has come to.
+    /// Records a mark for the entry `index` if the last mark is at least `MARK_MS` old.
     pub(super) fn mark(&mut self, index: u64, now_ms: u64) {
         let last = self.head.marks.back();
         if last.is_none_or(|(ms, _)| ms + MARK_MS <= now_ms) {
@@ -48,12 +53,16 @@ impl Broker {
     ) -> CommandResult {
         let old = self.old_marks(now_ms, rule.keep_ms);
         let marks = &self.head.marks;
+        // Convert the age limit to a log index: messages first stored before this entry are old.
         let before = marks.get(old).map_or(self.head.index, |(_, index)| *index);
         let (mut budget, from) = match batch {
             Some(batch) => {
+                // Keep the marks for the longest retention time, even if this pass uses a shorter
+                // one. The newest obsolete mark also stays, so that a later pass finds an old mark.
                 let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
                 self.head.marks.drain(..obsolete.saturating_sub(1));
-                // A copy carries its own store time.
+                // The offsets of released entries can be dropped, because a copied message carries
+                // its own store time.
                 self.head.clock.forget_before(self.head.compaction.released);
                 self.sweep_locations(BATCH_VISITS as usize / 4);
                 (BATCH_VISITS, batch.from)
@@ -68,6 +77,7 @@ impl Broker {
             return CommandResult::Done;
         }
         let (first_topic, first_queue) = from.unwrap_or_else(|| ("".into(), 0));
+        // The key index only serves lookups, so it expires by age regardless of consumption.
         let end = self.keys.first().saturating_add(budget);
         let keys = self.first_young(&self.keys, before, end);
         budget -= keys - self.keys.first();
@@ -75,16 +85,20 @@ impl Broker {
         if budget == 0 {
             return CommandResult::Resume(first_topic, first_queue);
         }
+        // The budget bounds how long one command blocks the log. The topic map is cloned, which is
+        // cheap, because trimming modifies it during the loop.
         for (name, topic) in self.topics.clone().iter_from(first_topic.clone()) {
             let skipped = if *name == first_topic { first_queue } else { 0 };
             for (number, queue) in topic.queues().skip(skipped as usize) {
-                // Most queues have no old message, and there may be many groups to check.
+                // Check the first message before consulting the groups: most queues have no old
+                // message, and there may be many groups.
                 let mut visits = 1;
                 let head = queue.get(queue.first());
                 if head.is_some_and(|record| self.oldest_of(record.place) < before) {
                     let end = queue.first().saturating_add(budget);
                     let first = self.first_kept((name, number, queue), rule, now_ms, before, end);
                     self.trim(name, number, first);
+                    // The budget ran out inside this queue, so it may have more expired messages.
                     if first == end {
                         return CommandResult::Resume(name.clone(), number);
                     }
@@ -99,17 +113,19 @@ impl Broker {
         CommandResult::Done
     }
 
-    /// The number of marks whose entries are all older than `keep_ms`.
+    /// Returns the number of marks whose entries are all older than `keep_ms`.
     fn old_marks(&self, now_ms: u64, keep_ms: u64) -> usize {
         // The entries before the next mark were stored less than `MARK_MS` after this one.
         let is_old = |(ms, _): &(u64, u64)| (ms + MARK_MS).saturating_add(keep_ms) < now_ms;
         self.head.marks.partition_point(is_old)
     }
 
+    /// Drops the marks and clock offsets that are no longer needed. Used before log version 4.
     fn forget_unused_marks(&mut self, mut old: usize, before: u64) {
         let needed = self.oldest_origin().unwrap_or(before).min(before);
         if self.has_version_3() {
-            // A message that is kept now may expire by another rule, which needs its age.
+            // Keep the marks of retained messages. A message that is kept now may later expire
+            // under another rule, which needs its age.
             let marks = &self.head.marks;
             old = marks
                 .partition_point(|(_, index)| *index <= needed)
@@ -131,18 +147,25 @@ impl Broker {
     ) -> u64 {
         let has_version_3 = self.has_version_3();
         match self.consumed_by_all(name, number) {
+            // By default, the slowest group limits what is deleted.
             Some(consumed) if !rule.even_unconsumed => {
                 self.first_young(queue, before, consumed.min(end))
             }
             Some(consumed) => {
                 let first = self.first_young(queue, before, end);
+                // A group's offset can be before the start of the queue. From log version 3 on,
+                // the messages that an earlier pass deleted are not counted as lost again.
                 let counted = if has_version_3 { queue.first() } else { 0 };
                 self.head.totals.lost += first.saturating_sub(consumed.max(counted));
                 first
             }
+            // No group consumes the queue. Older log versions must keep their own rule, so that all
+            // replicas delete the same messages during an upgrade.
             None if !has_version_3 => self.first_young(queue, before, end),
             None if rule.keeps_unread => queue.first(),
             None => {
+                // A delayed message or a dead letter may have been stored long before it entered
+                // this queue. Its retention time starts when it entered.
                 let late = self.first_late_since(name, number, now_ms - rule.keep_ms);
                 let first = self.first_young(queue, before, late.map_or(end, |late| late.min(end)));
                 self.head.totals.unread += first - queue.first();
@@ -151,7 +174,8 @@ impl Broker {
         }
     }
 
-    /// The topic with the oldest message. This is a scan, so call it on a frozen state.
+    /// Returns the topic with the oldest message. This scans the index, so call it on a frozen
+    /// state.
     pub fn oldest_topic(&self) -> Option<&Name> {
         let queued = self.topics.iter().flat_map(|(name, topic)| {
             topic
@@ -165,7 +189,8 @@ impl Broker {
         queued.chain(timed).min().map(|(_, name)| name)
     }
 
-    /// The offset of a queue's first message that was not sent before an entry; it is not looked for beyond `end`.
+    /// Returns the offset of the first message that was stored in entry `before` or later. The
+    /// search stops at offset `end`.
     fn first_young(&self, queue: &Queue, before: u64, end: u64) -> u64 {
         let mut records = queue.iter(0);
         let young =
@@ -173,11 +198,13 @@ impl Broker {
         young.map_or(queue.next(), |(offset, _)| offset)
     }
 
-    /// How far all groups have come that read a queue; None if none does.
+    /// Returns the lowest committed offset among the groups that consume a queue, or `None` if no
+    /// group does.
     fn consumed_by_all(&self, topic: &Name, queue: u32) -> Option<u64> {
         let groups = self.groups.values();
         let offsets = groups.filter_map(|group| group.progress(topic, queue)?.offset);
-        // A group wants what it has sent back, even if it has not looked there yet.
+        // A retry topic belongs to its group even before the group has an offset in it, so treat
+        // that case as offset 0.
         let owner = topic
             .strip_prefix("%RETRY%")
             .and_then(|group| self.group(group));

@@ -1,4 +1,5 @@
-//! Snapshots: a row of parts, each behind its kind and its length. The indexes of queues are as they are in memory, all else is JSON.
+//! Snapshot format of the broker state: a sequence of parts, each prefixed with its kind and
+//! length. Queue indexes are binary, and most other parts are JSON.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::recent::Recent;
 use super::topic::Topic;
 
 const HEAD: u8 = 0;
-/// A topic's configuration; its queues follow.
+/// Part kind for a topic's configuration. The topic's queues follow it.
 const TOPIC: u8 = 1;
 const QUEUE: u8 = 2;
 const GROUP: u8 = 3;
@@ -22,9 +23,9 @@ const COPIES: u8 = 5;
 const KEYS: u8 = 6;
 const RECENT: u8 = 7;
 const END: u8 = 8;
-/// The record sizes of the preceding queue. It exists from log version 4 on.
+/// Part kind for the record sizes of the preceding queue. Written from log version 4 on.
 const SIZES: u8 = 9;
-/// The locations of messages that were copied forward. It exists from log version 4 on.
+/// Part kind for the locations of messages that were copied forward. Written from log version 4 on.
 const LOCATIONS: u8 = 10;
 
 pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
@@ -93,7 +94,8 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
         if input.take(length).read_to_end(&mut bytes)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let queue = || Queue::read(&bytes).ok_or_else(|| wrong("a damaged queue"));
+        let queue =
+            || Queue::read(&bytes).ok_or_else(|| wrong("corrupt snapshot: invalid queue index"));
         if !matches!(kind[0], QUEUE | SIZES)
             && let Some(topic) = topic.take()
         {
@@ -111,17 +113,20 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
             }
             QUEUE => match &mut topic {
                 Some(topic) => topic.queues.push(queue()?),
-                None => return Err(wrong("a queue without its topic")),
+                None => return Err(wrong("corrupt snapshot: a queue index has no topic")),
             },
             SIZES => {
                 let queue = topic.as_mut().and_then(|topic| topic.queues.last_mut());
                 let read = queue.and_then(|queue| queue.read_sizes(&bytes));
-                read.ok_or_else(|| wrong("invalid message sizes"))?;
+                read.ok_or_else(|| wrong("corrupt snapshot: invalid message sizes"))?;
             }
             LOCATIONS => {
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
-                    let mut next = || take(&mut rest).ok_or_else(|| wrong("invalid locations"));
+                    let mut next = || {
+                        take(&mut rest)
+                            .ok_or_else(|| wrong("corrupt snapshot: invalid message locations"))
+                    };
                     let (origin, copy, size) =
                         (Position(next()?), Position(next()?), next()? as u32);
                     state.locations.insert(origin, (copy, size));
@@ -141,7 +146,7 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
             _ => {
                 return Err(io::Error::new(
                     io::ErrorKind::Unsupported,
-                    "a part that only a newer program knows",
+                    "the snapshot has an unknown part: it was written by a newer release",
                 ));
             }
         }

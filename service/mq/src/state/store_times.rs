@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::command::is_default;
 
-/// The precision of store times.
+/// Precision of store times, in milliseconds.
 const STEP_MS: u64 = 200;
 const CORRECTIONS_MAX: usize = 100;
 
-/// The wall time of the last entry and of all retained entries.
+/// The mapping from log time to wall time, for the last entry and for all retained entries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StoreTimes {
     #[serde(rename = "ahead_ms")]
@@ -20,7 +20,8 @@ pub(super) struct StoreTimes {
     /// The timeout clock minus the log's time. It is set when the log reaches version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) timeout_offset: Option<WallOffset>,
-    /// The total time that the log's clock has missed in changes of leader since then.
+    /// Total time that the log's clock has missed during leader changes since log version 4, in
+    /// milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) missed_ms: u64,
     /// Each offset with the index of the first entry that it applies to.
@@ -37,7 +38,7 @@ pub(super) struct StoreTimes {
 }
 
 impl StoreTimes {
-    /// Takes the time from an entry. `reported_ms` is the time in a `Clock` command.
+    /// Updates the clock offsets from an entry. `reported_ms` is the time in a `Clock` command.
     pub(super) fn update(&mut self, context: Context, reported_ms: Option<u64>) {
         let (is_new_leader, offset_before) = (self.epoch != context.epoch, self.offset);
         (self.version, self.epoch) = (context.version, context.epoch);
@@ -75,7 +76,8 @@ impl StoreTimes {
     pub(super) fn record_correction(&mut self, index: u64) {
         let current = self.offset;
         self.corrections.retain(|(_, offset)| offset.0 < current.0);
-        // Merging the oldest two can only make a timer late.
+        // Bound the list by merging the two oldest corrections. This can make a timer late, but
+        // never early.
         if let [(_, lowest), (at, _), ..] = self.corrections[..]
             && self.corrections.len() >= CORRECTIONS_MAX
         {
@@ -115,7 +117,7 @@ mod tests {
         let mut clock = StoreTimes::default();
         assert_eq!(clock.offset.wall_ms(LogTime(5_000_000)), 5_000);
         clock.update(at(10, 6_000), Some(6_000 + HOUR_MS));
-        // It comes nearer: small steps are not worth an entry of their own.
+        // The offset shrinks. Steps below the precision add no history entry.
         clock.update(at(20, 7_050), Some(7_000 + HOUR_MS));
         clock.update(at(30, 8_300), Some(8_000 + HOUR_MS));
         assert_eq!(clock.history.len(), 2);

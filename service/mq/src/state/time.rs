@@ -1,4 +1,4 @@
-//! What passes with time: messages become due, and producers are asked.
+//! Timer processing: delivering delayed messages and triggering transaction checks.
 
 use diwan_service_host::Output;
 
@@ -6,13 +6,13 @@ use super::broker::{Broker, Waiter};
 use super::clock::Moment;
 use super::command::Event;
 
-/// Messages whose time has come, and half messages to be asked about, of one command.
+/// Maximum number of delayed messages, and of transaction checks, that one tick processes.
 const TICK_MAX: usize = 1_000;
-/// Half messages that nobody decides end here.
+/// Topic that receives half messages that are still undecided after the last transaction check.
 const UNDECIDED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 
 impl Broker {
-    /// What time has made due.
+    /// Delivers the delayed messages that are due and triggers the transaction checks that are due.
     pub(super) fn tick(&mut self, now: Moment, output: &mut Output<Self>) {
         let now_ms = now.wall_ms;
         for _ in 0..TICK_MAX {

@@ -1,4 +1,4 @@
-//! Topics.
+//! Topics and their configuration.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,34 +6,34 @@ use super::command::Attributes;
 use super::position::Name;
 use super::queue::Queue;
 
-/// More queues of a topic are refused.
+/// Maximum number of queues per topic.
 pub const QUEUES_MAX: u32 = 16_384;
-/// Whether consumers may read a topic, and producers may write to it.
+/// Permission bit that allows consumers to read a topic.
 pub const READABLE: u32 = 4;
-/// See [`READABLE`].
+/// Permission bit that allows producers to write to a topic. See also [`READABLE`].
 pub const WRITABLE: u32 = 2;
 
-/// What a topic is.
+/// Configuration of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
-    /// Its name.
     pub name: Name,
-    /// Queues that consumers read.
+    /// Number of queues that consumers read from.
     pub read_queues: u32,
-    /// Queues that producers write to.
+    /// Number of queues that producers write to.
     pub write_queues: u32,
-    /// See [`READABLE`].
+    /// Permission bits, such as [`READABLE`].
     pub perm: u32,
-    /// Said by whoever made it.
+    /// RocketMQ's `order` flag, as set by the topic's creator.
     #[serde(default)]
     pub is_ordered: bool,
-    /// By name: `message.type` is one of NORMAL, FIFO, DELAY, TRANSACTION, MIXED; `durability` is `quorum` or `async`.
+    /// Topic attributes. `message.type` is one of NORMAL, FIFO, DELAY, TRANSACTION and MIXED.
+    /// `durability` is `quorum` or `async`.
     #[serde(default)]
     pub attributes: Attributes,
 }
 
 impl TopicConfig {
-    /// A usual topic.
+    /// Returns the configuration of a readable and writable topic with `queues` queues.
     pub fn new(name: &str, queues: u32) -> Self {
         Self {
             name: name.into(),
@@ -45,13 +45,13 @@ impl TopicConfig {
         }
     }
 
-    /// What kind of messages it takes.
+    /// Returns the `message.type` attribute, or an empty string if it is not set.
     pub fn message_type(&self) -> &str {
         let kind = self.attributes.get("message.type");
         kind.map_or("", |kind| &**kind)
     }
 
-    /// Whether a message may be answered when only the leader has it.
+    /// Returns whether a send may be acknowledged when only the leader has the message.
     pub fn is_async(&self) -> bool {
         let durability = self.attributes.get("durability");
         durability.is_some_and(|durability| durability == "async")
@@ -61,7 +61,6 @@ impl TopicConfig {
 /// A topic with its queues.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// What it is.
     pub config: TopicConfig,
     pub(super) queues: Vec<Queue>,
 }
@@ -76,7 +75,8 @@ impl Topic {
         topic
     }
 
-    /// There is a queue for each that its configuration names. None goes, for what is in it is not consumed.
+    /// Adds queues until their number matches the configuration. Queues are never removed, because
+    /// they may hold unconsumed messages.
     pub(super) fn grow(&mut self) {
         let count = self.config.read_queues.max(self.config.write_queues);
         if self.queues.len() < count as usize {
@@ -84,12 +84,12 @@ impl Topic {
         }
     }
 
-    /// A queue.
+    /// Returns the queue with this number.
     pub fn queue(&self, queue: u32) -> Option<&Queue> {
         self.queues.get(queue as usize)
     }
 
-    /// All of them.
+    /// Returns all queues with their numbers.
     pub fn queues(&self) -> impl Iterator<Item = (u32, &Queue)> {
         (0..).zip(&self.queues)
     }

@@ -24,7 +24,7 @@ pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
     let new: SendMessage = call.json()?;
     if new.body.is_empty() || new.body.len() > BODY_BYTES_MAX {
         return Err(ApiError::invalid(format!(
-            "a message has 1 to {BODY_BYTES_MAX} bytes"
+            "the message body must be between 1 and {BODY_BYTES_MAX} bytes long"
         )));
     }
     let mut properties = Properties::default();
@@ -259,7 +259,8 @@ pub(super) async fn remove_dead(messages: Messages, call: Call) -> Reply<DeadLet
     }
     let mut count = 0;
     for log in messages.all() {
-        // The number of batches is fixed first, because a resent message may soon be dead again.
+        // Fix the number of batches first, because a resent message may soon become a dead letter
+        // again.
         for _ in 0..count_letters(&log, group).div_ceil(COUNT_MAX) {
             count += remove_batch(&log, group, action == "resend").await?;
         }

@@ -29,11 +29,14 @@ impl Messages {
             sleep(POLL_INTERVAL).await;
             let compaction = self.state().lock().compaction();
             let is_leader = self.leader().as_ref() == Some(&self.settings().node);
+            // Catch up with the log before scanning, so that the scan sees the copies of an
+            // earlier round or an earlier leader.
             if compaction.requested <= compaction.released || !is_leader || !self.read().await {
                 continue;
             }
             match self.copy_pending().await {
-                // The next scan finds the message that a send-back has revived.
+                // A consumer's send-back revived a message after the scan, so the release was
+                // rejected. The next scan finds and copies that message.
                 Ok(()) | Err(CopyError::Change(ChangeError::Refused(Rejection::StillNeeded))) => {}
                 Err(error) => {
                     tracing::warn!(%error, "compaction of the queue's log failed and will be retried");
@@ -54,6 +57,8 @@ impl Messages {
             (state.release_command(&pending), pending)
         });
         let (release, pending) = scan.await?;
+        // Release before copying, because that may free the disk space that the copies need. The
+        // entries copied below are released by the next scan, after the copies are committed.
         if let Some(release) = release {
             self.change(release).await?;
         }

@@ -66,7 +66,9 @@ impl Messages {
             }
             let released = compaction.released;
             if points.get(1).is_some_and(|point| *point < released) {
-                // The log is truncated after a snapshot, unless a backup is reading it.
+                // A whole span is released but still on disk. Request a snapshot, after which the
+                // log is truncated. Repeat the request later, because a backup that is reading the
+                // log prevents the truncation.
                 if truncated
                     .is_none_or(|(at, when)| at != released || when.elapsed() > RETRY_INTERVAL)
                 {
@@ -76,6 +78,8 @@ impl Messages {
                 continue;
             }
             let inputs = Some((newest, points.clone(), self.disk().is_short));
+            // A measurement scans the whole index. Skip it while a round is in progress, or if
+            // nothing has changed since the last one.
             if compaction.requested > released || measured == inputs {
                 continue;
             }
@@ -85,7 +89,8 @@ impl Messages {
         }
     }
 
-    /// Measures the log and starts the next step. Returns the pause before the next measurement.
+    /// Measures the log and starts the next compaction step. Returns the delay before the next
+    /// measurement.
     async fn take_step(&self, points: Vec<u64>) -> Duration {
         let (log, started) = (self.0.log.clone(), Instant::now());
         let Ok(spans) = self.scan(move |state| measure(state, &log, &points)).await else {
@@ -108,6 +113,8 @@ impl Messages {
                 if let Err(error) = self.change(Command::Compact { before }).await {
                     tracing::debug!(%error, "cannot request compaction of the queue's log");
                 }
+                // Wait until this node has applied the request, so that the next iteration sees
+                // the round in progress and does not request it again.
                 self.read().await;
                 Duration::ZERO
             }

@@ -1,11 +1,12 @@
-//! Decides when the start of a node's log should move, and how far.
+//! Compaction planning: decides when a node's log should be truncated, and up to which entry.
 
 /// The entries between two points at which the log can be truncated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
-    /// The last entry. It is the index of a snapshot, except in the last span of a log.
+    /// Index of the span's last entry. A snapshot exists at this index, except for the last span of
+    /// a log.
     pub(super) last: u64,
-    /// The disk space of all entries.
+    /// Disk space of all entries in the span, in bytes.
     pub(super) bytes: u64,
     /// The part of `bytes` that retained messages use.
     pub(super) retained_bytes: u64,
@@ -20,7 +21,7 @@ impl Span {
 /// The disk that holds the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Disk {
-    /// This log's share of one segment.
+    /// This log's share of one log segment, in bytes.
     pub(super) segment_bytes: u64,
     pub(super) free_bytes: u64,
     /// Whether the free space is below the reserve, so that sends are rejected.
@@ -38,13 +39,14 @@ impl Disk {
 /// The next step of compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The log is within its bound.
+    /// The log's garbage is within the allowed amount, so nothing needs to be done.
     Wait,
-    /// All garbage lies after the newest snapshot. A new snapshot makes it reachable.
+    /// All garbage is after the newest snapshot. A new snapshot is needed, because the log can be
+    /// truncated only at a snapshot.
     Snapshot,
-    /// The log should start at this entry.
+    /// Compact the log so that it starts at this index.
     Compact(u64),
-    /// The log exceeds its bound, but the disk has no space for this many bytes of copies.
+    /// The log has too much garbage, but the disk has no space for this many bytes of copies.
     NoSpace(u64),
 }
 
@@ -56,20 +58,26 @@ pub(super) enum Step {
 pub(super) fn next_step(spans: &[Span], disk: Disk) -> Step {
     let retained: u64 = spans.iter().map(|span| span.retained_bytes).sum();
     let garbage: u64 = spans.iter().map(Span::garbage_bytes).sum();
+    // Tolerating some garbage avoids copying the same messages repeatedly. When the disk is low on
+    // space, freeing it matters more than the cost of the copies.
     let allowed = retained / if disk.is_short { 16 } else { 4 } + disk.segment_bytes;
+    // The last span does not end at a snapshot, so it cannot be deleted yet.
     let closed = &spans[..spans.len().saturating_sub(1)];
     let (mut copied, mut freed, mut last) = (0, 0, None);
     for span in closed {
         let total = copied + span.retained_bytes;
         let is_small = copied == 0 || total <= disk.segment_bytes;
         let must_copy = garbage - freed > allowed && is_small && disk.fits(total);
+        // A span without retained messages costs nothing to delete. The log is truncated only from
+        // its start, so the first span that stays also keeps all later ones.
         if span.retained_bytes > 0 && !must_copy {
             break;
         }
         (copied, freed, last) = (total, freed + span.garbage_bytes(), Some(span.last));
     }
     match (last, closed.first()) {
-        // Each step writes a few entries and a snapshot, which must not trigger the next step.
+        // Skip steps that free very little. Each step itself writes a few entries and a snapshot,
+        // which must not trigger another step.
         (Some(last), _) if garbage > allowed || freed >= disk.segment_bytes / 8 => {
             Step::Compact(last + 1)
         }
@@ -89,7 +97,7 @@ mod tests {
         is_short: false,
     };
 
-    /// Spans of ten entries each, from their total and retained bytes.
+    /// Builds spans of ten entries each from pairs of total and retained bytes.
     fn spans(sizes: &[(u64, u64)]) -> Vec<Span> {
         let span = |(number, &(bytes, retained_bytes)): (u64, &(u64, u64))| Span {
             last: 10 * number,

@@ -1,4 +1,6 @@
-//! gRPC's frames: a flag, a length, a message; at the end how the call went.
+//! gRPC framing: each message has a compression flag and a length prefix, and trailers carry the
+//! call's status.
+//!
 //! Source: grpc/grpc:doc/PROTOCOL-HTTP2.md
 
 use std::pin::Pin;
@@ -14,34 +16,37 @@ use hyper::body::{Body, Frame, Incoming};
 use prost::Message;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-/// A longer message is refused: the largest batch, and some more.
+/// Maximum size of a gRPC message, in bytes. It fits the largest batch with some margin.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const HEAD_BYTES: usize = 5;
-/// Messages for a client that does not read them; the call fails with the next one.
+/// Maximum number of response messages queued for a client. The call fails if the client falls
+/// further behind.
 const UNREAD_MAX: usize = 4_096;
 
 pub(super) const INVALID_ARGUMENT: u8 = 3;
 pub(super) const RESOURCE_EXHAUSTED: u8 = 8;
 pub(super) const UNIMPLEMENTED: u8 = 12;
 
-/// The way back to a client. The call ends when all of them are dropped.
+/// Sender for the response messages of a gRPC call. The call completes when all clones are dropped.
 #[derive(Clone)]
 pub(super) struct Responder {
     parts: mpsc::Sender<Bytes>,
-    /// How the call has failed, if so: said even to a client that has not read what came before.
+    /// gRPC status code and message of a failed call. It bypasses the queue, so that it can be set
+    /// even when the queue is full.
     failure: Arc<OnceLock<(u8, String)>>,
-    /// Counts errors.
+    /// Counter of error responses.
     refused: Arc<AtomicU64>,
 }
 
 impl Responder {
-    /// Says something. Whether somebody may hear it.
+    /// Queues a response message. Returns false if the call is closed or the client's queue is
+    /// full.
     pub(super) fn send(&self, message: &impl Message) -> bool {
         let mut out = BytesMut::with_capacity(HEAD_BYTES + message.encoded_len());
         out.extend([0]);
         out.extend((message.encoded_len() as u32).to_be_bytes());
         out.extend(message.encode_to_vec());
-        // Every answer that has a status has it in the same field.
+        // Every response that has a status uses the same field number for it.
         if let Ok(StatusResponse {
             status: Some(status),
         }) = StatusResponse::decode(&out[HEAD_BYTES..])
@@ -51,27 +56,32 @@ impl Responder {
         }
         let sent = self.parts.try_send(out.freeze());
         if let Err(TrySendError::Full(_)) = &sent {
-            self.fail(RESOURCE_EXHAUSTED, "the client does not read its answers");
+            self.fail(
+                RESOURCE_EXHAUSTED,
+                "the client is not reading its responses",
+            );
         }
         sent.is_ok()
     }
 
-    /// The call ends with an error of gRPC's own, behind what was said before; the first one counts.
+    /// Fails the call with a gRPC status after the messages that are already queued. Only the first
+    /// failure takes effect.
     pub(super) fn fail(&self, code: u8, why: &str) {
         if self.failure.set((code, why.to_owned())).is_ok() {
             self.refused.fetch_add(1, Relaxed);
         }
-        // It wakes whoever waits for more; who has not read all looks by himself.
+        // An empty chunk wakes the response body. If the queue is full, the body sees the failure
+        // after draining it.
         let _ = self.parts.try_send(Bytes::new());
     }
 
-    /// Whether the client has gone, or given the call up.
+    /// Waits until the client has disconnected or cancelled the call.
     pub(super) async fn given_up(&self) {
         self.parts.closed().await;
     }
 }
 
-/// The body of an answer.
+/// The HTTP/2 body of a gRPC response.
 pub(super) struct ResponseBody {
     parts: mpsc::Receiver<Bytes>,
     failure: Arc<OnceLock<(u8, String)>>,
@@ -125,7 +135,7 @@ impl Body for ResponseBody {
     }
 }
 
-/// The messages of a request.
+/// Reader of the messages in a gRPC request.
 pub(super) struct Requests(GrpcReader<Incoming>);
 
 /// A gRPC status code and its message.

@@ -1,4 +1,4 @@
-//! Clients of the second generation: what they say of themselves, and the way to them.
+//! Identity and sessions of RocketMQ 5 gRPC clients.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -18,27 +18,30 @@ use super::{name_of, status};
 use crate::api::Messages;
 use crate::api::access::AccessError;
 
-/// What was given out over one connection, and stays hidden while its client is heard there.
+/// A per-connection lease on delivered messages. They stay invisible while their client sends
+/// heartbeats on that connection.
 ///
-/// The log cannot know whether an answer has arrived. Were messages renewed by a client's id, one whose answer died with a node would stay hidden
-/// for as long as the client lives.
+/// The log cannot know whether a response reached the client. If messages were renewed by client
+/// ID, a message whose response was lost with a crashed node would stay invisible for as long as
+/// the client runs.
 #[derive(Clone, Default)]
 pub(super) struct Lease(Rc<RefCell<RandomState>>);
 
 impl Lease {
-    /// An answer may be lost: what was given out so far is renewed no more, and comes again unless it is done in time.
+    /// Stops renewing the messages delivered so far, because a response may have been lost. They
+    /// are redelivered unless they are acknowledged in time.
     pub(super) fn lapse(&self) {
         self.0.take();
     }
 }
 
-/// Who calls, as each call says.
+/// The caller of a gRPC method, identified by the call's metadata.
 pub(super) struct Client {
-    /// Empty if it does not say.
+    /// Value of the `x-mq-client-id` header, or empty if it is missing.
     pub(super) id: String,
     pub(super) lease: Lease,
     pub(super) peer: SocketAddr,
-    /// Who it has proved to be; None where nobody has to.
+    /// Access key of the authenticated client. `None` if authentication is disabled.
     pub(super) user: Option<Arc<QueueKey>>,
 }
 
@@ -55,12 +58,13 @@ impl Client {
         }
     }
 
-    /// By which the state knows it, for as long as its lease holds.
+    /// Returns the number that identifies this client in the replicated state. It changes when the
+    /// lease lapses.
     pub(super) fn number(&self) -> u64 {
         self.lease.0.borrow().hash_one(&self.id)
     }
 
-    /// Takes note of who it is.
+    /// Authenticates the client from the call's headers and stores its access key.
     pub(super) fn prove(&mut self, messages: &Messages, headers: &HeaderMap) -> Result<(), Status> {
         let users = &messages.settings().users;
         if users.is_open() {
@@ -77,7 +81,7 @@ impl Client {
         Ok(())
     }
 
-    /// Whether it may do this with a topic or a group of that name.
+    /// Checks that the client has `right` on the topic or consumer group `name`.
     pub(super) fn may(&self, right: Right, name: &str) -> Result<(), Status> {
         match &self.user {
             Some(user) if !user.may(right, name) => {
@@ -89,15 +93,15 @@ impl Client {
     }
 }
 
-/// A client that has its stream open.
+/// A client with an open telemetry stream.
 pub(super) struct Session {
-    /// Another one for each stream.
+    /// Unique ID of the telemetry stream.
     pub(super) stream: u64,
     pub(super) settings: Settings,
     pub(super) telemetry: Responder,
 }
 
-/// Clients by their ids.
+/// The sessions of gRPC clients, by client ID.
 #[derive(Default)]
 pub(in crate::api) struct Clients(Mutex<HashMap<String, Session>>);
 
@@ -106,12 +110,13 @@ impl Clients {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It says goodbye.
+    /// Removes the session of a client that has announced its termination.
     pub(super) fn forget(&self, id: &str) {
         self.lock().remove(id);
     }
 
-    /// A stream has ended; the client may have another one already.
+    /// Removes a client's session when its stream closes, unless the client has already opened a
+    /// newer stream.
     pub(super) fn ended(&self, id: &str, stream: u64) {
         let mut all = self.lock();
         if all.get(id).is_some_and(|session| session.stream == stream) {
@@ -119,7 +124,7 @@ impl Clients {
         }
     }
 
-    /// Whether one of them belongs to a group of consumers.
+    /// Returns whether any connected gRPC client belongs to the consumer group `name`.
     pub(in crate::api) fn has_group(&self, name: &str) -> bool {
         let all = self.lock();
         all.values().any(|session| match &session.settings.pub_sub {
@@ -128,7 +133,7 @@ impl Clients {
         })
     }
 
-    /// How many there are.
+    /// Returns the number of connected gRPC clients.
     pub(in crate::api) fn count(&self) -> usize {
         self.lock().len()
     }

@@ -1,4 +1,5 @@
-//! Messages that go, one by one, each to one member of a group.
+//! The gRPC consumer methods. Messages are popped individually, and each is delivered to one member
+//! of a consumer group.
 
 use std::time::Duration as StdDuration;
 
@@ -20,9 +21,9 @@ use crate::api::filter::Filter;
 use crate::api::{Messages, take};
 use crate::state::{self, Command, Name, Pop, Receipt};
 
-/// More messages are not given at once.
+/// Maximum number of messages returned by one receive call.
 const COUNT_MAX: u32 = 256;
-/// Messages are hidden neither shorter nor longer.
+/// Allowed range of the invisible duration, in milliseconds.
 const HIDDEN_MS: std::ops::RangeInclusive<u64> = 10_000..=43_200_000;
 
 pub(super) async fn receive(
@@ -82,7 +83,9 @@ async fn pop(
         None => RENEWED_MS,
     };
     if !HIDDEN_MS.contains(&hide_ms) {
-        let why = format!("messages are hidden for {HIDDEN_MS:?} ms, not for {hide_ms}");
+        let why = format!(
+            "invalid invisible duration {hide_ms} ms: it must be in the range {HIDDEN_MS:?} ms"
+        );
         return Err(status(Code::IllegalInvisibleTime, why));
     }
     let group = name_of(request.group.as_ref());
@@ -95,8 +98,9 @@ async fn pop(
     let pop = Pop {
         group,
         topic,
-        // As the original, which looks at the broker's name alone: some clients always name the first queue.
-        // Source: apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/consumer/ReceiveMessageActivity.java
+        // Ignore the requested queue, as the RocketMQ proxy does, because some clients always name
+        // the first queue. Source:
+        // apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/consumer/ReceiveMessageActivity.java
         queue: None,
         client: client.number(),
         count: (request.batch_size.max(1) as u32).min(COUNT_MAX),
@@ -132,7 +136,8 @@ async fn pop(
     Ok(found.collect())
 }
 
-/// The group and the topic of a request about messages that somebody has, if the client may consume them.
+/// Returns the group and topic names of a request about delivered messages, after checking that the
+/// client may consume them.
 fn names(
     client: &Client,
     group: Option<&Resource>,
@@ -144,7 +149,8 @@ fn names(
     Ok((group, topic))
 }
 
-/// The receipt of a handle, if it is of this group and topic, or of one that the group wants again.
+/// Parses a receipt handle and checks that it belongs to `group`, and to `topic` or the group's
+/// retry topic.
 fn receipt_of(handle: &str, group: &Name, topic: &Name) -> Result<Receipt, Status> {
     let receipt = receipt::read(handle);
     let own = receipt.filter(|receipt| {
@@ -154,7 +160,7 @@ fn receipt_of(handle: &str, group: &Name, topic: &Name) -> Result<Receipt, Statu
     own.ok_or_else(|| {
         status(
             Code::InvalidReceiptHandle,
-            "no receipt of this group and topic",
+            "the receipt handle is invalid or belongs to another consumer group or topic",
         )
     })
 }
@@ -197,7 +203,10 @@ pub(super) async fn ack(
             Ok(_) => match outcomes.next() {
                 Some(Ok(())) => ok(),
                 Some(Err(refusal)) => crate::api::ChangeError::from(refusal).into(),
-                None => status(Code::InternalServerError, "no answer"),
+                None => status(
+                    Code::InternalServerError,
+                    "the broker returned no result for this acknowledgement",
+                ),
             },
             Err(refused) => refused,
         };
@@ -228,7 +237,10 @@ pub(super) async fn hide(
         let (group, topic) = names(client, request.group.as_ref(), request.topic.as_ref())?;
         let receipt = receipt_of(&request.receipt_handle, &group, &topic)?;
         if ms > *HIDDEN_MS.end() {
-            let why = format!("messages are hidden for {} ms at most", HIDDEN_MS.end());
+            let why = format!(
+                "the invisible duration must be at most {} ms",
+                HIDDEN_MS.end()
+            );
             return Err(status(Code::IllegalInvisibleTime, why));
         }
         let hide = Command::Hide {
@@ -237,7 +249,10 @@ pub(super) async fn hide(
         };
         match messages.change(hide).await? {
             state::CommandResult::Receipt(number) => Ok(Receipt { number, ..receipt }),
-            _ => Err(status(Code::InternalServerError, "no answer")),
+            _ => Err(status(
+                Code::InternalServerError,
+                "the broker returned no receipt for the new invisible duration",
+            )),
         }
     };
     match hidden.await {

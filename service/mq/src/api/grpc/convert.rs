@@ -1,4 +1,4 @@
-//! Messages as clients of the second generation know them.
+//! Conversion between stored messages and the protobuf messages of the gRPC protocol.
 
 use bytes::Bytes;
 use diwan_rocketmq::proto::{
@@ -12,15 +12,18 @@ use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique
 use crate::api::{Delivered, Messages};
 use crate::state::{DeliveryTime, checksum};
 
-/// Where a producer was, as it says itself.
+/// Property that stores the host name that the producer reports.
 const BORN_HOST: &str = "__BORNHOST";
-/// A body that would be longer is handed on as it is.
+/// Maximum size of a decompressed body, in bytes. A larger body is delivered compressed.
 const UNPACKED_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
-/// Longer names of message groups are refused.
+/// Maximum length of a message group name, in bytes.
 const GROUP_BYTES_MAX: usize = 64;
 
-/// Names that mean something to clients and servers: no message of an application has properties of these names.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java (`STRING_HASH_SET`)
+/// System property names, which applications may not use for their own properties.
+///
+/// Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
+/// (`STRING_HASH_SET`)
 const RESERVED: [&str; 54] = [
     "ARRIVE_TIME",
     "BORN_TIMESTAMP",
@@ -88,7 +91,8 @@ fn is_reserved(name: &str) -> bool {
         .contains(&name)
 }
 
-/// A digest as clients compute it: upper-case, CRC-32 without leading zeros.
+/// Computes a body digest in the format that clients use: upper-case hexadecimal, without leading
+/// zeros for CRC-32.
 fn digest(kind: DigestType, body: &[u8]) -> Option<String> {
     match kind {
         DigestType::Crc32 => Some(format!("{:X}", crc32fast::hash(body))),
@@ -97,7 +101,7 @@ fn digest(kind: DigestType, body: &[u8]) -> Option<String> {
     }
 }
 
-/// A message that a producer sends, or why it is none.
+/// Validates a producer's protobuf message and converts it for storage.
 pub(super) fn from_proto(
     message: Message,
     client: &Client,
@@ -110,11 +114,11 @@ pub(super) fn from_proto(
     }
     let system = message.system_properties.unwrap_or_default();
     if system.message_id.is_empty() {
-        return refused(Code::IllegalMessageId, &"a message without message_id");
+        return refused(Code::IllegalMessageId, &"the message has no message_id");
     }
     if message.body.len() > BODY_BYTES_MAX {
         let why = format!(
-            "a body of {} bytes, {BODY_BYTES_MAX} are the most",
+            "the message body is too large: {} bytes, maximum {BODY_BYTES_MAX}",
             message.body.len()
         );
         return refused(Code::MessageBodyTooLarge, &why);
@@ -123,14 +127,20 @@ pub(super) fn from_proto(
         && let Some(computed) = digest(claimed.r#type(), &message.body)
         && !computed.eq_ignore_ascii_case(&claimed.checksum)
     {
-        let why = format!("the body's digest is {computed}, not {}", claimed.checksum);
+        let why = format!(
+            "body digest mismatch: computed {computed}, but the message declares {}",
+            claimed.checksum
+        );
         return refused(Code::MessageCorrupted, &why);
     }
     let mut properties = Properties::default();
     for (name, value) in &message.user_properties {
         let is_none = name.is_empty() || name.contains(char::is_control) || is_reserved(name);
         if is_none || value.contains(['\u{1}', '\u{2}']) {
-            let why = format!("no message has a property {name:?} with this value");
+            let why = format!(
+                "invalid message property {name:?}: the name is empty or reserved, or the name or \
+                 value contains a control character"
+            );
             return refused(Code::IllegalMessagePropertyKey, &why);
         }
         properties.set(name, &**value);
@@ -140,7 +150,9 @@ pub(super) fn from_proto(
         if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
             return refused(
                 Code::IllegalMessageTag,
-                &format!("no message has the tag {tag:?}"),
+                &format!(
+                    "invalid message tag {tag:?}: it must not be blank or contain '|' or control characters"
+                ),
             );
         }
         properties.set(key::TAGS, &**tag);
@@ -151,7 +163,10 @@ pub(super) fn from_proto(
             .iter()
             .any(|key| key.trim().is_empty() || key.contains(char::is_control))
         {
-            return refused(Code::IllegalMessageKey, &"an empty key");
+            return refused(
+                Code::IllegalMessageKey,
+                &"invalid message key: it must not be blank or contain control characters",
+            );
         }
         properties.set(key::KEYS, system.keys.join(" "));
     }
@@ -168,7 +183,10 @@ pub(super) fn from_proto(
         {
             return refused(
                 Code::IllegalMessageGroup,
-                &format!("no message group is {group:?}"),
+                &format!(
+                    "invalid message group {group:?}: it is blank, exceeds the maximum length or \
+                     contains control characters"
+                ),
             );
         }
         properties.set(key::SHARDING_KEY, &**group);
@@ -192,7 +210,8 @@ pub(super) fn from_proto(
         }
     }
     if properties.write().len() > PROPERTIES_BYTES_MAX {
-        let why = format!("more than {PROPERTIES_BYTES_MAX} bytes of properties");
+        let why =
+            format!("the message properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
         return refused(Code::MessagePropertiesTooLarge, &why);
     }
     let mut flags = 0;
@@ -202,11 +221,12 @@ pub(super) fn from_proto(
     if is_half {
         flags |= sys_flag::PREPARED;
     }
-    // Each message gets an id of its own when it is sent.
+    // gRPC clients assign a new ID to each message that they send, so a repeated ID indicates a
+    // retry.
     let id = properties.get(key::UNIQUE_ID).filter(|id| !id.is_empty());
     Ok(Outgoing {
         topic,
-        // What clients name says nothing: some always say the first one.
+        // Ignore the requested queue, because some clients always name the first one.
         queue: None,
         flag: 0,
         sys_flag: flags,
@@ -222,12 +242,15 @@ pub(super) fn from_proto(
     })
 }
 
-/// By which the queue of a message group is found.
+/// Returns the checksum of the message group, which selects the queue of a FIFO message.
 pub(super) fn group_sum(properties: &Properties) -> Option<u32> {
     properties.get(key::SHARDING_KEY).map(checksum)
 }
 
-/// A body in a form that clients know: they unpack zlib where they are told of gzip, and nothing else. What cannot be unpacked is theirs as it is.
+/// Returns the body in an encoding that gRPC clients can read.
+///
+/// Clients support only zlib, which they expect to be labelled as gzip. Other formats are
+/// decompressed here. A body that cannot be decompressed is returned unchanged.
 fn body(delivered: &Delivered) -> (Bytes, Encoding) {
     let body = &delivered.message.body;
     match Compression::of(delivered.sys_flag) {
@@ -243,7 +266,8 @@ fn body(delivered: &Delivered) -> (Bytes, Encoding) {
     }
 }
 
-/// A message as a consumer gets it, without what belongs to this delivery.
+/// Converts a message to protobuf. The caller adds the fields of this delivery, such as the receipt
+/// handle.
 pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
     let properties = &delivered.properties;
     let text = |name| properties.get(name).map(str::to_owned);
@@ -268,7 +292,8 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
     let user = properties.iter().filter(|(name, _)| !is_reserved(name));
     Message {
         topic: resource(if delivered.topic.starts_with("%RETRY%") {
-            // Clients know nothing of the topic where it waits for them.
+            // gRPC clients do not know about retry topics, so report the topic that the message was
+            // sent to.
             &message.topic
         } else {
             &delivered.topic

@@ -1,4 +1,5 @@
-//! The clients of the second generation.
+//! The gRPC protocol of RocketMQ 5 clients.
+//!
 //! Source: apache/rocketmq-apis:apache/rocketmq/v2/service.proto
 
 mod body;
@@ -26,10 +27,10 @@ pub(super) use clients::Clients;
 pub(super) use receipt::{read as read_receipt, write as write_receipt};
 pub(super) use telemetry::{recover, send_elsewhere};
 
-/// Messages of a push consumer stay hidden for so long after each sign of life.
+/// Time for which a push consumer's messages stay invisible after each heartbeat, in milliseconds.
 const RENEWED_MS: u64 = 60_000;
 
-/// The protocol of these clients.
+/// Returns the gRPC protocol handler for a listener.
 pub(super) fn protocol(messages: Messages) -> Arc<dyn diwan_net::Protocol> {
     Arc::new(serve::Grpc(messages))
 }
@@ -57,12 +58,12 @@ impl From<ChangeError> for Status {
                 Rejection::OldReceipt => Code::InvalidReceiptHandle,
                 Rejection::NotWaiting => Code::NotFound,
                 Rejection::TooMany(_) => Code::TooManyRequests,
-                // As the original's proxy says it of its broker.
+                // The RocketMQ proxy uses this code when its broker reports such an error.
                 Rejection::DiskFull | Rejection::InUse | Rejection::StillNeeded => {
                     Code::InternalServerError
                 }
             },
-            // Clients try again.
+            // Clients retry on this code.
             ChangeError::Log(_) => Code::MasterPersistenceTimeout,
             ChangeError::Read(_) => Code::InternalServerError,
         };
@@ -70,7 +71,7 @@ impl From<ChangeError> for Status {
     }
 }
 
-/// The name of a topic or a group, with its namespace if it has one.
+/// Returns the name of a topic or consumer group, prefixed with its namespace if it has one.
 fn name_of(resource: Option<&proto::Resource>) -> Name {
     let Some(resource) = resource else {
         return Name::from("");
@@ -92,7 +93,7 @@ fn resource(name: &str) -> Option<proto::Resource> {
     })
 }
 
-/// Answers a call whose request is whole.
+/// Dispatches a gRPC call whose single request message has been received.
 async fn call(
     messages: &Messages,
     client: &Client,
@@ -121,23 +122,24 @@ async fn call(
                 answer,
                 async |request: NotifyClientTerminationRequest| {
                     messages.grpc_clients().forget(&client.id);
-                    // What it has not done is another one's at once.
+                    // Make the client's unacknowledged messages available to other consumers
+                    // immediately.
                     renew(messages, client, name_of(request.group.as_ref()), 0).await
                 },
             )
             .await;
         }
         "SyncLiteSubscription" => {
-            let why = "there are no lite topics here";
+            let why = "lite topics are not supported";
             answer.send(&StatusResponse {
                 status: Some(status(Code::Unsupported, why)),
             });
         }
-        _ => answer.fail(body::UNIMPLEMENTED, "no such method"),
+        _ => answer.fail(body::UNIMPLEMENTED, "unknown gRPC method"),
     }
 }
 
-/// One request, one answer.
+/// Decodes a unary request, passes it to `handle` and sends the response.
 async fn unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
     request: &[u8],
     answer: &Responder,
@@ -149,7 +151,7 @@ async fn unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
     }
 }
 
-/// A client lives; so does what it has.
+/// Handles a heartbeat by extending the invisibility of the client's unacknowledged messages.
 async fn heartbeat(
     messages: &Messages,
     client: &Client,
@@ -159,7 +161,7 @@ async fn heartbeat(
     renew(messages, client, group, RENEWED_MS).await
 }
 
-/// What a client has stays hidden for so long.
+/// Keeps the client's auto-renewed messages invisible for `ms` milliseconds from now.
 async fn renew(messages: &Messages, client: &Client, group: Name, ms: u64) -> StatusResponse {
     let has_some = {
         let state = messages.state().lock();

@@ -1,4 +1,4 @@
-//! Messages that come, and what becomes of their transactions.
+//! The gRPC producer methods: sending messages, ending transactions and recalling delayed messages.
 
 use diwan_auth::Right;
 use diwan_rocketmq::key;
@@ -20,7 +20,7 @@ pub(super) async fn send(
     request: SendMessageRequest,
 ) -> SendMessageResponse {
     let mut outcome = if request.messages.is_empty() {
-        status(Code::BadRequest, "no message")
+        status(Code::BadRequest, "the send request contains no messages")
     } else {
         ok()
     };
@@ -55,7 +55,7 @@ pub(super) async fn send(
     }
 }
 
-/// A message that may be stored, with its queue.
+/// Validates and authorises a message, creates its topic if allowed, and selects its queue.
 async fn check(messages: &Messages, client: &Client, message: Message) -> Result<Outgoing, Status> {
     let mut message = convert::from_proto(message, client, messages.now_ms())?;
     client.may(Right::Send, &message.topic)?;
@@ -70,7 +70,7 @@ async fn check(messages: &Messages, client: &Client, message: Message) -> Result
     let config = config.ok_or_else(missing)?;
     let queues = config.write_queues.max(1);
     let group = convert::group_sum(&message.properties);
-    // One message group, one queue.
+    // All messages of a message group go to the same queue, which preserves their order.
     message.queue = group.map(|number| number % queues);
     let kind = match () {
         () if message.is_half => "TRANSACTION",
@@ -83,13 +83,13 @@ async fn check(messages: &Messages, client: &Client, message: Message) -> Result
         return Ok(message);
     }
     let why = format!(
-        "a message of type {kind} for the topic {}, which takes {takes}",
+        "message type {kind} does not match topic {}, which accepts {takes} messages",
         message.topic
     );
     Err(status(Code::MessagePropertyConflictWithType, why))
 }
 
-/// Messages to one topic, which wait for the disk together.
+/// Stores messages for one topic as a batch, and returns a result for each.
 async fn store(
     messages: &Messages,
     accepted: Vec<Outgoing>,
@@ -141,7 +141,7 @@ pub(super) async fn end(
     let commit = match request.resolution() {
         TransactionResolution::Commit => true,
         TransactionResolution::Rollback => false,
-        // The producer does not know yet, and will be asked.
+        // The producer does not know the outcome yet. A later transaction check asks again.
         TransactionResolution::Unspecified => return StatusResponse { status: Some(ok()) },
     };
     let ended = match request.transaction_id.parse().map(Position) {

@@ -1,4 +1,4 @@
-//! Receipts as clients carry them.
+//! Encoding of the receipt handles that gRPC consumers use to acknowledge messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,7 +17,8 @@ pub(in crate::api) fn write(receipt: &Receipt) -> String {
     URL_SAFE_NO_PAD.encode(format!("1 {group} {topic} {queue} {offset} {number}"))
 }
 
-/// None for one that nobody wrote here. What it is worth the state knows.
+/// Parses a receipt handle. Returns `None` if it is malformed. The state machine checks whether the
+/// receipt is still valid.
 pub(in crate::api) fn read(handle: &str) -> Option<Receipt> {
     let text = String::from_utf8(URL_SAFE_NO_PAD.decode(handle).ok()?).ok()?;
     match text.split(' ').collect::<Vec<_>>()[..] {

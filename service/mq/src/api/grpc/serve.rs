@@ -1,4 +1,4 @@
-//! HTTP/2 on the connections of these clients.
+//! The HTTP/2 server for gRPC clients.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -22,15 +22,15 @@ use super::clients::{Client, Lease};
 use super::{call, telemetry};
 use crate::api::Messages;
 
-/// What a connection has begun may end within this when the node stops.
+/// Grace period for in-flight calls when the node shuts down.
 const FINISH: Duration = Duration::from_secs(1);
-/// A client that does not answer a ping within this is gone.
+/// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 pub(super) struct Grpc(pub(super) Messages);
 
 impl Protocol for Grpc {
-    /// HTTP/2 begins with its preface.
+    /// Recognises HTTP/2 by its connection preface.
     fn recognize(&self, first: &[u8]) -> Recognition {
         const PREFACE: &[u8] = b"PRI * HTTP/2.0";
         let known = first.len().min(PREFACE.len());
@@ -55,7 +55,7 @@ impl ProtocolWorker for Grpc {
     }
 }
 
-/// Runs what a connection wants done on its own thread.
+/// Executor that runs a connection's tasks on the connection's worker thread.
 #[derive(Clone, Copy)]
 struct OnWorker;
 
@@ -74,7 +74,8 @@ fn serve(messages: Messages, socket: Socket) -> Serving {
         let (answer, answers) = answers(messages.0.refused.clone());
         let mut client = Client::of(request.headers(), peer, lease.clone());
         if let Err(refused) = client.prove(&messages, request.headers()) {
-            // Every answer begins with its status.
+            // Every response type has its status in the first field, so this response is valid for
+            // any method.
             answer.send(&StatusResponse {
                 status: Some(refused),
             });
@@ -117,7 +118,7 @@ async fn respond(
     let path = request.uri().path().to_owned();
     let method = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let Some((SERVICE, method)) = method else {
-        return answer.fail(UNIMPLEMENTED, "no such service");
+        return answer.fail(UNIMPLEMENTED, "unknown gRPC service");
     };
     let mut requests = Requests::new(request.into_body());
     if method == "Telemetry" {
@@ -127,11 +128,15 @@ async fn respond(
         Ok(Some(message)) => {
             tokio::select! {
                 () = call(&messages, &client, method, &message.bytes, &answer) => {}
-                // What was given up may have been for a message: it comes back in time.
+                // The client cancelled the call. Any message popped for it is redelivered after its
+                // invisible duration.
                 () = answer.given_up() => {}
             }
         }
-        Ok(None) => answer.fail(super::body::INVALID_ARGUMENT, "no message"),
+        Ok(None) => answer.fail(
+            super::body::INVALID_ARGUMENT,
+            "the gRPC request contains no message",
+        ),
         Err((code, why)) => answer.fail(code, &why),
     }
 }

@@ -1,4 +1,4 @@
-//! What clients are told of topics, groups and themselves.
+//! Routes, queue assignments and client settings for gRPC clients.
 
 use std::ops::Range;
 
@@ -14,12 +14,14 @@ use crate::api::delay::LEVELS_MS;
 use crate::api::message::BODY_BYTES_MAX;
 use crate::state::{GroupConfig, Name, READABLE, TopicConfig, WRITABLE};
 
-/// Messages that a push consumer asks for at once.
+/// Number of messages that a push consumer requests per call.
 const BATCH: i32 = 32;
-/// How long a question for messages waits. A push consumer that is closed waits for its open ones first.
+/// Long-polling timeout for receive calls, in milliseconds. It is short because a push consumer
+/// waits for its pending calls when it closes.
 pub(super) const POLL_MS: u64 = 5_000;
 
-/// What kinds of messages a topic takes: clients refuse others themselves. One that does not say so takes all.
+/// Returns the message types that a topic accepts. Clients reject other types before sending. A
+/// topic without a declared type accepts all.
 fn accepted(config: &TopicConfig) -> Vec<i32> {
     let kinds: &[MessageType] = match config.message_type() {
         "NORMAL" => &[MessageType::Normal],
@@ -58,7 +60,8 @@ fn queue(
         broker: Some(Broker {
             name: messages.settings().broker_name.clone(),
             id: 0,
-            // Where the client has found this node, whatever stands between.
+            // Echo the endpoints that the client used, because they work through any NAT or load
+            // balancer.
             endpoints,
         }),
         accept_message_types: accepted(config),
@@ -72,7 +75,7 @@ async fn topic(messages: &Messages, name: &Name) -> Option<TopicConfig> {
     };
     match look() {
         None => {
-            // It may have been made on another node a moment ago.
+            // The topic may have just been created on another node, so catch up with the leader.
             messages.read().await;
             look()
         }
@@ -80,7 +83,7 @@ async fn topic(messages: &Messages, name: &Name) -> Option<TopicConfig> {
     }
 }
 
-/// Where a client finds another log of this node: it has the ports behind those of the one before.
+/// Returns the endpoints of another log on this node. The logs use consecutive ports.
 fn endpoints_of(
     messages: &Messages,
     log: &Messages,
@@ -94,7 +97,7 @@ fn endpoints_of(
     Some(endpoints)
 }
 
-/// All queues of a topic, with the log that each is in.
+/// Returns a topic's queues across all logs, each with the broker name and endpoints of its log.
 async fn queues(
     messages: &Messages,
     name: &Name,
@@ -112,7 +115,7 @@ async fn queues(
     if queues.is_empty() {
         Err(status(
             Code::TopicNotFound,
-            format!("there is no topic {name}"),
+            format!("topic {name} does not exist"),
         ))
     } else {
         Ok(queues)
@@ -135,7 +138,8 @@ pub(super) async fn route(messages: &Messages, request: QueryRouteRequest) -> Qu
     }
 }
 
-/// Where order counts each consumer asks for each queue; else the server picks one.
+/// Returns a consumer's queue assignment. In an ordered group every consumer polls every queue.
+/// Otherwise the queue ID is -1, and the server picks a queue.
 pub(super) async fn assignment(
     messages: &Messages,
     request: QueryAssignmentRequest,
@@ -173,7 +177,8 @@ pub(super) async fn assignment(
     }
 }
 
-/// How long a group's consumers wait before each repetition.
+/// Returns a consumer group's retry policy: the maximum number of attempts and the backoff before
+/// each retry.
 fn backoff(group: &GroupConfig) -> RetryPolicy {
     let usual = || LEVELS_MS[2..].to_vec();
     let delays = if group.retry_ms.is_empty() {
@@ -188,7 +193,7 @@ fn backoff(group: &GroupConfig) -> RetryPolicy {
     }
 }
 
-/// The settings that a client is given for those that it has sent.
+/// Completes the settings that a client has sent with the values that the server determines.
 pub(super) fn settle(messages: &Messages, mut settings: Settings) -> Settings {
     settings.backoff_policy = Some(RetryPolicy {
         max_attempts: 3,

@@ -1,4 +1,5 @@
-//! The stream that each client keeps open: its settings, and what the server wants of it.
+//! The telemetry stream that each gRPC client keeps open. It carries the client's settings and the
+//! server's commands.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -18,7 +19,7 @@ use crate::state::Command;
 
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
-/// Reads a client's stream to its end.
+/// Processes a client's telemetry stream until it closes.
 pub(super) async fn attend(
     messages: &Messages,
     client: &Client,
@@ -27,7 +28,7 @@ pub(super) async fn attend(
 ) {
     let stream = NEXT_STREAM.fetch_add(1, Relaxed);
     if client.id.is_empty() {
-        return answer.fail(INVALID_ARGUMENT, "x-mq-client-id is missing");
+        return answer.fail(INVALID_ARGUMENT, "the x-mq-client-id header is missing");
     }
     loop {
         let command = match requests.next().await {
@@ -43,7 +44,7 @@ pub(super) async fn attend(
                 command: Some(Telemetry::Settings(settings)),
                 ..
             }) => settle(messages, client, stream, settings, &answer).await,
-            // Answers to what nobody asks here.
+            // Other commands are responses to requests that this server never sends.
             Ok(_) => {}
             Err(error) => {
                 answer.fail(INVALID_ARGUMENT, &error.to_string());
@@ -102,7 +103,7 @@ async fn settle(
     });
 }
 
-/// The node stops: its clients are to connect anew.
+/// Tells all gRPC clients to reconnect, because this node is shutting down.
 pub(in crate::api) fn send_elsewhere(messages: &Messages) {
     for session in messages.grpc_clients().lock().values() {
         let nonce = session.stream.to_string();
@@ -115,7 +116,8 @@ pub(in crate::api) fn send_elsewhere(messages: &Messages) {
     }
 }
 
-/// Asks a producer of a topic what became of a transaction. Whether there is one.
+/// Sends a transaction check to a gRPC producer of the message's topic. Returns false if no such
+/// producer is reachable.
 pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32) -> bool {
     let clients = messages.grpc_clients().lock();
     let publishes = |session: &&Session| match &session.settings.pub_sub {

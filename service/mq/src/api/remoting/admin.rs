@@ -1,4 +1,4 @@
-//! What administrators ask for: routes, topics, groups, and how far those have come.
+//! Remoting admin requests: routes, topics, consumer groups and consumption statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,10 @@ use super::request::{Outcome, Reply, Request, invalid, text_of};
 use crate::api::Messages;
 use crate::state::{Attributes, Command, GroupConfig, Name, TopicConfig};
 
-/// Clients from this version on read real JSON only.
-/// Source: apache/rocketmq:namesrv/src/main/java/org/apache/rocketmq/namesrv/processor/ClientRequestProcessor.java
+/// First client version that accepts only standard JSON.
+///
+/// Source:
+/// apache/rocketmq:namesrv/src/main/java/org/apache/rocketmq/namesrv/processor/ClientRequestProcessor.java
 const STANDARD_JSON: i32 = 401;
 
 pub(super) async fn route(messages: &Messages, request: &Request) -> Outcome {
@@ -44,7 +46,8 @@ pub(super) fn cluster(messages: &Messages) -> Outcome {
     Ok(Reply::ok().body(body))
 }
 
-/// Nothing waits for a pool of threads here, which is most of what is asked for.
+/// Returns the broker's runtime statistics. The thread pool figures are always 0, because Diwan has
+/// no such pools.
 pub(super) fn runtime(messages: &Messages) -> Outcome {
     let totals = messages.state().lock().totals().clone();
     let mut table = Map::new();
@@ -66,8 +69,11 @@ pub(super) fn runtime(messages: &Messages) -> Outcome {
     Ok(Reply::ok().body(json!({ "table": table }).to_string()))
 }
 
-/// `+name=value` adds an attribute, `-name` takes it away.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/attribute/AttributeParser.java
+/// Applies comma-separated attribute changes: `+name=value` sets an attribute, and `-name` removes
+/// it.
+///
+/// Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/attribute/AttributeParser.java
 fn set_attributes(attributes: &mut Attributes, changes: &str) {
     for change in changes.split(',') {
         if let Some((name, value)) = change.strip_prefix('+').and_then(|one| one.split_once('=')) {
@@ -106,7 +112,8 @@ pub(super) async fn set_topic(messages: &Messages, request: &Request) -> Outcome
 
 pub(super) async fn delete_topic(messages: &Messages, request: &Request) -> Outcome {
     let name = request.name("topic")?;
-    // Admins ask the broker and the name server; the second one finds nothing.
+    // Admin tools send the deletion to both the broker and the name server, so a missing topic is
+    // not an error.
     let gone = messages.change(Command::DeleteTopic(name)).await;
     match gone {
         Ok(_) | Err(crate::api::ChangeError::Refused(_)) => Ok(Reply::ok()),
@@ -149,7 +156,10 @@ pub(super) async fn set_group(messages: &Messages, request: &Request) -> Outcome
     Ok(Reply::ok())
 }
 
-/// Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/subscription/GroupRetryPolicy.java
+/// Converts a RocketMQ group retry policy to a list of backoffs in milliseconds.
+///
+/// Source:
+/// apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/subscription/GroupRetryPolicy.java
 fn retry_ms(policy: &Value) -> Vec<u64> {
     let customized = policy["customizedRetryPolicy"]["next"].as_array();
     if let ("CUSTOMIZED", Some(next)) = (text_of(policy, "type"), customized) {
@@ -282,7 +292,7 @@ pub(super) async fn consume_stats(messages: &Messages, request: &Request) -> Out
     {
         let state = messages.frozen();
         let Some(group) = state.group(name) else {
-            let why = format!("there is no group {name}");
+            let why = format!("consumer group {name} does not exist");
             return Err(Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why));
         };
         for (topic, number, progress) in group.all() {

@@ -1,5 +1,8 @@
-//! Clients that let the server say which queues are theirs, and whether they read those by offsets or are given messages one by one.
-//! Sources: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/QueryAssignmentProcessor.java,
+//! Server-side rebalancing: assigns queues to remoting consumers and selects pull or pop mode for
+//! them.
+//!
+//! Sources:
+//! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/QueryAssignmentProcessor.java,
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{QueryAssignmentRequestBody,SetMessageRequestModeRequestBody}.java
 
 use diwan_rocketmq::codes::response;
@@ -10,7 +13,7 @@ use super::request::{Outcome, Reply, Request, invalid, text_of};
 use crate::api::Messages;
 use crate::state::{Command, GroupConfig, Name};
 
-/// An attribute of a group: how it consumes a topic.
+/// Returns the name of the group attribute that stores the request mode (pull or pop) for a topic.
 fn mode_of(topic: &str) -> String {
     format!("message.request.mode.{topic}")
 }
@@ -30,12 +33,12 @@ pub(super) async fn query(messages: &Messages, request: &Request) -> Outcome {
         (count, mode)
     };
     let Some(count) = count else {
-        let why = format!("there is no topic {topic}");
+        let why = format!("topic {topic} does not exist");
         return Err(Reply::new(response::TOPIC_NOT_EXIST, why));
     };
     let is_popped = mode.as_deref() == Some(POP) && model != "BROADCASTING";
     let queues: Vec<i64> = match model {
-        // The server picks one each time.
+        // Queue ID -1 lets the server pick a queue for each pop.
         _ if is_popped => vec![-1],
         "BROADCASTING" => (0..i64::from(count)).collect(),
         _ => {
@@ -63,7 +66,10 @@ pub(super) async fn set_mode(messages: &Messages, request: &Request) -> Outcome 
     let mode = text_of(&body, "mode");
     check_group(name).map_err(invalid)?;
     if topic.starts_with("%RETRY%") || ![POP, PULL].contains(&mode) {
-        return Err(invalid(format!("no group consumes {topic} by {mode:?}")));
+        return Err(invalid(format!(
+            "cannot set request mode {mode:?} for topic {topic}: the mode must be POP or PULL, \
+             and the topic must not be a retry topic"
+        )));
     }
     let known = {
         let state = messages.state().lock();

@@ -1,5 +1,7 @@
-//! Groups whose members are of both kinds: some read whole queues by offsets, some are given messages one by one. A queue that somebody reads
-//! is its alone, so that no message goes to both.
+//! Support for consumer groups that mix pull and pop consumers.
+//!
+//! A pull consumer claims the queue that it reads. Pop consumers skip a claimed queue, so that no
+//! message is delivered to both.
 
 use std::time::Duration;
 
@@ -9,17 +11,20 @@ use super::session::Peer;
 use crate::api::{ChangeError, Messages};
 use crate::state::{Command, CommandResult, Name, Progress, Rejection};
 
-/// How long a queue is a member's own after it has asked for its messages. It asks again within half a minute.
+/// Duration of a pull consumer's claim on a queue, in milliseconds. The consumer pulls again within
+/// 30 s.
 const CLAIM_MS: u64 = 60_000;
-/// It is not said again before so much of that is over.
+/// Minimum age of a claim before it is renewed, in milliseconds.
 const RENEW_MS: u64 = 20_000;
-/// So long after one was given messages one by one, others may want some.
+/// Time after its last pop for which a group is assumed to have pop consumers, in milliseconds.
 const LATELY_MS: u64 = 600_000;
-/// Between two looks whether a queue whose order counts is free.
+/// Interval between attempts to claim a queue that has ordered messages in flight.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Makes a queue the member's own, if others of its group are given messages one by one. From where it goes on at least; None if somebody
-/// still has messages whose order counts.
+/// Claims a queue for a pull consumer if its group also has pop consumers.
+///
+/// Returns the minimum offset to pull from, or `None` if a pop consumer still has ordered messages
+/// in flight at `until`.
 pub(super) async fn claim(
     peer: &Peer,
     group: &Name,
@@ -46,7 +51,7 @@ pub(super) async fn claim(
                 sleep(PAUSE).await;
             }
             Err(ChangeError::Refused(Rejection::InUse)) => return None,
-            // Who cannot say so may get messages that another one has, too.
+            // The claim could not be recorded. Pull anyway, at the risk of duplicate deliveries.
             _ => return Some(0),
         }
     }
@@ -69,7 +74,8 @@ fn is_wanted(messages: &Messages, group: &Name, topic: &Name, queue: u32) -> boo
     is_given_lately || messages.grpc_clients().has_group(group)
 }
 
-/// A member has left a group. If nobody here reads its queues any more, others may be given their messages at once.
+/// Releases a group's claims when its last pull consumer on this node has left, so that pop
+/// consumers can take over immediately.
 pub(super) fn left(messages: &Messages, group: &Name) {
     let is_claimed = {
         let state = messages.state().lock();

@@ -1,5 +1,7 @@
-//! What administrators want of consumers: the node asks, or tells, them.
-//! Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/client/net/Broker2Client.java
+//! Admin requests that the broker forwards to consumers.
+//!
+//! Source:
+//! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/client/net/Broker2Client.java
 
 use std::time::Duration;
 
@@ -13,16 +15,17 @@ use crate::api::Messages;
 use crate::api::clients::Member;
 use crate::state::{Name, Position};
 
-/// A client that is asked something answers within this.
+/// Timeout for a consumer's response to a forwarded request.
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a client answers; None if it does not.
+/// Sends a request to a consumer. Returns `None` if it does not respond in time.
 async fn ask(member: &Member, command: Frame, body: Bytes) -> Option<(Frame, Bytes)> {
     let asked = member.link.ask(command, body);
     tokio::time::timeout(CONSUMER_TIMEOUT, asked).await.ok()?
 }
 
-/// Asks a consumer what an administrator wants to know of it, or to consume a message now.
+/// Forwards an admin request to a consumer: either a query for its running state, or an order to
+/// consume a message directly.
 pub(super) async fn forward(messages: &Messages, request: &Request) -> Outcome {
     let (group, client) = (request.text("consumerGroup")?, request.text("clientId")?);
     let member = messages.clients().consumers(group).remove(client);
@@ -36,7 +39,7 @@ pub(super) async fn forward(messages: &Messages, request: &Request) -> Outcome {
         let id: OffsetId = request.number("msgId")?;
         let place = Position(u64::try_from(id.offset).unwrap_or(0));
         let message = messages.at(place, false).await?;
-        let message = message.ok_or_else(|| invalid(format!("there is no message {id}")))?;
+        let message = message.ok_or_else(|| invalid(format!("message {id} does not exist")))?;
         message.write(messages.store_host(), &mut body);
     }
     let mut command = Frame::request(request.command.code, 0);
@@ -51,7 +54,7 @@ pub(super) async fn forward(messages: &Messages, request: &Request) -> Outcome {
     })
 }
 
-/// How far each consumer of a group says that it has come in a topic.
+/// Queries each consumer of a group for its offsets in a topic.
 pub(super) async fn status(messages: &Messages, request: &Request) -> Outcome {
     let (group, topic) = (request.text("group")?, request.text("topic")?);
     let only = request.command.fields.get("clientAddr").unwrap_or_default();
@@ -69,7 +72,8 @@ pub(super) async fn status(messages: &Messages, request: &Request) -> Outcome {
         let Some((_, body)) = ask(&member, command, Bytes::new()).await else {
             continue;
         };
-        // Its keys are queues, which are objects: here and there.
+        // The table's keys are JSON objects that describe queues, both in the consumer's response
+        // and in the broker's.
         let body = json::read(&body).unwrap_or_default();
         let offsets = body["messageQueueTable"].as_object().into_iter().flatten();
         let offsets = offsets.map(|(queue, offset)| format!("{queue}:{offset}"));
@@ -80,7 +84,7 @@ pub(super) async fn status(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok().body(body))
 }
 
-/// Clients in C++ learn here that they are to go on elsewhere, the others with their next pull.
+/// Notifies C++ consumers of an offset reset. Other consumers learn of it from their next pull.
 pub(super) fn tell_reset(messages: &Messages, group: &Name, offsets: &[(Name, u32, u64)]) {
     let members = messages.clients().consumers(group);
     let broker = &messages.settings().broker_name;

@@ -1,5 +1,7 @@
-//! What a connection has sent lately. A client that was answered in time and sends the same message again means a second one; one that was
-//! not may repeat the first.
+//! Tracking of a connection's recent sends, to distinguish retries from intentional duplicates.
+//!
+//! If a client received its response in time and sends the same message again, it wants a second
+//! copy. Otherwise the send may be a retry.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -7,9 +9,9 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use tokio::time::Instant;
 
-/// So many are remembered.
+/// Maximum number of sends remembered per connection.
 const COUNT_MAX: usize = 4_096;
-/// No client gives up sooner.
+/// Response time below which no client times out and retries.
 const IN_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -19,7 +21,7 @@ pub(super) struct RecentSends {
 }
 
 impl RecentSends {
-    /// A message comes. Whether it may be a repetition.
+    /// Records the start of a send. Returns whether it may be a retry.
     pub(super) fn begin(&mut self, id: [u8; 16], now: Instant) -> bool {
         let before = self.by_id.insert(id, (now, false));
         if before.is_none() {
@@ -33,7 +35,7 @@ impl RecentSends {
         before.is_none_or(|(began, was_in_time)| !was_in_time && now - began >= IN_TIME)
     }
 
-    /// It is stored, and its client about to be told.
+    /// Records that a message is stored and its response is about to be sent.
     pub(super) fn end(&mut self, id: [u8; 16], now: Instant) {
         if let Some((began, was_in_time)) = self.by_id.get_mut(&id) {
             *was_in_time = now - *began < IN_TIME;

@@ -1,4 +1,4 @@
-//! Who belongs to which group, and which member has a queue alone.
+//! Group membership of remoting clients, and queue locks for ordered consumption.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,19 @@ use crate::api::clients::{Consumer, Member, Subscription};
 use crate::api::filter::Filter;
 use crate::state::{Command, CommandResult, Name};
 
-/// Clients say every 20 s that they want to keep their queues.
-/// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/client/rebalance/RebalanceLockManager.java
+/// Duration of a queue lock, in milliseconds. Clients renew their locks every 20 s.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/client/rebalance/RebalanceLockManager.java
 pub(super) const LOCK_MS: u64 = 60_000;
-/// More groups of one client are refused.
+/// Maximum number of producer groups, and of consumer groups, in one heartbeat.
 const GROUPS_MAX: usize = 10_000;
 
 pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
     let body = request.json()?;
     let client = text_of(&body, "clientID");
     if client.is_empty() {
-        return Err(invalid("a heartbeat without clientID"));
+        return Err(invalid("the heartbeat has no clientID"));
     }
     let mut unsupported = None;
     let sets = [("producerDataSet", false), ("consumerDataSet", true)];
@@ -33,7 +35,7 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
         let groups = body[set].as_array().map(Vec::as_slice).unwrap_or_default();
         if groups.len() > GROUPS_MAX {
             return Err(invalid(format!(
-                "more than {GROUPS_MAX} groups of one client"
+                "the heartbeat lists more than {GROUPS_MAX} groups"
             )));
         }
         for group in groups {
@@ -88,7 +90,8 @@ fn consumer(group: &Value) -> Consumer {
     }
 }
 
-/// Tells the members of a group that there are others now, so that they share its queues anew at once.
+/// Notifies a group's consumers that the membership has changed, so that they rebalance
+/// immediately.
 fn notify_members(messages: &Messages, group: &Name) {
     for member in messages.clients().consumers(group).values() {
         let mut command = Frame::request(code::NOTIFY_CONSUMER_IDS_CHANGED, 0).oneway();
@@ -111,7 +114,7 @@ pub(super) fn unregister(peer: &Peer, request: &Request) -> Outcome {
     Ok(Reply::ok())
 }
 
-/// A connection is gone.
+/// Removes a closed connection's members and notifies their groups.
 pub(super) fn closed(peer: &Peer) {
     for group in peer.messages.clients().closed(peer.link.id) {
         claim::left(&peer.messages, &group);
@@ -130,7 +133,7 @@ pub(super) fn list(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok().body(json!({"consumerIdList": ids}).to_string()))
 }
 
-/// A filter that is no tag is refused where the consumer starts.
+/// Validates a subscription when its consumer starts. Filters other than tag filters are rejected.
 pub(super) fn check(request: &Request) -> Outcome {
     let body = request.json()?;
     subscription(&body["subscriptionData"]).filter?;
@@ -153,7 +156,10 @@ pub(super) async fn lock(messages: &Messages, request: &Request, ms: u64) -> Out
         ms,
     };
     let CommandResult::Locked(locked) = messages.change(command).await? else {
-        return Err(Reply::new(response::SYSTEM_ERROR, "no answer"));
+        return Err(Reply::new(
+            response::SYSTEM_ERROR,
+            "the broker returned no result for the queue lock request",
+        ));
     };
     let broker = &messages.settings().broker_name;
     let locked = locked

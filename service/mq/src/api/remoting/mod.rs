@@ -1,4 +1,5 @@
-//! The clients of the first generation, on the ports of name server and broker alike: each answers whatever it is asked.
+//! The RocketMQ remoting protocol, the TCP protocol that predates gRPC support. The name server
+//! port and the broker port both handle all request types.
 
 mod admin;
 mod assignment;
@@ -27,7 +28,7 @@ use super::gather::Gatherer;
 use request::{Outcome, Reply, Request};
 use session::Peer;
 
-/// The protocol of these clients.
+/// Returns the remoting protocol handler for a listener.
 pub(super) fn protocol(messages: Messages) -> Arc<dyn Protocol> {
     Arc::new(Remoting(messages))
 }
@@ -40,7 +41,8 @@ struct Worker {
 }
 
 impl Protocol for Remoting {
-    /// A command has at most 16 MiB, so its length begins with 0 or 1.
+    /// Recognises a remoting frame by its first byte. A frame has at most 16 MiB, so its big-endian
+    /// length starts with 0 or 1.
     fn recognize(&self, first: &[u8]) -> Recognition {
         match first {
             [0 | 1, ..] => Recognition::Yes,
@@ -63,7 +65,7 @@ impl ProtocolWorker for Worker {
     }
 }
 
-/// Answers a request.
+/// Authorises and executes a request, and reports admin changes to the audit log.
 async fn answer(peer: &Peer, request: &Request) -> Outcome {
     rights::check(&peer.messages, request)?;
     let outcome = carry_out(peer, request).await;
@@ -79,7 +81,8 @@ async fn answer(peer: &Peer, request: &Request) -> Outcome {
 async fn carry_out(peer: &Peer, request: &Request) -> Outcome {
     match request.command.code {
         code::SEND_MESSAGE | code::SEND_MESSAGE_V2 => send::one(peer, request).await,
-        // Otherwise each message would take as much memory as the largest of these.
+        // Box the larger futures. Otherwise every send would use as much memory as the largest of
+        // them.
         code::PULL_MESSAGE | code::LITE_PULL_MESSAGE => Box::pin(pull::pull(peer, request)).await,
         _ => Box::pin(carry_out_rare(peer, request)).await,
     }

@@ -1,4 +1,4 @@
-//! Where queues begin and end, and how far groups have come.
+//! Remoting requests for queue bounds and consumer offsets.
 
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::queue_key;
@@ -28,7 +28,7 @@ pub(super) fn query(messages: &Messages, request: &Request) -> Outcome {
     let committed = progress.and_then(|progress| progress.offset);
     let offset = committed.or_else(|| initial_offset(queue?, is_subscribed, now_ms));
     let offset = offset.ok_or_else(|| {
-        let why = "this group has consumed nothing of this queue yet";
+        let why = "the consumer group has no committed offset for this queue";
         Reply::new(response::QUERY_NOT_FOUND, why)
     })?;
     Ok(Reply::ok().field("offset", offset))
@@ -48,7 +48,7 @@ fn initial_offset(queue: &Queue, is_subscribed: bool, now_ms: u64) -> Option<u64
 
 pub(super) async fn update(messages: &Messages, request: &Request) -> Outcome {
     let offset: i64 = request.number("commitOffset")?;
-    let offset = u64::try_from(offset).map_err(|_| invalid("an offset below 0"))?;
+    let offset = u64::try_from(offset).map_err(|_| invalid("commitOffset must not be negative"))?;
     let command = Command::Consumed {
         group: request.group("consumerGroup")?,
         offsets: vec![(request.name("topic")?, request.number("queueId")?, offset)],
@@ -67,7 +67,7 @@ fn queue<T>(
     let state = messages.state().lock();
     let found = state.topic(topic).and_then(|topic| topic.queue(number));
     found.map(look).ok_or_else(|| {
-        let why = format!("there is no queue {number} of a topic {topic}");
+        let why = format!("queue {number} of topic {topic} does not exist");
         Reply::new(response::TOPIC_NOT_EXIST, why)
     })
 }
@@ -117,7 +117,8 @@ pub(super) async fn reset(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok().body(body))
 }
 
-/// An object whose keys are queues.
+/// Formats a table in RocketMQ's non-standard JSON, in which each key is an object that describes a
+/// queue.
 pub(super) fn queue_table(broker: &str, rows: &[(Name, u32, Value)]) -> String {
     let rows = rows
         .iter()

@@ -1,5 +1,8 @@
-//! Consumers of the first generation that are given messages one by one. They know a message by where it stands and by until when it is theirs.
-//! Sources: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/header/{PopMessageRequestHeader,PopMessageResponseHeader,
+//! Pop consumption for remoting clients. A client identifies a popped message by its queue offset
+//! and the end of its invisible time.
+//!
+//! Sources:
+//! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/header/{PopMessageRequestHeader,PopMessageResponseHeader,
 //! AckMessageRequestHeader,ChangeInvisibleTimeRequestHeader,ExtraInfoUtil}.java
 
 use std::time::Duration;
@@ -13,11 +16,11 @@ use crate::api::filter::Filter;
 use crate::api::{Messages, take};
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
-/// As the original's.
+/// Maximum number of messages per pop. RocketMQ has the same limit.
 const COUNT_MAX: u32 = 32;
-/// Messages are not hidden longer.
+/// Maximum invisible time, in milliseconds.
 const HIDDEN_MS_MAX: u64 = 43_200_000;
-/// The broker's queue for what comes back, of which there is none here.
+/// Revive queue ID reported to clients. It is constant, because Diwan has no revive queues.
 const REVIVE_QUEUE: u32 = 0;
 
 pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
@@ -27,7 +30,8 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
     let filter = Filter::parse(kind, expression)?;
     let hide_ms: u64 = request.number("invisibleTime")?;
     if hide_ms == 0 || hide_ms > HIDDEN_MS_MAX {
-        let why = format!("messages are hidden for 1 to {HIDDEN_MS_MAX} ms, not for {hide_ms}");
+        let why =
+            format!("invalid invisibleTime {hide_ms}: it must be between 1 and {HIDDEN_MS_MAX} ms");
         return Err(invalid(why));
     }
     let queue: i64 = request.number("queueId")?;
@@ -51,7 +55,7 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
     let found = messages.take(&pop, &filter, until, || ()).await?;
     let Some((first, _)) = found.first() else {
         return Err(header(
-            Reply::new(response::POLLING_TIMEOUT, "nothing new"),
+            Reply::new(response::POLLING_TIMEOUT, "no new messages"),
             messages.now_ms(),
             hide_ms,
         ));
@@ -59,7 +63,7 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
     let popped_ms = first.until_ms.saturating_sub(hide_ms);
     let mut body = Vec::new();
     for (one, mut message) in found {
-        // Each time that it was given to somebody and came back is one.
+        // Each earlier delivery that was not acknowledged counts as one reconsumption.
         message.reconsume_times += one.attempt.saturating_sub(1);
         message.write(messages.store_host(), &mut body);
     }
@@ -75,11 +79,12 @@ fn header(reply: Reply, popped_ms: u64, hide_ms: u64) -> Reply {
         .field("restNum", 0)
 }
 
-/// What a client says of a message that it has: `first offset, time, for how long, queue of the broker's, kind of topic, broker, queue, offset`.
+/// Builds a receipt from a request. Its `extraInfo` field holds, separated by spaces: first offset,
+/// pop time, invisible time, revive queue, topic kind, broker, queue and offset.
 fn receipt(request: &Request) -> Result<Receipt, Reply> {
     let group = request.group("consumerGroup")?;
     let said = request.text("extraInfo")?;
-    let wrong = || invalid(format!("the field extraInfo is {said:?}"));
+    let wrong = || invalid(format!("invalid extraInfo field {said:?}"));
     let parts: Vec<&str> = said.split(' ').collect();
     let number = |place: usize| -> Result<u64, Reply> {
         let part = parts.get(place).ok_or_else(wrong)?;
@@ -106,7 +111,7 @@ pub(super) async fn ack(messages: &Messages, request: &Request) -> Outcome {
         CommandResult::Each(outcomes) if outcomes.iter().all(Result::is_ok) => Ok(Reply::ok()),
         _ => Err(Reply::new(
             response::NO_MESSAGE,
-            "the message was given to somebody else meanwhile, or is done",
+            "the message was already acknowledged or has been redelivered",
         )),
     }
 }
@@ -114,13 +119,16 @@ pub(super) async fn ack(messages: &Messages, request: &Request) -> Outcome {
 pub(super) async fn hide(messages: &Messages, request: &Request) -> Outcome {
     let ms: u64 = request.number("invisibleTime")?;
     if ms > HIDDEN_MS_MAX {
-        let why = format!("messages are hidden for {HIDDEN_MS_MAX} ms at most, not for {ms}");
+        let why = format!("invalid invisibleTime {ms}: it must be at most {HIDDEN_MS_MAX} ms");
         return Err(invalid(why));
     }
     let receipt = receipt(request)?;
     let CommandResult::Receipt(until_ms) = messages.change(Command::Hide { receipt, ms }).await?
     else {
-        return Err(Reply::new(response::SYSTEM_ERROR, "an unexpected answer"));
+        return Err(Reply::new(
+            response::SYSTEM_ERROR,
+            "the broker returned no receipt for the new invisible time",
+        ));
     };
     let popped_ms = until_ms.saturating_sub(ms);
     Ok(header(Reply::ok(), popped_ms, ms))

@@ -1,4 +1,4 @@
-//! Consumers that ask for the messages of a queue from an offset on.
+//! Pull consumption: a remoting consumer reads a queue from an offset.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::state::{Command, Name, Position, READABLE};
 const COMMITS: i32 = 1;
 const MAY_WAIT: i32 = 2;
 
-/// As the original's.
+/// Maximum number of messages per pull. RocketMQ has the same limit.
 const COUNT_MAX: u32 = 32;
 const BYTES_MAX: usize = 256 << 10;
-/// Nobody waits longer for an answer.
+/// Maximum time for which a pull is held while waiting for messages.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Messages that one look at a queue passes over.
+/// Maximum number of index records examined in one scan of a queue.
 const SCAN_MAX: usize = 100_000;
 
 struct Pull {
@@ -33,17 +33,17 @@ struct Pull {
     filter: Filter,
 }
 
-/// What a look at a queue found.
+/// Result of scanning a queue for a pull.
 enum Look {
-    /// Messages, and the offset behind them.
+    /// Matching messages, and the next offset to pull.
     Found(Vec<(u64, Position)>, u64),
-    /// Nothing up to this offset, which is the next one to come.
+    /// No message matches up to the end of the queue. Holds the end offset.
     Nothing(u64),
-    /// Much that is not wanted: there may be more behind this offset.
+    /// The scan limit was reached without a match. Holds the offset at which to continue.
     Skipped(u64),
-    /// The queue begins or ends elsewhere.
+    /// The requested offset is outside the queue. Holds the corrected offset.
     Outside(u64),
-    /// The group is to go on elsewhere.
+    /// The group's offset was reset. Holds the new offset.
     Reset(u64),
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
         group,
         topic,
     };
-    // A client that wants to know where the queue begins asks for less than 0.
+    // A client sends a negative offset to start at the beginning of the queue.
     let offset: i64 = request.number("queueOffset")?;
     let mut offset = u64::try_from(offset).unwrap_or(0);
     let wait: u64 = request.number_or("suspendTimeoutMillis", 15_000)?;
@@ -77,7 +77,10 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
     match claim::claim(peer, &pull.group, &pull.topic, pull.queue, until).await {
         Some(from) => offset = offset.max(from),
         None => {
-            let reply = Reply::new(response::PULL_NOT_FOUND, "another member has messages");
+            let reply = Reply::new(
+                response::PULL_NOT_FOUND,
+                "another consumer in the group has ordered messages of this queue in flight",
+            );
             return Err(bounds(messages, &pull, offset, reply));
         }
     }
@@ -93,7 +96,7 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
             Look::Found(found, next) => return read(peer, &pull, found, next).await,
             Look::Skipped(next) => {
                 offset = next;
-                // Others want something, too.
+                // Yield, so that a long scan does not block other requests on this thread.
                 tokio::task::yield_now().await;
             }
             Look::Reset(next) => {
@@ -106,15 +109,23 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
                 return Err(moved(messages, &pull, next, "the offset was reset"));
             }
             Look::Outside(_) if !is_current => {
-                // Another node may have had more than this one has yet.
+                // The client may have read further on another node, so catch up with the leader
+                // before rejecting the offset.
                 messages.read().await;
                 is_current = true;
             }
-            Look::Outside(next) => return Err(moved(messages, &pull, next, "no such offset")),
+            Look::Outside(next) => {
+                return Err(moved(
+                    messages,
+                    &pull,
+                    next,
+                    "the offset is outside the queue's range",
+                ));
+            }
             Look::Nothing(next) => {
                 offset = next;
                 if timeout_at(until, arrived).await.is_err() {
-                    let reply = Reply::new(response::PULL_NOT_FOUND, "nothing new");
+                    let reply = Reply::new(response::PULL_NOT_FOUND, "no new messages");
                     return Err(bounds(messages, &pull, next, reply));
                 }
             }
@@ -136,7 +147,7 @@ fn filter(peer: &Peer, request: &Request, group: &str, topic: &str) -> Result<Fi
     Ok(registered.unwrap_or(requested))
 }
 
-/// The queue, if the topic has it.
+/// Checks that the topic exists, is readable and has the queue. Returns the queue number.
 async fn check(messages: &Messages, topic: &Name, queue: i64) -> Result<u32, Reply> {
     let look = || {
         let state = messages.state().lock();
@@ -154,19 +165,20 @@ async fn check(messages: &Messages, topic: &Name, queue: i64) -> Result<u32, Rep
         return Err(Reply::new(response::TOPIC_NOT_EXIST, why));
     };
     if perm & READABLE == 0 {
-        let why = format!("nobody may consume the topic {topic}");
+        let why = format!("topic {topic} is not readable");
         return Err(Reply::new(response::NO_PERMISSION, why));
     }
     let number = u32::try_from(queue)
         .ok()
         .filter(|queue| (*queue as usize) < queues);
     number.ok_or_else(|| {
-        let why = format!("the topic {topic} has no queue {queue}, it has {queues}");
+        let why = format!("queue {queue} does not exist: topic {topic} has {queues} queues");
         Reply::new(response::SYSTEM_ERROR, why)
     })
 }
 
-/// Notes how far a consumer has come, which nobody waits for: it says so again.
+/// Commits a consumer's offset in the background. A failure is harmless, because the consumer sends
+/// its offset again.
 fn commit(messages: &Messages, pull: &Pull, offset: i64) {
     let Ok(offset) = u64::try_from(offset) else {
         return;
@@ -242,9 +254,10 @@ async fn read(peer: &Peer, pull: &Pull, found: Vec<(u64, Position)>, mut next: u
                 message.write(host, &mut body);
             }
             None if messages.is_gone(&pull.topic, pull.queue, offset) => {}
-            // This node has the index and not yet the log, as a new member: whoever passed the message over would never see it.
+            // This node has the index but not yet the log entry, as a new member may. Fail the
+            // pull, because skipping the message would lose it for this consumer.
             None => {
-                let why = "this node does not have all messages yet";
+                let why = "this node has not replicated all messages yet; retry later";
                 return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, why));
             }
         }
@@ -262,7 +275,7 @@ fn moved(messages: &Messages, pull: &Pull, next: u64, why: &str) -> Reply {
     )
 }
 
-/// Every answer says where the queue begins and ends.
+/// Adds the queue's bounds and the next offset, which every pull response must carry.
 fn bounds(messages: &Messages, pull: &Pull, next: u64, reply: Reply) -> Reply {
     let (first, last) = {
         let state = messages.state().lock();

@@ -1,4 +1,4 @@
-//! Messages by what is known of them.
+//! Looking up messages by offset ID, key or unique ID.
 
 use std::collections::HashSet;
 
@@ -10,14 +10,14 @@ use crate::api::produce::keys;
 use crate::api::{Delivered, Messages};
 use crate::state::{Broker, Position, checksum};
 
-/// More messages are not answered at once.
+/// Maximum number of messages returned by one query.
 const COUNT_MAX: usize = 64;
-/// More messages are not looked at for one question.
+/// Maximum number of candidate messages read for one query.
 const LOOK_MAX: usize = 10_000;
 
 pub(super) async fn by_place(messages: &Messages, request: &Request) -> Outcome {
     let offset: i64 = request.number("offset")?;
-    let place = u64::try_from(offset).map_err(|_| invalid("an offset below 0"))?;
+    let place = u64::try_from(offset).map_err(|_| invalid("the offset must not be negative"))?;
     let Some(message) = messages.at(Position(place), false).await? else {
         let why = format!("can not find message by the offset, {offset}");
         return Err(Reply::new(response::SYSTEM_ERROR, why));
@@ -27,13 +27,13 @@ pub(super) async fn by_place(messages: &Messages, request: &Request) -> Outcome 
     Ok(Reply::ok().body(body))
 }
 
-/// By one of its keys, or by its producer's id for it.
+/// Finds messages by one of their keys or by their unique ID.
 pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
     if !messages.is_asked_first() {
-        // Who asks for a message asks all nodes, and would have it from each.
+        // Clients query every node and would get duplicates, so only one node returns results.
         return Err(Reply::new(
             response::QUERY_NOT_FOUND,
-            "another node answers",
+            "another node handles message queries",
         ));
     }
     let topic = request.name("topic")?;

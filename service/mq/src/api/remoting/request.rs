@@ -1,4 +1,4 @@
-//! A request as its handler sees it, and what comes of it.
+//! Request and response types for the remoting handlers.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use crate::api::ChangeError;
 use crate::api::filter::UnsupportedFilter;
 use crate::state::{Name, Rejection};
 
-/// An answer, or why there is none: both are said in the same way.
+/// Result of a remoting handler. Both success and failure are sent as a `Reply`.
 pub(super) type Outcome = Result<Reply, Reply>;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    /// All went well.
+    /// Returns an empty success response.
     pub(super) fn ok() -> Self {
         Self::default()
     }
@@ -63,14 +63,14 @@ impl From<ChangeError> for Reply {
                 Rejection::NotWritable(_) | Rejection::NotReadable(_) => response::NO_PERMISSION,
                 Rejection::NotWaiting | Rejection::StillNeeded => response::ILLEGAL_OPERATION,
                 Rejection::NoQueue { .. } => response::INVALID_PARAMETER,
-                // As the original's broker says it.
+                // A RocketMQ broker uses the same code when its disk is full.
                 Rejection::DiskFull => response::SERVICE_NOT_AVAILABLE,
                 Rejection::NoHalf
                 | Rejection::OldReceipt
                 | Rejection::InUse
                 | Rejection::TooMany(_) => response::SYSTEM_ERROR,
             },
-            // Producers try again.
+            // Producers retry on this code.
             ChangeError::Log(_) => response::SERVICE_NOT_AVAILABLE,
             ChangeError::Read(_) => response::SYSTEM_ERROR,
         };
@@ -80,12 +80,12 @@ impl From<ChangeError> for Reply {
 
 impl From<std::io::Error> for Reply {
     fn from(error: std::io::Error) -> Self {
-        tracing::error!(%error, "a message cannot be read");
+        tracing::error!(%error, "cannot read a message from the log");
         Self::new(response::SYSTEM_ERROR, error)
     }
 }
 
-/// A request.
+/// A remoting request: its header and body.
 pub(super) struct Request {
     pub(super) command: Command,
     pub(super) body: Bytes,
@@ -94,28 +94,31 @@ pub(super) struct Request {
 impl Request {
     pub(super) fn text(&self, name: &str) -> Result<&str, Reply> {
         let value = self.command.fields.get(name);
-        value.ok_or_else(|| invalid(format!("the field {name} is missing")))
+        value.ok_or_else(|| invalid(format!("the request field {name} is missing")))
     }
 
     pub(super) fn name(&self, name: &str) -> Result<Name, Reply> {
         self.text(name).map(Name::from)
     }
 
-    /// The name of a group.
+    /// Returns the field `name` after validating it as a group name.
     pub(super) fn group(&self, name: &str) -> Result<Name, Reply> {
         let group = self.text(name)?;
         check_group(group).map_err(invalid)?;
         Ok(Name::from(group))
     }
 
-    /// A number, or whatever else has a form as text.
+    /// Parses the required field `name` as a number or any other `FromStr` type.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T, Reply> {
         let text = self.text(name)?;
-        text.parse()
-            .map_err(|_| invalid(format!("the field {name} is {text:?}")))
+        text.parse().map_err(|_| {
+            invalid(format!(
+                "the request field {name} has the invalid value {text:?}"
+            ))
+        })
     }
 
-    /// The same for a field that may be missing.
+    /// Parses the optional field `name`, or returns `otherwise` if it is missing.
     pub(super) fn number_or<T: FromStr>(&self, name: &str, otherwise: T) -> Result<T, Reply> {
         match self.command.fields.get(name) {
             None => Ok(otherwise),
@@ -123,9 +126,10 @@ impl Request {
         }
     }
 
-    /// The body as JSON, or what RocketMQ takes for it.
+    /// Parses the body as JSON, accepting RocketMQ's non-standard dialect.
     pub(super) fn json(&self) -> Result<Value, Reply> {
-        json::read(&self.body).map_err(|error| invalid(format!("the body is no JSON: {error}")))
+        json::read(&self.body)
+            .map_err(|error| invalid(format!("the request body is not valid JSON: {error}")))
     }
 }
 
@@ -133,7 +137,7 @@ pub(super) fn invalid(why: impl Display) -> Reply {
     Reply::new(response::INVALID_PARAMETER, why)
 }
 
-/// A text of a JSON object.
+/// Returns a string field of a JSON object, or an empty string if it is missing.
 pub(super) fn text_of<'a>(value: &'a Value, name: &str) -> &'a str {
     value[name].as_str().unwrap_or_default()
 }

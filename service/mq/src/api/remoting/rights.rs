@@ -1,4 +1,4 @@
-//! What each command needs.
+//! Authorisation of remoting requests: the permissions that each request type requires.
 
 use std::borrow::Cow;
 
@@ -9,12 +9,12 @@ use super::request::{Reply, Request, text_of};
 use crate::api::Messages;
 use crate::api::access::AccessError;
 
-/// A right with the name of its topic or group.
+/// A required permission and the topic or group to which it applies.
 type Need<'a> = (Right, Cow<'a, str>);
 
-/// Whether whoever has sent a request may want that.
+/// Authenticates a request and checks that its sender has the required permissions.
 pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {
-    // Routes are for everybody, as with the original's name server.
+    // Route queries need no authentication, as on the RocketMQ name server.
     let is_route = matches!(
         request.command.code,
         code::GET_ROUTEINFO_BY_TOPIC | code::GET_BROKER_CLUSTER_INFO
@@ -26,7 +26,7 @@ pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply>
     }
 }
 
-/// The same for the topic of a message that the request names by its place.
+/// Checks a permission on the topic of a message that the request identifies by its position.
 pub(super) fn check_topic(
     messages: &Messages,
     request: &Request,
@@ -36,7 +36,8 @@ pub(super) fn check_topic(
     check_all(messages, request, || vec![of_topic(right, topic)])
 }
 
-/// What a group wants again belongs to the group.
+/// Returns the permission required for a topic. A retry topic requires the permission for its
+/// consumer group.
 fn of_topic(right: Right, topic: &str) -> Need<'_> {
     match topic.strip_prefix("%RETRY%") {
         Some(group) => (Right::Group, group.into()),
@@ -66,7 +67,7 @@ fn check_all<'a>(
     }
 }
 
-/// What somebody has to be allowed to do for a request.
+/// Returns the permissions that a request requires.
 fn wanted(request: &Request) -> Vec<Need<'_>> {
     let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
     let group = || vec![(Right::Group, field("consumerGroup").into())];
@@ -92,9 +93,9 @@ fn wanted(request: &Request) -> Vec<Need<'_>> {
             let groups = groups(request).into_iter();
             groups.map(|name| (Right::Group, name.into())).collect()
         }
-        // It depends on the message.
+        // The handler checks the permission, because it depends on the half message's topic.
         code::END_TRANSACTION => Vec::new(),
-        // These tell nothing that is in a message.
+        // These requests reveal no message content.
         code::UNREGISTER_CLIENT
         | code::CHECK_CLIENT_CONFIG
         | code::QUERY_ASSIGNMENT
@@ -106,7 +107,7 @@ fn wanted(request: &Request) -> Vec<Need<'_>> {
     }
 }
 
-/// What a request changes that others rely on, in words.
+/// Describes an admin change for the audit log. Returns `None` for other requests.
 pub(super) fn change(request: &Request) -> Option<String> {
     let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
     let in_body = |name: &str| {
@@ -130,7 +131,8 @@ pub(super) fn change(request: &Request) -> Option<String> {
     })
 }
 
-/// The groups of consumers that a body names. What cannot be read is refused later.
+/// Returns the consumer groups that a request body names. The handler rejects a malformed body
+/// later.
 fn groups(request: &Request) -> Vec<String> {
     let Ok(body) = request.json() else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Messages that come.
+//! Remoting send requests: single messages, batches and replies.
 
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{OffsetId, Properties, batch as read_batch, check_topic, key, sys_flag};
@@ -11,7 +11,7 @@ use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique
 use crate::api::produce::SendResult;
 use crate::state::{DeliveryTime, Name, checksum, dead_topic};
 
-/// A header says the same in two ways: with names, and with letters.
+/// Header of a send request. Version 1 uses full field names, and version 2 uses single letters.
 struct Header {
     topic: Name,
     /// The checksum of the producer group.
@@ -64,7 +64,8 @@ fn message(
 ) -> Result<Outgoing, Reply> {
     if body.is_empty() || body.len() > BODY_BYTES_MAX || properties.len() > PROPERTIES_BYTES_MAX {
         let why = format!(
-            "a message has 1 to {BODY_BYTES_MAX} bytes and up to {PROPERTIES_BYTES_MAX} bytes of properties, not {} and {}",
+            "invalid message size: the body must have 1 to {BODY_BYTES_MAX} bytes and the \
+             properties at most {PROPERTIES_BYTES_MAX} bytes, but they have {} and {}",
             body.len(),
             properties.len()
         );
@@ -99,7 +100,7 @@ fn message(
     })
 }
 
-/// Stores messages to one topic, and tells where, with their producer's ids.
+/// Stores messages for one topic. Returns their results and their unique IDs.
 async fn store(
     peer: &Peer,
     messages: Vec<Outgoing>,
@@ -117,7 +118,7 @@ async fn store(
     Ok((sent, ids))
 }
 
-/// Empty for a message that has no place yet.
+/// Returns the comma-separated offset IDs. The ID is empty for a message that is not committed yet.
 fn offset_ids(peer: &Peer, sent: &[SendResult]) -> String {
     let host = peer.messages.store_host();
     let ids = sent.iter().map(|sent| {
@@ -131,19 +132,25 @@ fn offset_ids(peer: &Peer, sent: &[SendResult]) -> String {
 }
 
 fn reply_to(peer: &Peer, sent: &[SendResult], ids: &[String]) -> Outcome {
-    let first = sent.first().ok_or_else(|| invalid("no message"))?;
+    let first = sent
+        .first()
+        .ok_or_else(|| invalid("the send request contains no messages"))?;
     Ok(Reply::ok()
         .field("msgId", offset_ids(peer, sent))
         .field("queueId", first.queue)
         .field("queueOffset", first.offset())
         .field("transactionId", ids.join(","))
         .field("MSG_REGION", "DefaultRegion")
-        // Nobody keeps traces here.
+        // Diwan does not store RocketMQ message traces.
         .field("TRACE_ON", "false"))
 }
 
-/// Where a message goes that has been tried often enough. Consumers with order send it to their group's topic of retries then.
-/// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/SendMessageProcessor.java, handleRetryAndDLQ
+/// Returns the dead-letter topic if a message sent to a retry topic has exhausted its retries.
+/// Ordered consumers send a message to the retry topic only after giving up on it.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/SendMessageProcessor.java,
+/// handleRetryAndDLQ
 fn given_up(peer: &Peer, header: &Header) -> Option<Name> {
     let group = header.topic.strip_prefix("%RETRY%")?;
     let state = peer.messages.state().lock();
@@ -165,7 +172,8 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
     let mut message = message(peer, &header, header.flag, properties(request), body)?;
     if let Some(dead) = given_up(peer, &header) {
         (message.topic, message.queue, message.due) = (dead, Some(0), DeliveryTime::Now);
-        // Sent again by an operator, it has all its tries.
+        // Reset the count, so that the message gets all its retries again if an operator resends
+        // it.
         message.reconsume_times = 0;
     }
     let due = message.due;
@@ -181,14 +189,14 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
     Ok(reply.field("recallHandle", handle))
 }
 
-/// Each message of a batch is one of its own, and they stand side by side in their queue.
+/// Stores a batch as individual messages with consecutive offsets in one queue.
 pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
     let mut header = Header::read(request)?;
     let parts = read_batch(&request.body).map_err(invalid)?;
     if parts.is_empty() {
         return Err(Reply::new(
             response::MESSAGE_ILLEGAL,
-            "a batch without messages",
+            "the batch contains no messages",
         ));
     }
     if header.queue < 0 {
@@ -206,7 +214,7 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
         if message.is_half || message.due != DeliveryTime::Now {
             return Err(Reply::new(
                 response::MESSAGE_ILLEGAL,
-                "a batch holds neither transactions nor messages for later",
+                "a batch must not contain transactional or delayed messages",
             ));
         }
         messages.push(message);
@@ -215,8 +223,10 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
     reply_to(peer, &sent, &ids)
 }
 
-/// The answer to a message, for the producer that waits for it.
-/// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/ReplyMessageProcessor.java
+/// Forwards a reply message to the producer that is waiting for it (request-reply pattern).
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/ReplyMessageProcessor.java
 pub(super) fn reply(peer: &Peer, request: &Request) -> Outcome {
     let header = Header::read(request)?;
     let text = properties(request);
@@ -226,7 +236,7 @@ pub(super) fn reply(peer: &Peer, request: &Request) -> Outcome {
     }
     let mut properties = Properties::read(text);
     let Some(client) = properties.get(key::REPLY_TO_CLIENT).map(str::to_owned) else {
-        return Err(invalid("an answer to nobody: REPLY_TO_CLIENT is missing"));
+        return Err(invalid("the reply message has no REPLY_TO_CLIENT property"));
     };
     let now = peer.messages.now_ms();
     properties.set("PUSH_REPLY_TIME", now.to_string());
@@ -253,7 +263,8 @@ pub(super) fn reply(peer: &Peer, request: &Request) -> Outcome {
     let link = peer.messages.clients().find(&client);
     let sent = link.is_some_and(|link| link.push(command, request.body.clone()));
     if !sent {
-        let why = format!("the producer {client} that waits for this answer is not here");
+        let why =
+            format!("cannot deliver the reply: producer {client} is not connected to this node");
         return Err(Reply::new(response::SYSTEM_ERROR, why));
     }
     Ok(Reply::ok()

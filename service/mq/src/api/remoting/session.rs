@@ -1,4 +1,5 @@
-//! One connection.
+//! The session of one remoting connection: decoding requests, dispatching them and sending server
+//! requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -22,21 +23,21 @@ use crate::api::Messages;
 use crate::api::clients::{Link, Push};
 use crate::api::gather::Gatherer;
 
-/// What clients are told at most while they read nothing.
+/// Maximum number of server requests queued for a client.
 const PUSHES_MAX: usize = 1_024;
-/// What the original's broker says of itself: clients look at it for what it can do.
+/// RocketMQ broker version reported to clients. Clients use it to detect supported features.
 const VERSION: i32 = 513;
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
-/// Whoever is on the other side.
+/// Per-connection state that the request handlers share.
 pub(super) struct Peer {
     pub(super) messages: Messages,
     pub(super) gatherer: Rc<Gatherer>,
     pub(super) connection: Rc<Connection>,
     pub(super) link: Arc<Link>,
     pub(super) sends: RefCell<RecentSends>,
-    /// Who waits for answers of the client.
+    /// Server requests that await the client's response, by request ID (`opaque`).
     pending: RefCell<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>,
     next_opaque: Cell<i32>,
 }
@@ -52,7 +53,7 @@ impl RemotingSession {
         gatherer: Rc<Gatherer>,
         connection: Rc<Connection>,
     ) -> Self {
-        // Clients repeat what they were not answered.
+        // Clients retry requests that got no response, so the connection may be closed at any time.
         connection.set_may_end_any_time();
         let (pushes, to_push) = mpsc::channel(PUSHES_MAX);
         let link = Link {
@@ -78,9 +79,9 @@ impl RemotingSession {
         let body = Bytes::copy_from_slice(body);
         if command.is_response() {
             let waits = peer.pending.borrow_mut().remove(&command.opaque);
-            // Most of what clients answer nobody has asked.
+            // Most responses belong to server requests that no task is waiting for.
             if let Some(waits) = waits {
-                // Whoever has given up needs no answer.
+                // The waiting task may have timed out.
                 let _ = waits.send((command, body));
             }
             return;
@@ -89,7 +90,10 @@ impl RemotingSession {
             Stats::add(&peer.connection.stats().requests_busy, 1);
             return peer.reply(
                 &command,
-                Reply::new(response::SYSTEM_BUSY, "too many requests at once"),
+                Reply::new(
+                    response::SYSTEM_BUSY,
+                    "too many concurrent requests on this connection",
+                ),
             );
         }
         let reservation = match peer.connection.reserve(frame_bytes, frame_bytes) {
@@ -137,7 +141,7 @@ impl Peer {
     }
 }
 
-/// Tells the client what others want it to know.
+/// Writes queued server requests to the client's connection.
 async fn push(peer: Rc<Peer>, mut pushes: mpsc::Receiver<Push>) {
     while let Some(Push {
         mut command,
@@ -194,7 +198,7 @@ impl Session for RemotingSession {
     }
 
     fn closed(&mut self, reason: &CloseReason) {
-        tracing::debug!(peer = %self.peer.link.peer, %reason, "a client is gone");
+        tracing::debug!(peer = %self.peer.link.peer, %reason, "remoting client disconnected");
         self.pushes.abort();
         members::closed(&self.peer);
     }

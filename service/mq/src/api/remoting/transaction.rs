@@ -1,4 +1,5 @@
-//! Messages that wait: for their transaction, for their time, to be consumed again.
+//! Remoting requests that end a transaction, send a message back for a retry, or recall a delayed
+//! message.
 
 use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
@@ -14,17 +15,21 @@ fn place(request: &Request, name: &str) -> Result<Position, Reply> {
     let offset = u64::try_from(offset);
     offset
         .map(Position)
-        .map_err(|_| invalid(format!("the field {name} is below 0")))
+        .map_err(|_| invalid(format!("the request field {name} must not be negative")))
 }
 
-/// What became of a transaction, as its producer says.
+/// Commits or rolls back a half message as its producer requests.
 pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
     let commit = match request.number("commitOrRollback")? {
         sys_flag::COMMIT => true,
         sys_flag::ROLLBACK => false,
-        // It does not know yet, and will be asked.
+        // The producer does not know the outcome yet. A later transaction check asks again.
         0 => return Ok(Reply::ok()),
-        other => return Err(invalid(format!("the field commitOrRollback is {other}"))),
+        other => {
+            return Err(invalid(format!(
+                "the request field commitOrRollback has the invalid value {other}"
+            )));
+        }
     };
     let place = place(request, "commitLogOffset")?;
     let half = match messages.half(place).await {
@@ -43,13 +48,14 @@ pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok())
 }
 
-/// A consumer wants a message again.
+/// Handles a consumer's send-back: schedules the message for a retry, or moves it to the
+/// dead-letter topic.
 pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
     let group = request.group("group")?;
     let place = place(request, "offset")?;
     let level: i32 = request.number("delayLevel")?;
     let Some(message) = messages.at(place, false).await? else {
-        let why = format!("there is no message at offset {}", place.offset());
+        let why = format!("no message exists at offset {}", place.offset());
         return Err(Reply::new(response::SYSTEM_ERROR, why));
     };
     rights::check_topic(messages, request, Right::Consume, &message.topic)?;
@@ -58,7 +64,7 @@ pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
         state.group(&group).map(|group| group.config.clone())
     };
     let config = config.ok_or_else(|| {
-        let why = format!("there is no group {group}");
+        let why = format!("consumer group {group} does not exist");
         Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why)
     })?;
     let said: i64 = request.number_or("maxReconsumeTimes", -1)?;
@@ -81,7 +87,7 @@ pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok())
 }
 
-/// A message is not to be delivered when its time comes.
+/// Recalls a delayed message, so that it is not delivered.
 pub(super) async fn recall(messages: &Messages, request: &Request) -> Outcome {
     let topic = request.name("topic")?;
     let handle = request.text("recallHandle")?;
