@@ -1,4 +1,4 @@
-//! What the fuzz targets run.
+//! Fuzz target of this crate and its seeds.
 
 use diwan_service_host::{Service as _, json};
 
@@ -8,8 +8,8 @@ use crate::state::{Command, FlowConfig, Kind, Quotas, Rule, RuleText, Ruleset};
 const RULES: &str = r#"[{"resource": "r", "count": 20, "clusterMode": true, "clusterConfig": {"flowId": 1, "thresholdType": 1,
     "sampleCount": 10, "windowIntervalMs": 1000}, "paramFlowItemList": [{"object": "a", "classType": "java.lang.String", "count": 7}]}]"#;
 
-/// Takes bytes for all that a node reads: commands, what programs and other nodes say, entries and snapshots of its log. Rules that it finds there
-/// are asked for tokens, and questions that it finds are decided.
+/// Feeds `data` to every parser of the token server: commands, process reports, node messages, log
+/// entries and snapshots. Any rules and token requests that parse are also run through the ledger.
 pub fn fuzz_all(data: &[u8]) {
     crate::api::fuzz(data);
     let _ = Quotas::decode(data).len();
@@ -52,7 +52,7 @@ fn decide(rule: &Rule, asks: &[TokenDemand]) {
     let _ = ledger.figures(rule, 20_000_000);
 }
 
-/// Questions for a rule of either kind.
+/// Returns sample flow and parameter token requests for a rule.
 fn questions(flow_id: i64) -> Vec<TokenDemand> {
     let text = |tokens: &str| {
         format!(r#"[{{"flow_id": {flow_id}, "count": 3, "tokens": {tokens}, "wish": 7}}]"#)
@@ -63,7 +63,7 @@ fn questions(flow_id: i64) -> Vec<TokenDemand> {
     all.flat_map(|text| json::decode(text.as_bytes())).collect()
 }
 
-/// What to begin with.
+/// Returns valid inputs as fuzz seeds.
 pub fn seeds() -> Vec<Vec<u8>> {
     let command = Command::Rollback {
         namespace: "shop".into(),

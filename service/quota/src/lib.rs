@@ -1,13 +1,20 @@
-//! Limits that a whole cluster shares. [`state`] keeps the rules, in the log; [`share`] decides who may grant tokens and how many; [`api`]
-//! speaks to Sentinel's clients, to its dashboard and to the other nodes.
+//! Cluster flow control, compatible with Sentinel's token server.
 //!
-//! # Why it is so
-//! - Tokens are not in the log: a disk takes longer than a client waits. Only the log's leader grants them, from memory, and only while a
-//!   majority has told it within the last moments that it knows no newer leader.
-//! - A new leader does not know what the one before has granted. It learns from a majority when that one can have granted last, and
-//!   begins when that is as long ago as a rule looks back. So a limit holds whoever dies, sleeps or is cut off, and whenever.
-//! - Other nodes ask the leader for their clients. Where a limit is high they get some more than was asked for, to be given out
-//!   within the next moments without asking; what is left of it then is lost until the window has passed.
+//! Start with [`share`], which decides which node may grant tokens and how many. [`state`] stores
+//! the rules in the replicated log. [`api`] serves Sentinel clients, the Sentinel dashboard and the
+//! other nodes.
+//!
+//! # Design
+//!
+//! - Tokens are not written to the log, because a disk write takes longer than a client waits. Only
+//!   the log's leader grants them, from memory, and only while a majority has recently confirmed
+//!   that no newer leader exists.
+//! - A new leader does not know what its predecessor granted. It learns from a majority the latest
+//!   time at which the predecessor could have granted tokens, and starts once that time has left
+//!   the rule's window. A limit therefore holds through crashes, pauses and partitions.
+//! - Followers forward their clients' requests to the leader. For a high limit, a follower receives
+//!   extra tokens that it may grant for a short time without contacting the leader. Unused extra
+//!   tokens still count against the window.
 
 pub mod api;
 pub mod fuzz;

@@ -1,4 +1,4 @@
-//! Tests of shared limits from outside.
+//! Integration tests of the token server.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod worlds;

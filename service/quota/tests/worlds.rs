@@ -1,6 +1,11 @@
-//! Three nodes and their clients in a simulated world: clocks drift, now faster, now slower, and are set by an hour; messages are late or lost,
-//! nodes sleep, are cut off and begin anew, and leaders change. Seen from outside, no 850 ms ever have more tokens than the limit; and the whole limit is
-//! used again within one window after the last fault is over and the lease of a leader that went with it has run out.
+//! Simulation of three token servers and their clients.
+//!
+//! Clocks drift and are stepped by an hour. Messages are delayed or lost. Nodes pause, are
+//! partitioned and restart, and leaders change.
+//!
+//! No 850 ms interval may contain more tokens than the limit. After the last fault has ended and
+//! the last lost leader's permit has expired, the full limit must be available again within one
+//! window.
 
 use std::collections::BTreeMap;
 
@@ -10,31 +15,33 @@ use diwan_sim::Random;
 
 const NODES: usize = 3;
 const WORLD_MS: u64 = 40_000;
-/// Faults end here.
+/// Simulation time after which no more faults are injected, in milliseconds.
 const CALM_MS: u64 = 25_000;
 const ROUND_MS: u64 = 50;
-/// How late a message may be.
+/// Maximum delay of a message, in milliseconds.
 const LATE_MS: u64 = 300;
 const WINDOW_MS: u64 = 1_000;
-/// The lease of a leader that has gone: so long it may have granted tokens unseen, until they were used.
+/// Time for which the tokens of a lost leader may still be granted and used, in milliseconds.
 const UNSEEN_MS: u64 = 205;
 const HOUR_MS: u64 = 3_600_000;
 
 struct Node {
-    /// Its clock: what it showed at a moment, and by how many parts of a thousand it is faster since. A process reads the machine's clock when it
-    /// begins; whoever sets it later changes nothing.
+    /// A simulation time and the node's clock reading at that time. The clock drifts from there by
+    /// `drift` parts per thousand. A process reads the host clock only at startup, so later steps
+    /// do not affect it.
     shown: (u64, u64),
     drift: i64,
-    /// How often it was started. What was said to an earlier process does not reach this one.
+    /// Number of restarts. Messages sent to an earlier process are dropped.
     process: u32,
     asleep_until: u64,
     cut_off_until: u64,
-    /// The leadership that its log knows, and whether it is its own.
+    /// Epoch and index of the leader that this node follows.
     follows: Option<(u64, usize)>,
     witness: Witness,
     permit: Permit,
     ledger: Ledger,
-    /// Agreements to its newest question: when it was asked, and when others agreed to another leader at the latest.
+    /// The latest confirmation round, with its start time and the time at which each responding
+    /// node last confirmed another leader.
     asked: (u64, u64, Vec<u64>),
 }
 
@@ -94,9 +101,9 @@ struct World {
     epoch: u64,
     rules: Ruleset,
     wish: u32,
-    /// A flaw: new leaders begin at once.
+    /// A seeded bug: new leaders grant tokens immediately.
     is_hasty: bool,
-    /// When the last fault was over.
+    /// Time at which the last fault ended.
     faults_until: u64,
     granted: Vec<u64>,
 }
@@ -161,7 +168,7 @@ impl World {
         self.events.insert((self.now + ms, self.number), event);
     }
 
-    /// Sends something to another node, if it gets there.
+    /// Sends an event to another node, subject to partitions and delays.
     fn send(&mut self, from: usize, to: usize, event: Event) {
         let is_cut_off = |node: &Node| self.now < node.cut_off_until;
         if from != to && (is_cut_off(&self.nodes[from]) || is_cut_off(&self.nodes[to])) {
@@ -188,7 +195,7 @@ impl World {
                 Event::Ask { to, .. } | Event::Granted { to, .. } => Some(*to),
                 Event::Elect | Event::Trouble => None,
             };
-            // A node that sleeps does everything when it wakes.
+            // A paused node processes its events when it resumes.
             if let Some(actor) = actor
                 && self.now < self.nodes[actor].asleep_until
             {
@@ -342,7 +349,7 @@ impl World {
                 let left = (asked + USE_MS + 1).saturating_sub(self.nodes[to].clock(now));
                 if grant.status as i8 == 0 && left > 0 {
                     self.granted.push(now);
-                    // What was left to this node is used until its time is up.
+                    // Leased tokens are used at random times before the lease expires.
                     for _ in 0..grant.extra {
                         let later = self.random.below(left);
                         self.granted.push(now + later);
@@ -358,7 +365,8 @@ impl World {
                         self.epoch,
                         well[self.random.below(well.len() as u64) as usize],
                     );
-                    // The others, an old leader among them, learn it when they hear of it.
+                    // The other nodes, including an old leader, learn of the election after a
+                    // delay.
                     let voters = well.iter().filter(|node| **node != leader).take(NODES / 2);
                     let voters: Vec<usize> = voters.copied().chain([leader]).collect();
                     for node in 0..NODES {
@@ -408,7 +416,8 @@ impl World {
                         node.cut_off_until = over;
                     }
                     2 => {
-                        // Killed, and started again after somebody has set the clock: the log remembers whom it follows.
+                        // The node is killed and restarted with a stepped clock. Its log still
+                        // records which leader it follows.
                         node.shown = (now, set_to);
                         node.process += 1;
                         node.witness = Witness::new(set_to);
@@ -428,7 +437,7 @@ impl World {
     }
 }
 
-/// Up to three parts of a thousand.
+/// Returns a random clock drift of up to three parts per thousand.
 fn drift(random: &mut Random) -> i64 {
     random.below(7) as i64 - 3
 }
@@ -458,7 +467,7 @@ fn nobody_gets_more_than_the_limit_whatever_happens() {
             let times = world.granted.iter();
             times.filter(|at| (from..until).contains(at)).count() as f64
         };
-        // Where the limit is high, other nodes get more than they use.
+        // With a high limit, followers lease more tokens than they use.
         let share = if limit > 100.0 { 0.3 } else { 1.0 };
         let usable = over + UNSEEN_MS + WINDOW_MS;
         let first = granted(over, usable);

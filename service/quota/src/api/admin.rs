@@ -163,7 +163,7 @@ async fn rules(quota: Quota, call: Call) -> Result<Response, ApiError> {
 
 async fn rules_of(quota: Quota, call: Call) -> Reply<NamespaceRules<RuleText>> {
     let namespace = call.path("namespace");
-    let missing = || ApiError::not_found(format!("{namespace} has no rules"));
+    let missing = || ApiError::not_found(format!("namespace {namespace} has no rules"));
     find_rules(&quota, namespace).map(Json).ok_or_else(missing)
 }
 
@@ -175,7 +175,7 @@ fn object<T: serde::de::DeserializeOwned>(call: &Call) -> Result<T, ApiError> {
     serde_json::from_value(call.json()?).map_err(ApiError::invalid)
 }
 
-/// Validates all rules before it changes any.
+/// Replaces a namespace's rules. All rules are validated before any is changed.
 async fn put_rules(quota: Quota, call: Call) -> Reply<Revision> {
     let request: PutRules = object(&call)?;
     let mut changes = Vec::new();
@@ -196,7 +196,7 @@ async fn put_rules(quota: Quota, call: Call) -> Reply<Revision> {
     );
     if changes.is_empty() {
         return Err(ApiError::invalid(
-            "neither flow nor param rules, nor local ones",
+            "the request contains no rules: provide flow, param or local",
         ));
     }
     let mut revision = 0;
@@ -213,7 +213,8 @@ async fn put_rules(quota: Quota, call: Call) -> Reply<Revision> {
 }
 
 async fn rollback(quota: Quota, call: Call) -> Reply<Revision> {
-    // Released behaviour: a body without a valid revision selects the previous one.
+    // For compatibility with earlier releases, a body without a valid revision selects the previous
+    // revision.
     let RollbackRules { revision } = object(&call).unwrap_or_default();
     let command = Command::Rollback {
         namespace: call.path("namespace").to_owned(),

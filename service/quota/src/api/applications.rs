@@ -1,4 +1,7 @@
-//! Applications that have registered. Sentinel's client knows one token server: when that is dead, the leader sends it to a living one.
+//! Registered Sentinel applications: pushing their rules and failing them over.
+//!
+//! A Sentinel client is configured with a single token server. When that node fails, the leader
+//! redirects the client to a live node.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,23 +16,25 @@ use serde::{Deserialize, Serialize};
 use super::nodes::Message;
 use super::{Quota, lock, now_ms};
 
-/// The dashboard's: an application registers every 10 s.
+/// Time after its last heartbeat at which an application is removed, in milliseconds. Sentinel's
+/// dashboard uses the same value, and applications send a heartbeat every 10 s.
 const SILENT_MS: u64 = 60_000;
 const APPLICATIONS_MAX: usize = 100_000;
-/// How long an application has to answer a command.
+/// Timeout for a command sent to an application.
 const COMMAND: Duration = Duration::from_secs(1);
-/// The figures of some ten thousand resources.
+/// Maximum size of an application's response, in bytes. It fits the metrics of tens of thousands of
+/// resources.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
-/// How long to wait before an application is asked again where it asks for tokens.
+/// Minimum interval between queries for an application's token server, in milliseconds.
 const AGAIN_MS: u64 = 300;
-/// How long to wait before rules are given again to one that did not take them.
+/// Minimum interval between attempts to push rules to an application, in milliseconds.
 const GIVE_MS: u64 = 2_000;
 
-/// A program with Sentinel's client.
+/// A process that runs Sentinel's client and has registered by heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Application {
     pub(super) app: String,
-    /// Where it takes commands.
+    /// IP address of the application's command centre.
     pub(super) ip: IpAddr,
     pub(super) port: u16,
     pub(super) version: String,
@@ -38,9 +43,10 @@ pub(super) struct Application {
 struct ApplicationState {
     application: Application,
     seen_ms: u64,
-    /// When it was last asked where it gets its tokens.
+    /// Time of the last query for the application's token server, in milliseconds.
     asked_ms: u64,
-    /// The revision of its rules that it was given last, and when it was tried.
+    /// Revision of the rules that the application last accepted, and the time of the last push
+    /// attempt.
     given: (u64, u64),
 }
 
@@ -80,7 +86,7 @@ impl Applications {
             .collect()
     }
 
-    /// Those that are to be asked now.
+    /// Removes expired applications, and returns those whose token server is due to be queried.
     fn due(&self, now_ms: u64) -> Vec<SocketAddr> {
         let mut all = lock(&self.0);
         all.retain(|_, seen| now_ms < seen.seen_ms + SILENT_MS);
@@ -96,7 +102,8 @@ impl Applications {
 }
 
 impl Applications {
-    /// Those that do not have the newest rules, of which `revision` tells the number; each is tried once a while.
+    /// Returns the applications that lack their newest rules and are due for a push attempt.
+    /// `revision` returns the newest revision for an application name.
     fn without_rules(
         &self,
         revision: impl Fn(&str) -> Option<u64>,
@@ -122,7 +129,8 @@ impl Applications {
     }
 }
 
-/// Where a client gets its tokens, in the form of `cluster/client/{fetch,modify}Config`.
+/// A Sentinel client's token server settings, in the format of
+/// `cluster/client/{fetch,modify}Config`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ClientConfig {
@@ -132,7 +140,7 @@ struct ClientConfig {
 }
 
 impl Quota {
-    /// An application has registered here: all nodes are told.
+    /// Records an application's heartbeat and forwards it to all other nodes.
     pub(super) fn registered(&self, application: Application) {
         let all = self.inner.all.borrow().clone();
         for node in all.into_iter().filter(|node| *node != self.inner.node) {
@@ -144,7 +152,7 @@ impl Quota {
         self.inner.applications.add(application, now_ms());
     }
 
-    /// Gives applications their newest rules.
+    /// Pushes the newest rules to the applications that lack them.
     fn give_all_rules(&self, now_ms: u64) {
         let revisions = self.look(|quotas| {
             let all = quotas.namespaces().keys();
@@ -166,7 +174,7 @@ impl Quota {
         }
     }
 
-    /// Sends the applications of dead nodes to living ones, and gives all of them their rules.
+    /// Pushes rules to applications, and redirects the clients of failed nodes to live ones.
     pub(super) fn look_after_applications(&self) {
         let now_ms = now_ms();
         if self.inner.applications.is_empty() {
@@ -191,14 +199,15 @@ impl Quota {
             tokio::spawn(async move {
                 if move_client(at, &dead, &to).await == Some(true) {
                     lock(&quota.inner.totals).moved += 1;
-                    tracing::info!(application = %at, %to, "sent to a living token server");
+                    tracing::info!(application = %at, %to, "redirected a Sentinel client to a live token server");
                 }
             });
         }
     }
 }
 
-/// Moves an application if its token server is one of `dead`; whether it was.
+/// Redirects an application to `to` if its token server is in `dead`. Returns whether it was
+/// redirected, or `None` on error.
 async fn move_client(at: SocketAddr, dead: &[String], to: &str) -> Option<bool> {
     let config = command(at, "cluster/client/fetchConfig").await?;
     let mut config: ClientConfig = serde_json::from_str(&config).ok()?;
@@ -210,7 +219,7 @@ async fn move_client(at: SocketAddr, dead: &[String], to: &str) -> Option<bool> 
     config.server_host = Some(host.trim_matches(['[', ']']).to_owned());
     config.server_port = Some(port.parse().ok()?);
     let data = serde_json::to_string(&config).ok()?;
-    // It is decoded twice there.
+    // Encode twice, because Sentinel decodes the parameter twice.
     let data = utf8_percent_encode(&data, NON_ALPHANUMERIC).to_string();
     let data = utf8_percent_encode(&data, NON_ALPHANUMERIC);
     let answer = command(at, &format!("cluster/client/modifyConfig?data={data}")).await?;

@@ -1,5 +1,8 @@
-//! Sentinel's command centre, as far as a token server has one (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../command/handler`),
-//! and where applications register (`sentinel-dashboard/.../MachineRegistryController.java`).
+//! The token server commands of Sentinel's command centre, and the endpoint at which applications
+//! register.
+//!
+//! Sources:
+//! `alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../command/handler`, `sentinel-dashboard/.../MachineRegistryController.java`.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -18,11 +21,11 @@ use super::applications::Application;
 use super::{Quota, general, lock, now_ms};
 use crate::state::{Command, FlowConfig, Kind, Rule, RuleText};
 
-/// Maximum size of a command's body. 100,000 rules fit.
+/// Maximum size of a command's body, in bytes. It fits 100,000 rules.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// The idle timeout that is reported to the dashboard, which is Sentinel's default.
 const IDLE_SECONDS: u16 = 600;
-/// Commands of a token server, with what they are for; see also [`general::COMMANDS`].
+/// Token server commands with their descriptions. See also [`general::COMMANDS`].
 const COMMANDS: [(&str, &str); 10] = [
     ("cluster/server/info", "get cluster server info"),
     ("cluster/server/fetchConfig", "get cluster server config"),
@@ -54,11 +57,12 @@ const COMMANDS: [(&str, &str); 10] = [
     ),
 ];
 
-/// What went wrong, as text with the original's status.
+/// Error message of a failed command. It is sent as plain text with status 400, as in Sentinel.
 pub(super) struct Failure(pub(super) String);
 
 impl Quota {
-    /// The commands, by GET or as a form.
+    /// Returns the router for Sentinel's commands. Parameters may be in the query string or in a
+    /// form body.
     pub fn commands(self) -> Router {
         Router::new().fallback(command).with_state(self)
     }
@@ -165,16 +169,17 @@ fn parse_rules(kind: Kind, text: &str) -> Result<Vec<RuleText>, Failure> {
     Ok(rules)
 }
 
-/// A parameter that may be left out.
+/// Parses an optional numeric parameter. An empty string yields `None`.
 pub(super) fn number(name: &str, text: &str) -> Result<Option<u64>, Failure> {
     match text.parse() {
         _ if text.is_empty() => Ok(None),
         Ok(number) => Ok(Some(number)),
-        Err(_) => Err(Failure(format!("{name} is no number from 0 on"))),
+        Err(_) => Err(Failure(format!("{name} must be a non-negative integer"))),
     }
 }
 
-/// Everything that is read of what others say: commands, programs, other nodes, and the answers of Java programs.
+/// Fuzzes every parser of external input: commands, guard reports, messages from other nodes, and
+/// responses of Java applications.
 pub(crate) fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let parameters = read_parameters("", &text);
@@ -238,7 +243,8 @@ impl Quota {
         })
     }
 
-    /// The transport cannot be changed by a command, so only the current values are accepted.
+    /// Handles `modifyTransportConfig`. The transport cannot be changed by a command, so only the
+    /// current values are accepted.
     fn check_transport(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
         let differs = |name: &str, current: u16| {
             let value = parameters.get(name);
@@ -334,9 +340,10 @@ impl Quota {
     pub(super) async fn command(&self, command: Command) -> Result<String, Failure> {
         let changed = self.change(command).await;
         let revision = changed.map_err(|error| Failure(error.to_string()))?;
-        // Whoever pushes rules asks for tokens next, here.
+        // Wait until this node has applied the change, because the caller may request tokens here
+        // next.
         let _ = self.host.read(super::SUBMIT_TIMEOUT).await;
-        tracing::debug!(revision, "rules have changed");
+        tracing::debug!(revision, "updated Sentinel rules");
         Ok("success".into())
     }
 
@@ -375,7 +382,7 @@ impl Quota {
         })
     }
 
-    /// What the rules of an application did, by resource.
+    /// Returns the metrics of a namespace's cluster rules, by resource.
     pub(super) fn metrics_of(&self, namespace: &str) -> Json {
         let (rules, now_ms) = (self.rules(), now_ms());
         let mut metrics = serde_json::Map::new();
@@ -410,7 +417,7 @@ impl Quota {
         metrics.into()
     }
 
-    /// An application says that it is there.
+    /// Handles an application's registration heartbeat.
     fn register(
         &self,
         parameters: &HashMap<String, String>,
@@ -419,13 +426,14 @@ impl Quota {
         let get = |name: &str| parameters.get(name).map_or("", |value| value.trim());
         let port = get("port").parse().ok().filter(|port| *port > 0);
         let (Some(port), Some(from), false) = (port, from, get("app").is_empty()) else {
-            let answer = json!({ "success": false, "code": -1, "msg": "app and port are needed" });
+            let answer = json!({ "success": false, "code": -1, "msg": "the parameters app and port are required" });
             return Ok(answer.to_string());
         };
         let ip = if self.inner.trusts_addresses {
             get("ip").parse().unwrap_or(from.ip())
         } else {
-            // Whoever names another machine's would have this node call there.
+            // Ignore the reported IP. Otherwise a caller could make this node send requests to any
+            // host.
             from.ip()
         };
         self.registered(Application {

@@ -1,7 +1,10 @@
-//! The commands that every program with Sentinel has
-//! (`alibaba/Sentinel:sentinel-transport/sentinel-transport-common/.../command/handler`,
-//! `sentinel-extension/sentinel-parameter-flow-control/.../command/handler`). A node guards no resources of its own: they have done nothing.
-//! Rules for them are kept all the same, as those of the application `diwan`.
+//! The commands that every Sentinel process supports.
+//!
+//! A node guards no resources of its own, so its resource statistics are always empty. It still
+//! stores the rules that it is given, under the application name `diwan`.
+//!
+//! Sources:
+//! `alibaba/Sentinel:sentinel-transport/sentinel-transport-common/.../command/handler`, `sentinel-extension/sentinel-parameter-flow-control/.../command/handler`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,16 +17,16 @@ use super::Quota;
 use super::commands::{Failure, data, number};
 use crate::state::{Command, Kind};
 
-/// The node's own application.
+/// Application name that the node reports for itself.
 pub(super) const OWN: &str = "diwan";
-/// The newest version whose answers these are.
+/// Sentinel version whose responses these commands reproduce.
 const VERSION: &str = "1.8.9";
 /// Maximum number of the node's own rules of one type. Defaults expand `{}` to a kilobyte.
 const OWN_RULES_MAX: usize = 10_000;
 const LEGEND: &str = "\r\n\r\nt:threadNum  pq:passQps  bq:blockQps  tq:totalQps  rt:averageRt  prq: passRequestQps 1mp:1m-pass 1mb:1m-block 1mt:1m-total\r\n";
 const CNODE_HEADING: &str = "idx idthread    pass      blocked   success    total    aRt   1m-pass   1m-block   1m-all   exception  \n";
 
-/// Commands with what they are for, as the original says it.
+/// General commands with their descriptions, copied from Sentinel.
 pub(super) const COMMANDS: [(&str, &str); 19] = [
     ("api", "get all available command handlers"),
     ("version", "get sentinel version"),
@@ -79,13 +82,14 @@ pub(super) const COMMANDS: [(&str, &str); 19] = [
     ),
 ];
 
-/// What the node remembers of such commands.
+/// State of the general Sentinel commands.
 pub(super) struct General {
-    /// Sentinel's switch: nothing depends on it where no resources are guarded.
+    /// Sentinel's global switch. It has no effect, because the node guards no resources.
     is_on: AtomicBool,
-    /// When the node began.
+    /// CPU time at node startup, the baseline for the reported CPU usage.
     processors: Option<ProcessorTime>,
-    /// One change after the other: each has the rules of one kind, and they are kept together.
+    /// Serialises rule changes. Each change replaces one rule type, but all types are stored in one
+    /// document.
     changing: tokio::sync::Mutex<()>,
 }
 
@@ -159,7 +163,7 @@ impl Quota {
                 let mode = json!({ "mode": 1, "lastModified": -1, "clientAvailable": false, "serverAvailable": true });
                 Ok(mode.to_string())
             }
-            // It is a token server, as its configuration says, and no client of another one.
+            // The node is always a token server and cannot become a client of another one.
             "setClusterMode" => match get("mode") {
                 "1" => Ok("success".into()),
                 "0" => failed("token client mode not available: no SPI found"),
@@ -169,7 +173,7 @@ impl Quota {
         })
     }
 
-    /// The node's own rules of a kind, with all fields.
+    /// Returns the node's own rules of one type, with defaults filled in.
     fn own_rules(&self, kind: &str) -> Json {
         let known = self.look(|quotas| {
             quotas
@@ -195,7 +199,7 @@ impl Quota {
             data(parameters)?
         };
         let Json::Array(list) = list else {
-            return failed("rules are a list");
+            return failed("the rules must be a JSON array");
         };
         if list.len() > OWN_RULES_MAX {
             return failed(&format!("too many rules: the limit is {OWN_RULES_MAX}"));
@@ -216,7 +220,8 @@ impl Quota {
         .await
     }
 
-    /// Lines of `MetricNode.toThinString`, of which there are only those about the machine.
+    /// Returns metric lines in the format of `MetricNode.toThinString`. The node reports only
+    /// system load and CPU usage.
     fn machine_metric(&self, parameters: &HashMap<String, String>) -> Result<String, Failure> {
         let get = |name: &str| parameters.get(name).map_or("", |value| value.trim());
         if get("startTime").is_empty() {
@@ -240,7 +245,7 @@ impl Quota {
     }
 }
 
-/// The root of the tree of calls (`NodeVo.java`).
+/// Returns the root node of Sentinel's call tree (`NodeVo.java`).
 fn root() -> Json {
     json!({
         "id": "00000000-0000-4000-8000-000000000000",
@@ -251,8 +256,8 @@ fn root() -> Json {
     })
 }
 
-/// A rule with all of its fields, those that were left out as the original has them; nothing if the original leaves the rule out (`*Rule.java`,
-/// `*RuleUtil.java`).
+/// Fills in a rule's missing fields with Sentinel's defaults. Returns `None` if Sentinel would
+/// discard the rule as invalid (`*Rule.java`, `*RuleUtil.java`).
 fn complete(kind: &str, rule: &Json) -> Option<Json> {
     let given = rule.as_object()?;
     let (defaults, optional): (Json, &[&str]) = match kind {
@@ -324,7 +329,8 @@ fn complete(kind: &str, rule: &Json) -> Option<Json> {
 mod tests {
     use super::*;
 
-    /// Each with what Sentinel 1.8.9 answers to `getRules` after it was told the rule.
+    /// Each rule is paired with the response of Sentinel 1.8.9 to `getRules` after the rule was
+    /// set.
     #[test]
     fn rules_are_completed_as_the_original_does() {
         for (kind, rule, wanted) in [

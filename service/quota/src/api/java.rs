@@ -1,4 +1,5 @@
-//! Programs with Sentinel for Java: they are given their rules, and asked what they do, by their own commands.
+//! Management of Java applications that use Sentinel: pushing rules and collecting metrics through
+//! their command centres.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,11 +11,13 @@ use serde_json::{Value as Json, json};
 use super::Quota;
 use super::applications::{Application, command, post};
 
-/// They write a second's figures a little later.
+/// Time range of a metrics query, in milliseconds. Sentinel writes each second's metrics with a
+/// short delay.
 const METRIC_SPAN_MS: u64 = 3_000;
-/// Lines about the machine, not about calls (`alibaba/Sentinel:sentinel-core/.../Constants.java`).
+/// Pseudo-resources that report host metrics instead of calls
+/// (`alibaba/Sentinel:sentinel-core/.../Constants.java`).
 const MACHINE: [&str; 2] = ["__system_load__", "__cpu_usage__"];
-/// Everything but a breaker that may refuse a call.
+/// Commands that list every rule type that can block a call, except circuit breakers.
 const LIMITS: [&str; 4] = [
     "getRules?type=flow",
     "getRules?type=authority",
@@ -23,7 +26,8 @@ const LIMITS: [&str; 4] = [
 ];
 
 impl Quota {
-    /// Gives a program the rules that it is to keep; whether it has them.
+    /// Pushes an application's local rules to it. Returns their revision if the application
+    /// accepted all of them.
     pub(super) async fn give_rules(&self, application: &Application) -> Option<u64> {
         let local = self.look(|quotas| {
             let local = quotas.local(&application.app);
@@ -33,7 +37,7 @@ impl Quota {
         let at = SocketAddr::new(application.ip, application.port);
         for (kind, list) in rules.as_object()? {
             let data = utf8_percent_encode(&list.to_string(), NON_ALPHANUMERIC).to_string();
-            // It is decoded twice there.
+            // Encode twice, because Sentinel decodes the parameter twice.
             let data = utf8_percent_encode(&data, NON_ALPHANUMERIC).to_string();
             let (path, body) = match kind.as_str() {
                 "param" => ("setParamFlowRules", format!("data={data}")),
@@ -41,16 +45,16 @@ impl Quota {
             };
             let answer = post(at, path, &body).await?;
             if answer.trim() != "success" {
-                tracing::warn!(application = %at, kind, answer, "rules were not taken");
+                tracing::warn!(application = %at, kind, answer, "a Sentinel application rejected its rules");
                 return None;
             }
         }
-        tracing::info!(application = %at, revision, "rules were given");
+        tracing::info!(application = %at, revision, "pushed rules to a Sentinel application");
         Some(revision)
     }
 }
 
-/// What its resources did in the newest second that it tells of.
+/// Fetches an application's per-resource metrics for the latest second that it reports.
 pub(super) async fn figures(application: Application) -> Vec<Json> {
     let at = SocketAddr::new(application.ip, application.port);
     let now_ms = unix_ms();
@@ -80,7 +84,8 @@ async fn rules(at: SocketAddr, kind: &str) -> Option<Vec<Json>> {
     serde_json::from_str(&command(at, kind).await?).ok()
 }
 
-/// The newest line of each resource (`alibaba/Sentinel:sentinel-core/.../node/metric/MetricNode.java`, `toThinString`).
+/// Parses a `metric` response and returns the newest line of each resource
+/// (`alibaba/Sentinel:sentinel-core/.../node/metric/MetricNode.java`, `toThinString`).
 pub(super) fn read_metric(text: &str) -> Vec<Json> {
     let mut newest: HashMap<&str, (u64, Vec<u64>)> = HashMap::new();
     for line in text.lines() {
@@ -112,7 +117,8 @@ pub(super) fn read_metric(text: &str) -> Vec<Json> {
     resources.collect()
 }
 
-/// Whether any of the rules may be about a resource; also if nobody knows them.
+/// Returns whether any of `rules` may apply to a resource. Also returns true if the rules are
+/// unknown.
 fn has_rule(rules: Option<&[Json]>, one: &Json) -> bool {
     let concerns = |rule: &Json| {
         rule["regex"] == true || rule["resource"].is_null() || rule["resource"] == one["resource"]
@@ -120,8 +126,10 @@ fn has_rule(rules: Option<&[Json]>, one: &Json) -> bool {
     rules.is_none_or(|rules| rules.iter().any(concerns))
 }
 
-/// What the breakers of a resource do. Sentinel does not say it, but a call passes only closed ones, and where there are no limits they alone
-/// refuse. What remains open is null.
+/// Infers the state of a resource's circuit breakers, which Sentinel does not report.
+///
+/// Calls pass only through closed breakers. If no other rule applies, blocked calls imply an open
+/// breaker. A state that cannot be inferred is null.
 pub(super) fn breaker_states(
     one: &Json,
     breakers: Option<&[Json]>,
@@ -131,7 +139,7 @@ pub(super) fn breaker_states(
     match (count("pass"), count("refused")) {
         _ if !has_rule(breakers, one) => json!([]),
         (0, 1..) if !has_rule(limits, one) => json!(["open"]),
-        // One alone may be a trial.
+        // A single passed call may be the probe of a half-open breaker.
         (2.., 0) if breakers.is_some() => json!(["closed"]),
         _ => json!([null]),
     }
@@ -143,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_newest_second_of_each_resource_counts() {
-        // Of Sentinel 1.8.9; the last line is cut off.
+        // Output of Sentinel 1.8.9, with the last line truncated.
         let text = "1797863554000|pay|7|0|7|1|12|0|1|0\n1797863555000|pay|5|2|5|0|10|1|3|0\n\
                     1797863555000|__system_load__|22758|0|0|0|0|0|0|0\n1797863555000|other|5|2|";
         let resources = read_metric(text);

@@ -1,4 +1,5 @@
-//! The leader asks the others whether it still leads.
+//! Leadership confirmation: the leader periodically checks with a majority that no newer leader
+//! exists.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use tokio::time::{sleep, timeout};
 use super::nodes::{Message, Peer, Reply};
 use super::{Leads, Quota, lock, now_ms};
 
-/// How often it asks while there are clients.
+/// Interval between confirmation rounds while there are clients.
 const ROUND: Duration = Duration::from_millis(50);
 const IDLE_ROUND: Duration = Duration::from_secs(1);
-/// How long it waits for a majority.
+/// Maximum wait for a majority to confirm the leadership.
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Quota {
@@ -44,7 +45,8 @@ impl Quota {
         }
     }
 
-    /// Asks all nodes whether `epoch` is the newest leadership. Whether a majority says so.
+    /// Asks all nodes to confirm that `epoch` is the newest leader epoch. Returns whether a
+    /// majority did.
     async fn ask_all(&self, epoch: u64) -> bool {
         let asked_ms = now_ms();
         let own = lock(&self.inner.desk)
@@ -56,7 +58,7 @@ impl Quota {
         let all = self.inner.all.borrow().clone();
         let others = all.into_iter().filter(|node| *node != self.inner.node);
         let others: Vec<String> = others.collect();
-        // Of this node and the others.
+        // Number of other nodes that form a majority together with this one.
         let needed = others.len().div_ceil(2);
         let mut other_ms = asked_ms.saturating_sub(age);
         let (tell, mut told) = mpsc::channel(others.len().max(1));
@@ -88,7 +90,8 @@ impl Quota {
         true
     }
 
-    /// Asks one node: when it last agreed to another leadership, if it agrees to this one.
+    /// Asks one node to confirm `epoch`. On success, returns the time at which that node last
+    /// confirmed a different epoch.
     async fn ask_one(&self, node: &str, epoch: u64) -> Option<u64> {
         let question = Message::Confirm {
             epoch,
@@ -113,7 +116,7 @@ impl Quota {
         age_ms.map(|age_ms| now_ms.saturating_sub(age_ms))
     }
 
-    /// Clients at all nodes but one, for that one.
+    /// Returns the client count per namespace on all live nodes except `node`.
     fn clients_beside(&self, node: &str) -> HashMap<String, u32> {
         let mut clients = lock(&self.inner.clients).clone();
         let peers = lock(&self.inner.peers);
@@ -128,7 +131,7 @@ impl Quota {
         clients
     }
 
-    /// Clients of an application at the other nodes.
+    /// Returns the number of a namespace's clients on the other nodes.
     pub(super) fn clients_elsewhere(&self, namespace: &str) -> u32 {
         if let Leads::Here(_) = &*self.inner.leads.borrow() {
             let (peers, now_ms) = (lock(&self.inner.peers), now_ms());

@@ -1,4 +1,5 @@
-//! Tokens for Sentinel's clients, commands for its dashboard, and what nodes tell each other.
+//! The token server's APIs: tokens for Sentinel clients, commands for the Sentinel dashboard, and
+//! messages between nodes.
 
 mod admin;
 mod applications;
@@ -33,28 +34,29 @@ use nodes::{Lease, Peer};
 use programs::Programs;
 use recordings::Recordings;
 
-/// How long an operator's change waits for a leader.
+/// Maximum time that a rule change waits for a leader.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a question waits until this node knows again that it leads. Clients wait 20 ms.
+/// Maximum time that a token request waits for the leadership to be reconfirmed. Sentinel clients
+/// time out after 20 ms.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(15);
 
-/// What the service needs.
+/// Options for starting the token server.
 pub struct Options {
-    /// Its log.
+    /// The replicated log that stores the rules.
     pub host: diwan_service_host::Options<Quotas>,
-    /// This node's name in the log.
+    /// Name of this node in the Raft group.
     pub node: String,
-    /// The nodes that have the log.
+    /// Names of all members of the Raft group.
     pub all: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
-    /// Where clients find this node's tokens.
+    /// Address of this node's token port, as advertised to clients.
     pub advertise: String,
-    /// Applications may name another address than the one that they call from.
+    /// Whether an application may register an IP address other than the one it connects from.
     pub trusts_addresses: bool,
 }
 
-/// Who grants tokens.
+/// The current leader, which is the node that grants tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Leads {
     Nobody,
@@ -71,27 +73,27 @@ impl Leads {
     }
 }
 
-/// What is decided by.
+/// The state needed to decide token requests.
 struct Decider {
     ledger: Ledger,
-    /// The rules whose tokens it counts.
+    /// The rules for which the ledger has counters.
     rules: Arc<Ruleset>,
     permit: Permit,
     witness: Witness,
 }
 
-/// What this node did.
+/// Counters of this node's token server.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
-    /// Tokens that it gave to clients.
+    /// Number of tokens granted to this node's clients.
     pub granted: u64,
-    /// Tokens that it refused them.
+    /// Number of tokens denied to this node's clients.
     pub blocked: u64,
-    /// Questions without a decision: clients decide by themselves.
+    /// Number of token requests that got no decision. Clients then fall back to their local rules.
     pub undecided: u64,
-    /// Connections that ended because their bytes meant nothing.
+    /// Number of connections closed because of malformed frames.
     pub garbled: u64,
-    /// Applications that were sent to a living node.
+    /// Number of applications redirected to a live node.
     pub moved: u64,
 }
 
@@ -105,12 +107,13 @@ struct Inner {
     rules: Arc<RwLock<Arc<Ruleset>>>,
     leads: watch::Receiver<Leads>,
     desk: Mutex<Decider>,
-    /// Somebody wants a decision and the permit has run out.
+    /// Notified to request an immediate leadership confirmation, such as when the permit has
+    /// expired.
     wanted: Notify,
-    /// It has been renewed.
+    /// Notified when the permit has been renewed.
     permitted: Notify,
     peers: Mutex<HashMap<String, Peer>>,
-    /// Clients at the other nodes, as the leader told.
+    /// Client count per namespace on the other nodes, as reported by the leader.
     elsewhere: Mutex<HashMap<String, u32>>,
     clients: Mutex<HashMap<String, u32>>,
     leases: Mutex<HashMap<i64, Lease>>,
@@ -121,7 +124,7 @@ struct Inner {
     totals: Mutex<Totals>,
 }
 
-/// The limits on this node. Cheap to clone.
+/// Handle to the token server on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Quota {
     inner: Arc<Inner>,
@@ -132,23 +135,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Clients decide by themselves.
+/// Returns a `Fail` status for each request, which makes clients fall back to their local rules.
 fn undecided(asks: &[TokenDemand]) -> Vec<Grant> {
     vec![Grant::none(Status::Fail); asks.len()]
 }
 
-/// This node's own clock.
+/// Returns this node's monotonic time, in milliseconds.
 fn now_ms() -> u64 {
     diwan_call::now_ns() / 1_000_000
 }
 
-/// Why a change has not been made, as far as is known.
+/// Error from changing rules. After a log error, the change may still have been committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// It does not fit what is there.
+    /// The state machine rejected the change.
     #[error(transparent)]
     Refused(#[from] Rejection),
-    /// The log did not take it, or nobody knows.
+    /// The log did not accept the change, or the outcome is unknown.
     #[error(transparent)]
     Log(#[from] SubmitError),
 }
@@ -231,13 +234,15 @@ impl Quota {
         quota
     }
 
-    /// Gives tokens to the clients that connect.
+    /// Starts serving token requests on `listener`.
     pub fn serve_tokens(&self, listener: impl Into<diwan_net::Listener>) {
         tokio::spawn(tokens::serve(self.clone(), listener.into()));
     }
 
-    /// Makes a change on whichever node leads.
+    /// Submits a change to the leader and returns its revision.
+    ///
     /// # Errors
+    ///
     /// See [`ChangeError`].
     pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
         Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
@@ -249,17 +254,17 @@ impl Quota {
         look(&frozen)
     }
 
-    /// Rules from long ago.
+    /// Returns the archive of old rule revisions.
     pub fn archive(&self) -> Option<&diwan_archive::Archive> {
         self.host.state().archive()
     }
 
-    /// What this node did.
+    /// Returns this node's counters.
     pub fn totals(&self) -> Totals {
         *lock(&self.inner.totals)
     }
 
-    /// Clients by application, on this node.
+    /// Returns the client count per namespace on this node.
     pub fn clients(&self) -> Vec<(String, u32)> {
         let clients = lock(&self.inner.clients);
         let mut clients: Vec<_> = clients.iter().map(|(name, n)| (name.clone(), *n)).collect();
@@ -272,7 +277,7 @@ impl Quota {
         rules.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Decides questions of this node's clients, wherever the leader is.
+    /// Decides token requests from this node's clients, locally or through the leader.
     async fn decide(&self, asks: Vec<TokenDemand>) -> Vec<Grant> {
         let leads = self.inner.leads.borrow().clone();
         let grants = match leads {
@@ -295,7 +300,8 @@ impl Quota {
         grants
     }
 
-    /// Decides as the leader. If it is not certain to be that, it asks the others first.
+    /// Decides token requests as the leader. If the permit has expired, waits briefly for a
+    /// majority to renew it.
     async fn decide_here(&self, epoch: u64, asks: &[TokenDemand]) -> Option<Vec<Grant>> {
         if let Some(grants) = self.decide_now(epoch, asks) {
             return Some(grants);
@@ -313,7 +319,8 @@ impl Quota {
             desk.ledger.keep(&rules);
             desk.rules = rules.clone();
         }
-        // After the lock: whoever had to wait for it must not decide for a time that is over.
+        // Read the clock after taking the lock, so that a caller that waited for it does not decide
+        // with a stale time.
         let now_ms = now_ms();
         let foreign_ms = desk.permit.foreign_until(epoch, now_ms)?;
         let clients = |namespace: &str| self.clients_of(namespace);
@@ -326,7 +333,7 @@ impl Quota {
         Some(grants.collect())
     }
 
-    /// Clients of an application in the whole cluster.
+    /// Returns the number of a namespace's clients in the whole cluster.
     fn clients_of(&self, namespace: &str) -> u32 {
         let here = lock(&self.inner.clients).get(namespace).copied();
         here.unwrap_or(0) + self.clients_elsewhere(namespace)

@@ -1,4 +1,4 @@
-//! What nodes tell each other.
+//! Messages between token server nodes, and the token leases that followers hold.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,49 +14,51 @@ use super::applications::Application;
 use super::{Leads, Quota, lock, now_ms, undecided};
 use crate::share::{Grant, TokenDemand, Tokens, USE_MS};
 
-/// A node that has not answered for so long counts as dead.
+/// Time without a response after which a node is considered dead, in milliseconds.
 const DEAD_MS: u64 = 400;
-/// An operator does not wait longer for nodes that do not answer.
+/// Timeout for querying other nodes on behalf of an admin request.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a node says to another one.
+/// A request from one token server node to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Message {
-    /// The leader wants to know whether it still leads.
+    /// Asks a node to confirm that the sender is still the leader.
     Confirm {
         epoch: u64,
-        /// Clients by application, but for those of the node that is asked.
+        /// Client count per namespace, excluding the clients of the receiving node.
         clients: HashMap<String, u32>,
-        /// Where nodes give out tokens.
+        /// Token port address of each node, by node name.
         nodes: HashMap<String, String>,
     },
-    /// Clients of a node that does not lead want tokens.
+    /// Forwards token requests from a follower's clients to the leader.
     Ask { epoch: u64, asks: Vec<TokenDemand> },
-    /// An application has registered.
+    /// Forwards an application's registration heartbeat.
     Application(Application),
-    /// What do the programs do that have this node?
+    /// Requests the resource metrics of the processes that report to the receiving node.
     Programs,
-    /// What did the limits of these applications do?
+    /// Requests the cluster rule metrics of these namespaces.
     Limits { namespaces: Vec<String> },
-    /// Which tokens may the node still give out without asking?
+    /// Requests the node's current token leases.
     Leases,
-    /// The calls of a resource are wanted.
+    /// Starts recording the calls of a resource.
     Record {
         resource: String,
         until_ms: u64,
-        /// The same for a node whose clock shows another time; older nodes do not say it.
+        /// Duration of the recording, in milliseconds. It overrides `until_ms`, because node clocks
+        /// differ. Older nodes omit it.
         #[serde(default)]
         for_ms: Option<u64>,
     },
-    /// What came of them?
+    /// Requests the calls recorded for a resource.
     Recorded { resource: String },
 }
 
-/// What it answers.
+/// A node's response to a `Message`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
     Confirmed {
-        /// When it last agreed to another leader, if it agrees to this one.
+        /// Time since the node last confirmed a different leader, in milliseconds. `None` if it
+        /// does not confirm this one.
         age_ms: Option<u64>,
         clients: HashMap<String, u32>,
         tokens_at: String,
@@ -66,13 +68,13 @@ pub(super) enum Reply {
     Done,
 }
 
-/// Reads what a node may say, and answer.
+/// Fuzzes the parsers of messages and replies between nodes.
 pub(super) fn fuzz(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Message>(bytes).is_ok();
     let _ = serde_json::from_slice::<Reply>(bytes).is_ok();
 }
 
-/// Another node, as the leader knows it.
+/// The last known state of another node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) seen_ms: u64,
@@ -86,13 +88,13 @@ impl Peer {
     }
 }
 
-/// Tokens of a rule that this node may give out without asking.
+/// Tokens of one rule that this node may grant without contacting the leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lease {
     left: u32,
     until_ms: u64,
     remaining: i32,
-    /// Tokens that clients asked for since the last one.
+    /// Number of tokens that clients have requested since this node last contacted the leader.
     wanted: u32,
 }
 
@@ -103,7 +105,7 @@ impl Quota {
         serde_json::from_slice(&answer).ok()
     }
 
-    /// Asks all other nodes at once; those that answer.
+    /// Sends a message to all other nodes concurrently and returns the replies that arrive in time.
     pub(super) async fn ask_others(&self, message: &Message) -> Vec<Reply> {
         let content = Bytes::from(serde_json::to_vec(message).unwrap_or_default());
         let all = self.inner.all.borrow().clone();
@@ -121,13 +123,14 @@ impl Quota {
         replies
     }
 
-    /// Takes what another node said, on any thread; `answer` gets what it is to be told.
+    /// Handles a message from another node and passes the encoded reply to `answer`. May be called
+    /// from any thread.
     pub fn received(&self, content: Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
         let quota = self.clone();
         self.inner.runtime.spawn(async move {
             let reply = match serde_json::from_slice(&content) {
                 Ok(message) => quota.reply(message).await,
-                // A newer node says something new.
+                // The message may be from a newer release. Acknowledge and ignore it.
                 Err(_) => Reply::Done,
             };
             answer(serde_json::to_vec(&reply).unwrap_or_default().into());
@@ -173,7 +176,7 @@ impl Quota {
             } => {
                 let until_ms = for_ms.map_or(until_ms, |ms| now_ms().saturating_add(ms));
                 if let Err(why) = self.record_here(&resource, until_ms) {
-                    tracing::warn!(resource, why, "calls are not recorded");
+                    tracing::warn!(resource, why, "cannot start recording calls on this node");
                 }
                 Reply::Done
             }
@@ -181,7 +184,7 @@ impl Quota {
         }
     }
 
-    /// Adds what the other nodes answer to what this one has itself.
+    /// Queries the other nodes and appends their results to this node's results in `all`.
     pub(super) async fn gather(&self, mut all: Vec<Json>, question: &Message) -> Vec<Json> {
         for reply in self.ask_others(question).await {
             if let Reply::Programs(mut more) = reply {
@@ -191,7 +194,8 @@ impl Quota {
         all
     }
 
-    /// What the limits of each of these applications did: the leader knows.
+    /// Returns the cluster rule metrics of each namespace. They come from the leader if it is
+    /// reachable.
     pub(super) async fn limits_of(&self, namespaces: &[String]) -> Vec<Json> {
         let leads = self.inner.leads.borrow().clone();
         if let Leads::There(leader, _) = leads {
@@ -211,7 +215,7 @@ impl Quota {
             .collect()
     }
 
-    /// Tokens that the nodes may still give out without asking.
+    /// Returns the token leases of all nodes.
     pub(super) async fn leases(&self) -> Vec<Json> {
         let own = vec![self.leases_here()];
         self.gather(own, &Message::Leases).await
@@ -227,7 +231,7 @@ impl Quota {
         json!({ "node": self.inner.node, "leases": valid.collect::<Vec<_>>() })
     }
 
-    /// Where the nodes give out tokens, as far as this one knows.
+    /// Returns the known token port address of each node.
     pub(super) fn addresses(&self) -> HashMap<String, String> {
         let peers = lock(&self.inner.peers);
         let known = peers.iter();
@@ -238,7 +242,8 @@ impl Quota {
         known
     }
 
-    /// The next leader has to know where the clients of this one were.
+    /// Stores the nodes' token addresses, which this node needs to redirect clients if it becomes
+    /// the leader.
     fn learn(&self, nodes: HashMap<String, String>) {
         let mut peers = lock(&self.inner.peers);
         for (node, tokens_at) in nodes {
@@ -248,7 +253,8 @@ impl Quota {
         }
     }
 
-    /// Decides by what the leader has left to this node, or asks it.
+    /// Decides token requests from this node's leases, and forwards the remaining requests to the
+    /// leader.
     pub(super) async fn decide_there(
         &self,
         node: &str,
@@ -296,7 +302,7 @@ impl Quota {
         let Message::Ask { asks: open, .. } = question else {
             return grants;
         };
-        // What came late may not be used: the leader counts it as gone by.
+        // Discard a late reply. A new leader assumes that granted tokens are used within `USE_MS`.
         if let Some(Reply::Granted(answers)) = reply
             && now_ms() <= asked_ms + USE_MS
         {

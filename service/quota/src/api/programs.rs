@@ -1,4 +1,5 @@
-//! Programs that keep limits of their own: they get their rules here, and tell what their resources do.
+//! Processes that enforce local rules themselves. They report their resource metrics here and
+//! receive their rules in the response.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,10 +14,10 @@ use super::recordings::Recorded;
 use super::{Quota, lock, now_ms};
 
 const PROGRAMS_MAX: usize = 10_000;
-/// A program that has said nothing for so long is gone.
+/// Time without a report after which a process is removed, in milliseconds.
 const SILENT_MS: u64 = 10_000;
 
-/// What a program says.
+/// A periodic report from a process.
 #[derive(Deserialize)]
 pub(super) struct Message {
     app: String,
@@ -30,7 +31,7 @@ pub(super) struct Message {
     recorded: Vec<Recorded>,
 }
 
-/// Reads what a program may say.
+/// Fuzzes the parser of process reports.
 pub(super) fn fuzz(bytes: &[u8]) {
     let _ = serde_json::from_slice::<Message>(bytes).is_ok();
 }
@@ -44,7 +45,7 @@ struct Program {
 pub(super) struct Programs(Mutex<HashMap<(String, IpAddr, u32), Program>>);
 
 impl Quota {
-    /// A program tells what it did, and gets its rules if they have changed.
+    /// Stores a process's report. The response includes its rules if they have changed.
     pub(super) fn reported(&self, message: Message, from: IpAddr) -> Json {
         let (now_ms, known) = (now_ms(), message.revision);
         let name: String = message.app.chars().take(200).collect();
@@ -70,11 +71,12 @@ impl Quota {
         })
     }
 
-    /// What the resources of all programs did in the last second. Those with Sentinel for Java are asked.
+    /// Returns the last second's resource metrics of all processes in the cluster. Java
+    /// applications that use Sentinel are queried directly.
     pub(super) async fn guarded(&self) -> Vec<Json> {
         let own = self.programs_here();
         let mut all = self.gather(own, &NodeMessage::Programs).await;
-        // All nodes know all of these.
+        // Every node has all registered applications, so query them from this node only.
         let mut asked = tokio::task::JoinSet::new();
         for (application, _) in self.inner.applications.all() {
             asked.spawn(java::figures(application));
@@ -85,7 +87,7 @@ impl Quota {
         all
     }
 
-    /// The same for those that have this node.
+    /// Returns the resource metrics of the processes that report to this node.
     pub(super) fn programs_here(&self) -> Vec<Json> {
         let mut all = Vec::new();
         for ((app, ip, process), program) in lock(&self.inner.programs.0).iter() {

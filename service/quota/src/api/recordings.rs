@@ -1,4 +1,5 @@
-//! Calls that an operator wants to see as they come. Programs send them with their reports, to whichever node they have.
+//! Recording of individual calls for an operator. Processes include the calls in their reports,
+//! which may go to any node.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -10,15 +11,15 @@ use serde_json::{Value as Json, json};
 use super::nodes::Message;
 use super::{Quota, lock, now_ms};
 
-/// Resources that are recorded at once.
+/// Maximum number of resources that are recorded concurrently.
 const RESOURCES_MAX: usize = 16;
-/// Calls of a resource that wait for the operator.
+/// Maximum number of recorded calls buffered per resource.
 const CALLS_MAX: usize = 100_000;
 const SECONDS_MAX: u64 = 3_600;
-/// What nobody has fetched by then is thrown away.
+/// Time for which unfetched calls are kept after a recording ends, in milliseconds.
 const KEPT_MS: u64 = 60_000;
 
-/// The calls of one resource, as a program sends them.
+/// The recorded calls of one resource in a process's report.
 #[derive(Deserialize)]
 pub(super) struct Recorded {
     resource: String,
@@ -30,7 +31,7 @@ pub(super) struct Recorded {
 #[derive(Default)]
 struct Recording {
     until_ms: u64,
-    /// By application and program.
+    /// Recorded calls and the number of missed calls, by application and process.
     programs: HashMap<(String, String), (Vec<Json>, u64)>,
     count: usize,
 }
@@ -44,13 +45,15 @@ impl Recordings {
         let mut all = lock(&self.0);
         all.retain(|_, one| now_ms < one.until_ms + KEPT_MS);
         if all.len() >= RESOURCES_MAX && !all.contains_key(resource) {
-            return Err(format!("{RESOURCES_MAX} resources are being recorded"));
+            return Err(format!(
+                "too many recordings: at most {RESOURCES_MAX} resources can be recorded at the same time"
+            ));
         }
         all.entry(resource.to_owned()).or_default().until_ms = until_ms;
         Ok(())
     }
 
-    /// Resources whose calls are wanted now.
+    /// Returns the resources that are currently being recorded.
     pub(super) fn wanted(&self) -> Vec<String> {
         let now_ms = now_ms();
         let all = lock(&self.0);
@@ -96,7 +99,7 @@ impl Recordings {
 }
 
 impl Quota {
-    /// All nodes want to see the calls of a resource for a while.
+    /// Starts recording the calls of a resource on all nodes.
     pub(super) async fn record(&self, resource: &str, seconds: u64) -> Result<(), String> {
         let for_ms = seconds.min(SECONDS_MAX) * 1_000;
         let until_ms = now_ms() + for_ms;
@@ -115,7 +118,7 @@ impl Quota {
         self.inner.recordings.begin(resource, until_ms)
     }
 
-    /// What came since the last time, at all nodes.
+    /// Takes the calls recorded on all nodes since the previous fetch.
     pub(super) async fn recorded(&self, resource: &str) -> Vec<Json> {
         let own = self.recorded_here(resource);
         let resource = resource.to_owned();

@@ -1,4 +1,4 @@
-//! The token server's connections.
+//! Client connections of the token server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::{Quota, lock};
 use crate::share::{TokenDemand, Tokens};
 
 const CONNECTIONS_MAX: usize = 20_000;
-/// What is read at once.
+/// Maximum number of bytes per socket read.
 const BUFFER: usize = 32 << 10;
-/// The original's idle time.
+/// Idle timeout of a client connection. Sentinel has the same default.
 const IDLE: Duration = Duration::from_secs(600);
-/// How long a client may take to read its answers.
+/// Timeout for writing responses to a client.
 const WRITE: Duration = Duration::from_secs(10);
 
 pub(super) async fn serve(quota: Quota, listener: Listener) {
@@ -38,24 +38,24 @@ pub(super) async fn serve(quota: Quota, listener: Listener) {
                 namespace: None,
             };
             if let Err(error) = client.run(stream).await {
-                tracing::debug!(%error, "a client of the token server has gone");
+                tracing::debug!(%error, "token client connection failed");
             }
             drop(place);
         });
     }
 }
 
-/// What a request is answered with, in the order in which they came.
+/// A response that is waiting to be written. Responses are written in request order.
 enum PendingResponse {
     Pong(i32, i32),
-    /// The next grant.
+    /// A response that carries the next token decision.
     Grant(i32, u8),
     BadRequest(i32, u8),
 }
 
 struct Client {
     quota: Quota,
-    /// Its application, once it has said it.
+    /// Namespace that the client announced in its ping.
     namespace: Option<String>,
 }
 
@@ -80,7 +80,8 @@ impl Client {
         }
     }
 
-    /// Answers all requests that are there; how many bytes they were.
+    /// Handles all complete requests in `bytes` and appends the responses to `out`. Returns the
+    /// number of bytes consumed.
     async fn answer(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<usize> {
         let (mut used, mut asks, mut answers) = (0, Vec::new(), Vec::new());
         loop {
@@ -118,7 +119,7 @@ impl Client {
                     let values = values.into_iter().map(<[u8]>::to_vec).collect();
                     ask(flow_id, count, Tokens::Param(values))
                 }
-                // The original says nothing either: a client of a newer kind has its own time limit.
+                // Sentinel also sends no response to an unknown request type. The client times out.
                 Body::Unknown => continue,
                 Body::Malformed => PendingResponse::BadRequest(id, kind),
             });
@@ -147,7 +148,7 @@ impl Client {
         Ok(used)
     }
 
-    /// The client's application has this many clients.
+    /// Registers the client in a namespace and returns that namespace's client count.
     fn joins(&mut self, namespace: &str) -> i32 {
         if self.namespace.as_deref() != Some(namespace) {
             self.leaves();

@@ -1,4 +1,4 @@
-//! The metrics of shared limits.
+//! Metrics of the token server.
 
 use diwan_metrics::Readings;
 
@@ -14,32 +14,32 @@ pub(crate) fn read(quota: &Quota, readings: &Readings) {
     let figures = [
         (
             "clients",
-            "Clients that have said their application",
+            "Token clients on this node that have announced their namespace",
             clients,
         ),
         (
             "granted_total",
-            "Tokens given to clients of this node",
+            "Tokens granted to clients of this node",
             totals.granted,
         ),
         (
             "blocked_total",
-            "Tokens refused to clients of this node",
+            "Tokens denied to clients of this node",
             totals.blocked,
         ),
         (
             "undecided_total",
-            "Questions that clients had to decide by themselves",
+            "Token requests that got no decision, so that the client fell back to its local rules",
             totals.undecided,
         ),
         (
             "garbled_total",
-            "Connections that ended because their bytes meant nothing",
+            "Token client connections closed because of malformed frames",
             totals.garbled,
         ),
         (
             "moved_total",
-            "Applications that were sent from a dead node to a living one",
+            "Applications redirected from a failed node to a live one",
             totals.moved,
         ),
     ];

@@ -1,4 +1,4 @@
-//! The role of a token server: its ports, and the group whose log holds the rules.
+//! The token server role: its settings, its listeners and the Raft group that stores the rules.
 
 mod metrics;
 
@@ -24,25 +24,25 @@ use diwan_service_host::Options;
 use crate::api::{self, Quota};
 use crate::state::Quotas;
 
-/// The group whose log holds the rules.
+/// Name of the Raft group that stores the rules.
 const GROUP: &str = "quota";
-/// What nodes say to each other goes under it.
+/// Class name of the token server's inter-node requests.
 const CLASS: &str = "diwan.quota";
-/// How long a node has to answer another one.
+/// Timeout for a request to another node.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
-/// Sentinel's.
+/// Default token listen address, on Sentinel's default port.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
 const COMMANDS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
 const ROUTES: &str = "\
-GET  /quota/v1/status             limits that applications share, if this node has them; also applications, guarded
-GET  /quota/v1/rules              all rules; /{namespace}; PUT replaces an application's, POST /{namespace}/rollback
+GET  /quota/v1/status             show the cluster flow limits, if this node is a token server; also applications, guarded
+GET  /quota/v1/rules              list all rules; /{namespace}; PUT replaces a namespace's rules, POST /{namespace}/rollback
 ";
 
-/// The entry for the node's table of roles.
+/// Descriptor of the token server role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a token server",
-    off: ("no-quota", "Share no limits among Sentinel's clients"),
+    off: ("no-quota", "Disable the Sentinel token server"),
     logs: &[GROUP],
     ports: &[
         PortKind::new("quota.listen", TlsSupport::None, &[]),
@@ -66,7 +66,7 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
 }
 
 fn is_audited(_: bool, path: &str) -> bool {
-    // Sentinel's commands make changes with any method.
+    // Sentinel's commands can change state with any HTTP method, so match on the path only.
     const CHANGES: [&str; 4] = [
         "/setRules",
         "/setParamFlowRules",
@@ -77,19 +77,19 @@ fn is_audited(_: bool, path: &str) -> bool {
 }
 
 role_section! { quota: Config {
-    /// share limits
+    /// enable the Sentinel token server for cluster flow control
     enabled: bool = true,
-    /// Sentinel's clients that want tokens
+    /// listen address for token requests from Sentinel clients
     listen: SocketAddr = LISTEN,
-    /// Sentinel's applications and dashboard, over HTTP
+    /// HTTP listen address for Sentinel commands, application heartbeats and the Sentinel dashboard
     commands: SocketAddr = COMMANDS,
-    /// address that other nodes give to clients for this node
+    /// token address that is advertised to clients when they are redirected to this node
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
     /// allow clients outside loopback to change rules on the `commands` port
     open: bool = false,
-    /// applications may register with another address than they call from
+    /// allow applications to register an IP address other than the one they connect from
     trust_addresses: bool = false,
 } }
 
@@ -97,7 +97,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     if !table.commands.ip().is_loopback() && !table.open {
         return Err(ConfigError(format!(
-            "quota.commands = {}: whoever reaches it changes every limit; set quota.open = true if that is meant",
+            "quota.commands = {}: any client that reaches this address could change every \
+             flow rule; set quota.open = true to allow this",
             table.commands
         )));
     }
@@ -152,7 +153,8 @@ impl Config {
     }
 }
 
-/// Sentinel's commands make changes on GET, so even an image in a web page could send one.
+/// Rejects requests that originate from web pages. Sentinel's commands make changes on GET, so even
+/// an image tag could send one.
 async fn reject_web_pages(State(is_open): State<bool>, request: Request, next: Next) -> Response {
     // A heartbeat's `Host` comes from a reverse lookup, so it can be any alias of 127.0.0.1.
     // Source: alibaba/Sentinel:sentinel-transport/sentinel-transport-simple-http/src/main/java/com/alibaba/csp/sentinel/transport/heartbeat/client/SimpleHttpClient.java

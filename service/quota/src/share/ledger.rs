@@ -1,5 +1,7 @@
-//! How many tokens there are (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../flow/ClusterFlowChecker.java`,
-//! `ClusterParamFlowChecker.java`, `statistic/limit/RequestLimiter.java`).
+//! Token accounting for cluster flow rules and parameter flow rules.
+//!
+//! Sources:
+//! `alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../flow/ClusterFlowChecker.java`, `ClusterParamFlowChecker.java`, `statistic/limit/RequestLimiter.java`.
 
 use std::collections::HashMap;
 
@@ -9,54 +11,55 @@ use serde::{Deserialize, Serialize};
 use super::window::{Part, Window};
 use crate::state::{Kind, Rule, Ruleset};
 
-/// Arguments that a part of a window remembers; others are not decided.
+/// Maximum number of distinct parameter values per window bucket. Further requests get the status
+/// `TooMany`.
 const ARGUMENTS_MAX: usize = 50_000;
-/// From this limit on, other nodes get more than they ask for.
+/// Minimum limit, in tokens per second, at which followers receive extra tokens as a lease.
 const EXTRA_FROM: f64 = 1_000.0;
 
-/// What a client asks for.
+/// A client's request for tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenDemand {
-    /// The rule.
+    /// ID of the cluster rule.
     pub flow_id: i64,
-    /// How many.
+    /// Number of tokens requested.
     pub count: i32,
-    /// What for.
+    /// Type of the request: flow or parameter flow.
     pub tokens: Tokens,
-    /// How many more the node that asks could use within the next moments.
+    /// Number of extra tokens that the forwarding node would like as a lease.
     #[serde(default)]
     pub wish: u32,
 }
 
-/// What tokens are for.
+/// The type of a token request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tokens {
-    /// Calls.
+    /// Tokens of a flow rule.
     Flow {
-        /// They would wait.
+        /// Whether the call is prioritised, which lets it wait for tokens of the next bucket.
         has_priority: bool,
     },
-    /// Calls with these arguments, each as it stood in its frame.
+    /// Tokens of a parameter flow rule for these parameter values, each in its wire encoding.
     Param(Vec<Vec<u8>>),
 }
 
-/// What it gets.
+/// The decision on a token request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     #[serde(with = "status")]
-    /// Whether the calls may begin.
+    /// Whether the calls may proceed.
     pub status: Status,
-    /// Tokens that are left.
+    /// Number of tokens that remain.
     pub remaining: i32,
-    /// How long they have to wait.
+    /// Time that the calls must wait before proceeding, in milliseconds.
     pub wait_ms: i32,
-    /// Tokens beyond, for the node that asked.
+    /// Extra tokens leased to the forwarding node.
     #[serde(default)]
     pub extra: u32,
 }
 
 impl Grant {
-    /// One without tokens.
+    /// Returns a decision with `status` that grants no tokens.
     pub fn none(status: Status) -> Self {
         Self {
             status,
@@ -67,38 +70,39 @@ impl Grant {
     }
 }
 
-/// When, and among whom, something is decided.
+/// The time and cluster context of a token decision.
 pub struct Moment<'a> {
-    /// Now.
+    /// Current time, in milliseconds.
     pub now_ms: u64,
-    /// When a token that this ledger does not know can have been used last.
+    /// Latest time at which a token granted by an earlier leader may have been used, in
+    /// milliseconds.
     pub foreign_ms: u64,
-    /// Clients of an application in the whole cluster.
+    /// Returns the number of a namespace's clients in the whole cluster.
     pub clients: &'a dyn Fn(&str) -> u32,
 }
 
-/// What a rule did in its last window, as averages of a second.
+/// Metrics of a rule over its last window, as rates per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
-    /// Tokens that were granted.
+    /// Tokens granted per second.
     pub pass: f64,
-    /// Tokens that were not.
+    /// Tokens denied per second.
     pub blocked: f64,
-    /// The arguments that got most.
+    /// The five parameter values with the most granted tokens, with their rates.
     pub arguments: Vec<(Vec<u8>, f64)>,
 }
 
-/// Tokens by argument in a part of a window.
+/// Granted tokens per parameter value in one window bucket.
 type Arguments = HashMap<Vec<u8>, u64>;
 
 struct Counter {
     shape: (u64, u64),
     window: Window,
-    /// Parts by their number.
+    /// Per-parameter counts of each bucket, with the bucket's number.
     arguments: Vec<(u64, Arguments)>,
 }
 
-/// All tokens that were granted in the last windows.
+/// Sliding-window counts of the tokens granted for all rules.
 #[derive(Default)]
 pub struct Ledger {
     counters: HashMap<(Kind, i64), Counter>,
@@ -106,14 +110,14 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Forgets what no rule looks at any more.
+    /// Drops the counters of rules and namespaces that no longer exist.
     pub fn keep(&mut self, rules: &Ruleset) {
         self.counters.retain(|key, _| rules.rules.contains_key(key));
         let is_known = |name: &str| rules.namespaces.iter().any(|(known, _)| known == name);
         self.questions.retain(|name, _| is_known(name));
     }
 
-    /// Decides one question.
+    /// Decides one token request and records the result.
     pub fn decide(&mut self, rules: &Ruleset, at: &Moment<'_>, ask: &TokenDemand) -> Grant {
         let kind = match &ask.tokens {
             Tokens::Flow { .. } => Kind::Flow,
@@ -145,7 +149,7 @@ impl Ledger {
                 pass: 1,
                 ..Part::default()
             });
-            // What is given out without a question counts as one, too.
+            // Leased tokens also count against the namespace's request limit.
             let left = config.max_allowed_qps - questions.sum().pass as f64;
             extra_max = if config.max_allowed_qps >= EXTRA_FROM {
                 (left / 4.0) as u32
@@ -182,7 +186,7 @@ impl Ledger {
         grant
     }
 
-    /// How many questions of an application it has decided in the last second.
+    /// Returns the number of token requests decided for a namespace in the last second.
     pub fn questions(&mut self, namespace: &str, now_ms: u64) -> u64 {
         self.questions.get_mut(namespace).map_or(0, |questions| {
             questions.turn(now_ms);
@@ -205,7 +209,7 @@ impl Ledger {
         counter
     }
 
-    /// What a rule did.
+    /// Returns a rule's metrics over its last window.
     pub fn figures(&mut self, rule: &Rule, now_ms: u64) -> Figures {
         let counter = self.counter(rule);
         counter.window.turn(now_ms);
@@ -333,7 +337,7 @@ impl Counter {
     }
 }
 
-/// A status as its number.
+/// Serde adapter that encodes a token status as its numeric code.
 mod status {
     use diwan_sentinel::Status;
     use serde::{Deserialize as _, Deserializer, Serializer};

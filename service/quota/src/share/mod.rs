@@ -1,4 +1,5 @@
-//! Who may grant tokens, and how many. Times are milliseconds of this node's own clock, which never goes back.
+//! The token-granting algorithm: leader permits and sliding-window accounting. Times are
+//! milliseconds on this node's monotonic clock.
 
 mod ledger;
 mod permit;

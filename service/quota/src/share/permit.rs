@@ -1,22 +1,27 @@
-//! Which node may grant tokens, and since when it knows what was granted.
+//! Leader permits. They determine which node may grant tokens, and when an earlier leader's tokens
+//! stop mattering.
 
-/// How long a leader may grant tokens after it has asked a majority whether it still leads.
+/// Time for which a leader may grant tokens after it asked a majority for confirmation, in
+/// milliseconds.
 const GRANT_MS: u64 = 150;
-/// How long after a question for tokens they may be given out.
+/// Time after a token request within which the granted tokens must be used, in milliseconds.
 pub const USE_MS: u64 = 50;
-/// Clocks that differ by a hundredth are allowed for.
+/// Allowance for clock drift, in milliseconds. It covers clock rates that differ by 1 %.
 const DRIFT_MS: u64 = 5;
 
-/// A node that is asked whether somebody leads. It remembers when it last agreed to an earlier leadership.
+/// A node's record of the leaders that it has confirmed. It remembers when it last confirmed an
+/// earlier epoch.
 #[derive(Clone, Debug)]
 pub struct Witness {
     newest: (u64, u64),
-    /// When it last agreed to any other, or can have done so before it began.
+    /// Time at which the node last confirmed a different epoch, or may have done so before a
+    /// restart.
     other_ms: u64,
 }
 
 impl Witness {
-    /// A node that begins now: it may have agreed to anything until then.
+    /// Creates the record for a node that starts now. Before the start, the node may have confirmed
+    /// any leader.
     pub fn new(now_ms: u64) -> Self {
         Self {
             newest: (0, now_ms),
@@ -24,7 +29,8 @@ impl Witness {
         }
     }
 
-    /// Agrees that the leadership `epoch` is the newest one, which is `followed` as the log says: how long ago it last agreed to another.
+    /// Confirms `epoch` if the node follows that leader and has confirmed no newer one. Returns the
+    /// time in milliseconds since the node last confirmed a different epoch.
     pub fn confirm(&mut self, epoch: u64, followed: Option<u64>, now_ms: u64) -> Option<u64> {
         if followed != Some(epoch) || epoch < self.newest.0 {
             return None;
@@ -37,17 +43,18 @@ impl Witness {
     }
 }
 
-/// What a leader knows of its leadership.
+/// A leader's time-limited permission to grant tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Permit {
     epoch: u64,
     until_ms: u64,
-    /// When a token of another leader can have been used last.
+    /// Latest time at which a token granted by an earlier leader may have been used.
     foreign_ms: Option<u64>,
 }
 
 impl Permit {
-    /// A majority has agreed to `epoch`, asked at `asked_ms`; the one that agreed to another leadership last did so at `other_ms` or before.
+    /// Renews the permit after a majority confirmed `epoch` in a round that started at `asked_ms`.
+    /// No node of that majority confirmed another leader after `other_ms`.
     pub fn confirmed(&mut self, epoch: u64, asked_ms: u64, other_ms: u64) {
         if epoch != self.epoch {
             *self = Self {
@@ -59,7 +66,8 @@ impl Permit {
         self.until_ms = self.until_ms.max(asked_ms + GRANT_MS);
     }
 
-    /// When a token of another leader can have been used last, if this node may grant any now.
+    /// Returns the latest time at which an earlier leader's token may have been used, or `None` if
+    /// the permit is not valid now.
     pub fn foreign_until(&self, epoch: u64, now_ms: u64) -> Option<u64> {
         let is_valid = epoch == self.epoch && now_ms < self.until_ms;
         self.foreign_ms.filter(|_| is_valid)

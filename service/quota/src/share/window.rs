@@ -1,6 +1,7 @@
-//! A sliding window in parts (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../flow/statistic/metric/ClusterMetric.java`).
+//! A sliding window of buckets
+//! (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-server-default/.../flow/statistic/metric/ClusterMetric.java`).
 
-/// What happened in a part of a window.
+/// Token counts of one bucket of a window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Part {
     pub(crate) pass: u64,
@@ -25,11 +26,11 @@ impl Part {
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     part_ms: u64,
-    /// The number of the newest part since the clock began.
+    /// Number of the newest bucket, counted from the clock's origin.
     newest: u64,
     parts: Box<[Part]>,
     sum: Part,
-    /// Passes that were lent out of the next part.
+    /// Tokens borrowed from the next bucket.
     lent: u64,
 }
 
@@ -44,7 +45,7 @@ impl Window {
         }
     }
 
-    /// Forgets what the window does not reach any more.
+    /// Advances the window to `now_ms` and clears the buckets that have left it.
     pub(crate) fn turn(&mut self, now_ms: u64) {
         let newest = now_ms / self.part_ms;
         if newest <= self.newest {
@@ -74,7 +75,8 @@ impl Window {
         &self.sum
     }
 
-    /// Lends passes out of the next part, if they fit there: how long they have to wait.
+    /// Borrows tokens from the next bucket if the limit allows it. Returns the time that the calls
+    /// must wait, in milliseconds.
     pub(crate) fn lend(&mut self, count: u64, limit: f64) -> Option<u64> {
         let seconds = (self.part_ms * self.parts.len() as u64) as f64 / 1_000.0;
         let oldest = &self.parts[((self.newest + 1) % self.parts.len() as u64) as usize];

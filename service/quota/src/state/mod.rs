@@ -1,4 +1,4 @@
-//! The rules of all applications, as a state machine on the log.
+//! The replicated state machine that stores the rules of all namespaces.
 
 mod quotas;
 mod rule;

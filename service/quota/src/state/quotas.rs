@@ -1,4 +1,4 @@
-//! What commands do.
+//! The rule state machine, its commands and their results.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,24 +11,25 @@ use serde::{Deserialize, Serialize};
 
 use super::{Kind, RuleText};
 
-/// Applications with rules.
+/// Maximum number of namespaces with rules.
 const NAMESPACES_MAX: usize = 10_000;
-/// Earlier rules of an application that can be had again.
+/// Number of earlier rule revisions kept per namespace for rollback.
 const EARLIER_MAX: usize = 10;
 
-/// What holds for all rules of an application, as the original has it (`ServerFlowConfig.java`).
+/// Settings that apply to all cluster rules of a namespace, as in Sentinel's
+/// `ServerFlowConfig.java`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FlowConfig {
-    /// Each limit is multiplied by it.
+    /// Factor by which each limit is multiplied.
     pub exceed_count: f64,
-    /// The share of a limit that may be borrowed from the next part of a window.
+    /// Fraction of a limit that may be borrowed from the next bucket of the window.
     pub max_occupy_ratio: f64,
-    /// Only told: each rule has its own.
+    /// Window length in milliseconds. It is only reported, because each rule has its own.
     pub interval_ms: u64,
-    /// Only told.
+    /// Number of buckets per window. It is only reported, because each rule has its own.
     pub sample_count: u64,
-    /// Questions a second that are answered.
+    /// Maximum number of token requests per second for the namespace.
     pub max_allowed_qps: f64,
 }
 
@@ -44,70 +45,66 @@ impl Default for FlowConfig {
     }
 }
 
-/// An application.
+/// The rules and settings of one Sentinel namespace, which usually corresponds to an application.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// Its rules as they were given.
+    /// Rules by type, as they were submitted.
     pub rules: BTreeMap<Kind, Vec<RuleText>>,
-    /// What holds for all of them.
+    /// Settings that apply to all of the namespace's cluster rules.
     pub config: FlowConfig,
-    /// The change of all rules that was its last one.
+    /// Global revision of the last change to this namespace.
     pub revision: u64,
-    /// When that was, in the log's milliseconds.
+    /// Time of the last change, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
-    /// Rules that it had before, newest first, each with its revision.
+    /// Earlier rule sets with their revisions, newest first.
     pub earlier: Vec<(u64, BTreeMap<Kind, Vec<RuleText>>)>,
 }
 
-/// A change that somebody asks for.
+/// A change to the rules, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// An application's rules of one kind.
+    /// Replaces a namespace's rules of one type.
     Rules {
-        /// The application.
         namespace: String,
-        /// The kind.
         kind: Kind,
-        /// All of them.
+        /// The complete new list of rules.
         rules: Vec<RuleText>,
     },
-    /// What holds for all of them.
+    /// Replaces the flow settings of a namespace.
     Config {
-        /// The application; all there are if empty.
+        /// Namespace to configure, or empty for all namespaces.
         namespace: String,
-        /// The values.
         config: FlowConfig,
     },
-    /// The rules of an earlier revision again.
+    /// Restores the rules of an earlier revision.
     Rollback {
-        /// The application.
         namespace: String,
-        /// Which; the one before if none is named.
+        /// Revision to restore. Defaults to the previous one.
         revision: Option<u64>,
     },
-    /// Time has passed.
+    /// Does nothing except pass the log's current time to the state machine.
     Tick,
 }
 
-/// What came of a command: the revision.
+/// Result of a command: the new revision, or the reason for rejection.
 pub type CommandResult = Result<u64, Rejection>;
 
-/// Why a command changed nothing.
+/// Reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// There are too many applications.
-    #[error("at most {0} applications have rules")]
+    /// The maximum number of namespaces is reached.
+    #[error("too many namespaces: at most {0} may have rules")]
     TooMany(usize),
-    /// There are no such rules.
-    #[error("there are no such earlier rules")]
+    /// The revision to restore is not in the namespace's history.
+    #[error("the namespace has no such earlier revision of its rules")]
     NotFound,
 }
 
-/// The rules of all applications.
+/// The replicated state of the token server: the rules of all namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Quotas {
     revision: u64,
-    /// Shared with snapshots that are being written.
+    /// All namespaces by name. The map is shared, copy-on-write, with snapshots in progress.
     namespaces: Arc<BTreeMap<String, Arc<Namespace>>>,
     /// The last configuration that was set without a namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,24 +112,25 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// The number of the newest change.
+    /// Returns the global revision of the latest change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The rules that each program of an application keeps for itself, with their revision.
+    /// Returns the local rules, which each process of the namespace enforces itself, with their
+    /// revision.
     pub fn local(&self, namespace: &str) -> Option<(u64, &RuleText)> {
         let namespace = self.namespaces.get(namespace)?;
         let rules = namespace.rules.get(&Kind::Local)?.first()?;
         Some((namespace.revision, rules))
     }
 
-    /// Returns the configuration that a new application starts with.
+    /// Returns the flow settings that a new namespace starts with.
     pub fn global_config(&self) -> FlowConfig {
         self.global_config.unwrap_or_default()
     }
 
-    /// The applications by name.
+    /// Returns all namespaces by name.
     pub fn namespaces(&self) -> &BTreeMap<String, Arc<Namespace>> {
         &self.namespaces
     }
@@ -174,7 +172,7 @@ impl Service for Quotas {
     type Command = Command;
     type Response = CommandResult;
     type Effect = ();
-    /// The rules are others.
+    /// Signals that the rules have changed.
     type Event = ();
 
     const BATCH_MAX: usize = 1;

@@ -1,5 +1,7 @@
-//! Rules for a whole cluster, out of Sentinel's JSON (`alibaba/Sentinel:sentinel-core/.../flow/FlowRule.java`, `ClusterFlowConfig.java`,
-//! `sentinel-parameter-flow-control/.../ParamFlowRule.java`).
+//! Parsing of cluster rules from Sentinel's JSON.
+//!
+//! Sources:
+//! `alibaba/Sentinel:sentinel-core/.../flow/FlowRule.java`, `ClusterFlowConfig.java`, `sentinel-parameter-flow-control/.../ParamFlowRule.java`.
 
 use std::collections::HashMap;
 
@@ -8,53 +10,53 @@ use serde_json::Value as Json;
 
 use super::{FlowConfig, Quotas, RuleText};
 
-/// What is limited.
+/// The type of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// Calls.
+    /// A cluster flow rule, which limits the calls to a resource.
     Flow,
-    /// Calls with one value of an argument.
+    /// A cluster parameter flow rule, which limits the calls per parameter value.
     Param,
-    /// Everything that each program keeps for itself: one object with Sentinel's rules by kind.
+    /// The rules that each process enforces itself, stored as one JSON object with Sentinel's rules
+    /// by type.
     Local,
 }
 
-/// A limit of a whole cluster.
+/// A parsed cluster rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
-    /// What clients ask for.
+    /// ID by which clients request this rule's tokens.
     pub flow_id: i64,
-    /// What is limited.
     pub kind: Kind,
-    /// The resource, for people.
+    /// Name of the resource, used only for display.
     pub resource: String,
-    /// Tokens in a window.
+    /// Threshold, in tokens per second.
     pub count: f64,
-    /// The count is each client's.
+    /// Whether the threshold is per client and is multiplied by the number of clients.
     pub is_per_client: bool,
-    /// How long a window is.
+    /// Length of the sliding window, in milliseconds.
     pub window_ms: u64,
-    /// In how many parts.
+    /// Number of buckets in the window.
     pub samples: u64,
-    /// Arguments with a count of their own.
+    /// Thresholds for specific parameter values, keyed by the value's wire encoding.
     pub items: HashMap<Vec<u8>, f64>,
 }
 
-/// A rule that cannot be one of a cluster.
+/// Error for a rule that is not a valid cluster rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rule {index}, {field}: {why}")]
 pub struct RuleError {
-    /// Which one, from 0.
+    /// Index of the rule in its list, starting at 0.
     pub index: usize,
-    /// Which field.
+    /// Name of the invalid field.
     pub field: &'static str,
-    /// Why.
+    /// Description of the problem.
     pub why: String,
 }
 
 impl Rule {
-    /// Reads a list of rules. What is wrong with the others is told beside them.
+    /// Parses a list of rules. Returns the valid rules, and an error for each invalid one.
     pub fn read_all(kind: Kind, list: &[RuleText]) -> (Vec<Self>, Vec<RuleError>) {
         let (mut rules, mut errors) = (Vec::new(), Vec::new());
         for (index, rule) in list.iter().enumerate() {
@@ -75,32 +77,35 @@ impl Rule {
         let cluster = &rule["clusterConfig"];
         let resource = rule["resource"].as_str().unwrap_or("").trim();
         if resource.is_empty() {
-            return Err(("resource", "it is missing"));
+            return Err(("resource", "must not be empty"));
         }
         if rule["clusterMode"].as_bool() != Some(true) {
-            return Err((
-                "clusterMode",
-                "it is not set: this rule is each program's own",
-            ));
+            return Err(("clusterMode", "must be true for a cluster rule"));
         }
         let count = rule["count"].as_f64().filter(|count| *count >= 0.0);
-        let count = count.ok_or(("count", "it is no number from 0 on"))?;
+        let count = count.ok_or(("count", "must be a non-negative number"))?;
         if rule["grade"].as_i64().unwrap_or(1) != 1 {
-            return Err(("grade", "calls under way are not counted in a cluster"));
+            return Err((
+                "grade",
+                "must be 1 (QPS): cluster rules cannot limit concurrent calls",
+            ));
         }
         let flow_id = cluster["flowId"].as_i64().filter(|id| *id > 0);
-        let flow_id = flow_id.ok_or(("clusterConfig.flowId", "it is no number above 0"))?;
+        let flow_id = flow_id.ok_or(("clusterConfig.flowId", "must be a positive integer"))?;
         let number = |field, default| match &cluster[field] {
             Json::Null => Some(default),
             other => other.as_u64(),
         };
         let window = (number("windowIntervalMs", 1_000), number("sampleCount", 10));
         let (Some(window_ms @ 1..=3_600_000), Some(samples @ 1..=1_000)) = window else {
-            let why = "from 1 to 3600000, in up to 1000 samples";
+            let why = "must be between 1 and 3600000, with a sampleCount between 1 and 1000";
             return Err(("clusterConfig.windowIntervalMs", why));
         };
         if window_ms % samples != 0 {
-            return Err(("clusterConfig.sampleCount", "it does not divide the window"));
+            return Err((
+                "clusterConfig.sampleCount",
+                "must divide windowIntervalMs evenly",
+            ));
         }
         let items = rule["paramFlowItemList"].as_array().into_iter().flatten();
         let items = items.filter_map(|item| {
@@ -127,17 +132,17 @@ impl Rule {
     }
 }
 
-/// All rules, to decide by.
+/// All cluster rules, parsed and indexed for deciding token requests.
 #[derive(Clone, Debug, Default)]
 pub struct Ruleset {
-    /// By what clients ask for, each with its application's place.
+    /// Rules by type and flow ID, each with the index of its namespace in `namespaces`.
     pub rules: HashMap<(Kind, i64), (Rule, usize)>,
-    /// The applications, with what holds for all of their rules.
+    /// Name and flow settings of each namespace.
     pub namespaces: Vec<(String, FlowConfig)>,
 }
 
 impl Ruleset {
-    /// Those of a state.
+    /// Builds the rule set from the replicated state, skipping invalid rules.
     pub fn new(quotas: &Quotas) -> Self {
         let mut all = Self::default();
         for (place, (name, namespace)) in quotas.namespaces().iter().enumerate() {

@@ -24,7 +24,7 @@ impl From<&Json> for RuleText {
     }
 }
 
-/// The order of fields does not matter.
+/// Compares rules as JSON, so the order of fields does not matter.
 impl PartialEq for RuleText {
     fn eq(&self, other: &Self) -> bool {
         self.0.get() == other.0.get() || self.to_json() == other.to_json()
