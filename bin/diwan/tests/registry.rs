@@ -238,7 +238,7 @@ fn one_node_is_asked_and_operated() {
     assert!(history["nodes"][&registry.node.id][0]["acknowledged_ms"].is_u64());
     let (code, _, err) = registry.run(&["instances", "com.x.Nobody"]);
     assert!(
-        code == 1 && err.contains("there is no service com.x.Nobody"),
+        code == 1 && err.contains("service com.x.Nobody does not exist"),
         "{err}"
     );
 
@@ -431,7 +431,7 @@ fn three_nodes_are_asked_together() {
     );
     let (code, _, err) = first.run(&["diff", &ids[1], "10.0.0.9:1"]);
     assert!(
-        code == 1 && err.contains("there is no node 10.0.0.9:1"),
+        code == 1 && err.contains("node 10.0.0.9:1 is not a member"),
         "{err}"
     );
     // Many vanish at the second node: it holds them, and lets go when the first one is told to.
@@ -511,7 +511,10 @@ fn access_keys_are_in_the_log() {
     until(count, |instances| *instances == Some(2));
 
     let (code, _, err) = first.run_with(&["keys", "add", "shop"], "too short");
-    assert!(code == 1 && err.contains("words without spaces"), "{err}");
+    assert!(
+        code == 1 && err.contains("must not be empty or contain whitespace"),
+        "{err}"
+    );
     let (code, out, err) = first.run_with(&["keys", "add", "shop"], "0123456789abcdef\n");
     assert_eq!((code, out.as_str()), (0, "shop is known\n"), "{err}");
     until(|| other.text(&["keys", "list"]), |said| said == "shop\n");
@@ -535,7 +538,7 @@ fn access_keys_are_in_the_log() {
     );
     let (code, _, err) = first.run(&["keys", "remove", "nobody"]);
     assert!(
-        code == 1 && err.contains("there is no access key nobody"),
+        code == 1 && err.contains("access key nobody does not exist"),
         "{err}"
     );
     other.node.kill();

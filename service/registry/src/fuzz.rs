@@ -32,8 +32,10 @@ fn node(name: &str) -> Registry {
     Registry::start(Config::default(), start, now(0))
 }
 
-/// What other nodes say to one, one after the other: how long after the one before, in tens of milliseconds (a byte); whether it is
-/// an answer (a byte); length (u16, big-endian); content. Nothing panics, and what has been said can be shown.
+/// Feeds a sequence of replication messages to a registry, which must not panic.
+///
+/// Each record has a delay in tens of milliseconds (one byte), a flag that marks a response (one
+/// byte), a length (u16, big-endian) and the content.
 pub fn fuzz_nodes(data: &[u8]) {
     let mut registry = node(NODES[0]);
     registry.connected(ConnectionId(1));
@@ -58,12 +60,13 @@ pub fn fuzz_nodes(data: &[u8]) {
     }
 }
 
-/// Any bytes are a journal as far as they can be read, or what a record holds.
+/// Fuzzes the journal reader, treating `data` both as a journal and as the content of a record.
 pub fn fuzz_journal(data: &[u8]) {
     journal::fuzz(data);
 }
 
-/// What a node hears from another one that has instances, for [`fuzz_nodes`], as one conversation and message by message.
+/// Returns seeds for [`fuzz_nodes`]: the messages from a node that has instances, as one
+/// conversation and individually.
 pub fn nodes_seeds() -> Vec<Vec<u8>> {
     let (mut speaker, mut hearer) = (node(NODES[1]), node(NODES[0]));
     speaker.connected(ConnectionId(1));
@@ -90,7 +93,7 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
             version: 1,
             timestamp: 1,
         };
-        // A node that does not serve yet refuses none.
+        // Publishing succeeds even though the node is not serving yet.
         let _ = speaker.publish(ConnectionId(1), publication, at);
         for (to, message) in speaker.to_nodes(at) {
             if &*to == NODES[0] {
@@ -113,7 +116,7 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Journals for [`fuzz_journal`].
+/// Returns seeds for [`fuzz_journal`].
 pub fn journal_seeds() -> Vec<Vec<u8>> {
     journal::fuzz_seeds()
 }

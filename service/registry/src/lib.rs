@@ -1,11 +1,17 @@
-//! The service registry. [`state`] decides who is told what and when, without a clock or a socket; [`api`] brings it to clients;
-//! [`settings`] is what all nodes must agree on, and goes through the log.
+//! The service registry, compatible with SOFARegistry and Nacos naming clients.
 //!
-//! # Why it is so
-//! - A node streams its changes by number and keeps the last 100,000: every other node is a cursor, not a queue. One that is further
-//!   behind is told slot by slot, by the messages that repair differences, too.
-//! - The end of a grace waits for all nodes: each tells how long ago it knew all that the living ones knew. A client that left one
-//!   node and came to another just before a partition is not lost from the first one's lists.
+//! Start with [`state`], which schedules pushes and replication without using a clock or a socket.
+//! [`api`] connects it to clients. [`settings`] holds the data that all nodes must agree on, which
+//! is replicated through the log.
+//!
+//! # Design
+//!
+//! - A node streams its changes by sequence number and keeps the last 100,000, so it needs only a
+//!   cursor for each other node instead of a queue. A node that lags further is updated slot by
+//!   slot, with the same messages that repair differences.
+//! - A grace period ends only after all nodes have caught up. Each node reports how long ago it
+//!   last had everything that the live nodes had. A client that moved to another node just before a
+//!   partition therefore stays in the first node's lists.
 
 pub mod api;
 pub mod fuzz;

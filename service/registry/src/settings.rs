@@ -1,4 +1,5 @@
-//! What all nodes must agree on: settings that clients watch (the original's "persistent data"). They are commands of a log.
+//! Replicated settings that clients can watch, which SOFARegistry calls "persistent data". Changes
+//! go through the Raft log.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -14,25 +15,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{ServiceName, Setting};
 
-/// Settings there may be.
+/// Maximum number of settings.
 pub const SETTINGS_MAX: usize = 100_000;
-/// Bytes of one value.
+/// Maximum size of a setting's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// A change, as it stands in the log: JSON, so that a log can be read.
+/// A change to a setting. It is stored as JSON to keep the log readable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     name: ServiceName,
-    /// None to remove it.
+    /// New value, or `None` to remove the setting.
     value: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     if_version: Option<i64>,
 }
 
 impl Change {
-    /// Gives a setting a value, or removes it.
+    /// Creates a change that sets or removes a setting.
+    ///
     /// # Errors
-    /// The value is too long.
+    ///
+    /// The value exceeds the maximum size.
     pub fn new(name: ServiceName, value: Option<String>) -> Result<Self, TooLong> {
         let bytes = value.as_ref().map_or(0, String::len);
         if bytes > VALUE_BYTES_MAX {
@@ -45,7 +48,8 @@ impl Change {
         })
     }
 
-    /// The same, to be carried out only if the setting still has this version; None if it was never set.
+    /// Makes the change conditional on the setting's current version. `None` requires that the
+    /// setting was never set.
     #[must_use]
     pub fn if_version(self, version: Option<Version>) -> Self {
         Self {
@@ -55,33 +59,33 @@ impl Change {
     }
 }
 
-/// A value that no setting may have.
+/// Error for a setting value that exceeds the maximum size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a value of {0} bytes, {VALUE_BYTES_MAX} are the most")]
+#[error("the setting's value is too large: {0} bytes, maximum {VALUE_BYTES_MAX}")]
 pub struct TooLong(usize);
 
 const FULL: Bytes = Bytes::from_static(b"there are too many settings");
-/// Somebody else changed the setting first.
+/// Response to a conditional change whose expected version is outdated.
 pub const CHANGED: Bytes = Bytes::from_static(b"the setting has changed meanwhile");
 const MALFORMED: Bytes = Bytes::from_static(b"not a change of this version");
 
-/// All settings, as the log makes them.
+/// The state machine that holds all settings.
 #[derive(Default)]
 pub struct Table(BTreeMap<ServiceName, Setting>);
 
 impl Service for Table {
-    /// None is a change that this version cannot read.
+    /// `None` stands for a change that this release cannot decode.
     type Command = Option<Change>;
-    /// Nothing, or why it was refused.
+    /// Empty on success, and otherwise the reason for the rejection.
     type Response = Bytes;
     type Effect = ();
     type Event = (ServiceName, Setting);
 
-    /// As every release writes them.
+    /// Every release writes one change per log entry.
     const BATCH_MAX: usize = 1;
 
     fn encode(changes: &[Option<Change>]) -> Bytes {
-        // Text and nothing else: it always has a form.
+        // Serialising strings and numbers cannot fail.
         let change = changes.first().map(serde_json::to_vec);
         change.and_then(Result::ok).unwrap_or_default().into()
     }
@@ -110,7 +114,7 @@ impl Service for Table {
         if known.is_none() && self.0.len() >= SETTINGS_MAX {
             return FULL;
         }
-        // A removed setting stays known: a later one must be newer.
+        // A removed setting keeps its version, so that a later value gets a higher one.
         let version = Version::at(at.now.0 / 1_000).max(known.unwrap_or_default().next());
         let setting = Setting {
             version,
@@ -162,7 +166,7 @@ impl Service for Table {
             if all.len() > SETTINGS_MAX {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    "too many settings",
+                    "corrupt snapshot: too many registry settings",
                 ));
             }
         }
@@ -173,7 +177,8 @@ impl Service for Table {
 
 type Watcher = Box<dyn Fn(&ServiceName, &Setting) + Send>;
 
-/// The settings as this node knows them, for whoever reads them. Cheap to clone. Those of [`Settings::default`] have no log: there are none.
+/// Read handle to this node's replica of the settings. Cheap to clone. [`Settings::default`]
+/// returns an empty set that has no log.
 #[derive(Clone)]
 pub struct Settings {
     state: State<Table>,
@@ -187,14 +192,15 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// None yet, and what their log says, for [`Settings::start`].
+    /// Creates empty settings, and the log signals to pass to [`Settings::start`].
     pub fn new() -> (Self, Signals<Table>) {
         let (state, signals) = State::new(Table::default(), None);
         let watcher = Arc::default();
         (Self { state, watcher }, signals)
     }
 
-    /// Starts on this thread's runtime what changes them.
+    /// Starts the service host on the current thread's runtime and returns the handle for
+    /// submitting changes.
     pub fn start(
         &self,
         signals: Signals<Table>,
@@ -218,7 +224,8 @@ impl Settings {
 
     fn changed(&self, name: &ServiceName, setting: &Setting) {
         let watcher = self.watcher();
-        // A newer one is told next, or was when watching began.
+        // Skip an outdated event. The newer value is reported next, or was reported when watching
+        // started.
         if let Some(watcher) = &*watcher
             && self.get(name).as_ref() == Some(setting)
         {
@@ -226,12 +233,12 @@ impl Settings {
         }
     }
 
-    /// A setting as this node knows it.
+    /// Returns a setting from this node's replica.
     pub fn get(&self, name: &ServiceName) -> Option<Setting> {
         self.state.lock().0.get(name).cloned()
     }
 
-    /// Tells everything there is, and from now on every change.
+    /// Calls `watcher` with every current setting, and then with every change.
     pub fn watch(&self, watcher: impl Fn(&ServiceName, &Setting) + Send + 'static) {
         let mut known = self.watcher();
         let all = self.state.lock().0.clone();
@@ -240,7 +247,7 @@ impl Settings {
         *known = Some(Box::new(watcher));
     }
 
-    /// The replica that the log drives.
+    /// Returns the state machine to which the log applies its entries.
     pub fn machine(&self) -> Box<dyn StateMachine> {
         self.state.machine()
     }

@@ -1,4 +1,5 @@
-//! Several nodes: no living instance is missing from a list, everybody comes to know the same, and what is gone goes.
+//! Multi-node simulation. No live instance may be missing from a list, all nodes must converge, and
+//! dead instances must be removed.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::world::{Counts, Faults, World};
@@ -11,7 +12,8 @@ const NONE: Faults = Faults {
     clocks: false,
 };
 
-/// Lives through what may happen, then through a quiet time, and must know the truth.
+/// Runs a period with faults and then a quiet period, and checks that all nodes have converged on
+/// the live instances.
 fn live(seed: u64, nodes: usize, services: usize, faults: Faults) -> Counts {
     let mut world = World::new(seed, nodes, 12, services, faults);
     let result = world

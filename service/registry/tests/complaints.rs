@@ -1,4 +1,5 @@
-//! What users of other registries complained about, each as a test: the names are those of their issues.
+//! Regression tests for problems that users of other registries have reported. The test names cite
+//! the upstream reports.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
@@ -24,7 +25,7 @@ fn publication(id: &str) -> Publication {
     }
 }
 
-/// A node that has started again, and knew two instances before.
+/// Returns a restarted node that has recovered two instances.
 fn started_again(world: &World, nodes: &[&str]) -> Registry {
     let start = Start {
         node: "one".into(),
@@ -37,7 +38,7 @@ fn started_again(world: &World, nodes: &[&str]) -> Registry {
     Registry::start(Config::default(), start, world.now)
 }
 
-/// Empty lists are pushed when a server starts again (nacos#10209, sofa-registry#325).
+/// A restarted server must not push empty lists (nacos#10209, sofa-registry#325).
 #[test]
 fn nacos_10209_sofa_registry_325_no_empty_push_after_a_restart() {
     let mut world = World::new();
@@ -45,7 +46,7 @@ fn nacos_10209_sofa_registry_325_no_empty_push_after_a_restart() {
     for connection in 0..3 {
         world.registry.connected(ConnectionId(connection));
     }
-    // The subscriber is quicker than those that publish; one of them does not come back.
+    // The subscriber reconnects before the publishers, and one publisher never returns.
     world.subscribe(1, Scope::Global, CELL);
     assert_eq!(world.run(20), [(0, 1, texts(&["a", "b"]))]);
     world.publish(2, "a", "a", 1);
@@ -53,7 +54,7 @@ fn nacos_10209_sofa_registry_325_no_empty_push_after_a_restart() {
     assert_eq!(world.run(200).last().unwrap().2, texts(&["a"]));
 }
 
-/// The same where other nodes live: nothing is pushed before what they know is known.
+/// With other live nodes, a restarted node pushes nothing until it has synchronised with them.
 #[test]
 fn nacos_10209_no_push_before_the_first_synchronisation() {
     let mut world = World::new();
@@ -61,7 +62,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
     world.registry.connected(ConnectionId(1));
     world.subscribe(1, Scope::Global, CELL);
     assert_eq!(world.run(1_000), []);
-    // The other one serves, and knows instances in a slot of which this one knows nothing.
+    // The other node is serving and has instances in a slot that is empty on this node.
     let life = Some(Life {
         node: "other".into(),
         epoch: 1,
@@ -93,7 +94,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
     assert_eq!(world.run(100).len(), 1);
 }
 
-/// Dead instances stay for a quarter of an hour and more (nacos#10934, nacos#10773).
+/// Dead instances must not stay listed for 15 minutes or more (nacos#10934, nacos#10773).
 #[test]
 fn nacos_10934_10773_the_dead_go_within_the_grace() {
     let mut world = World::new();
@@ -105,7 +106,8 @@ fn nacos_10934_10773_the_dead_go_within_the_grace() {
     assert_eq!(world.run(3_600_000), [(1_500, 1, texts(&["b"]))]);
 }
 
-/// A client that connects again takes a living service offline (nacos#10975): the end of its old connection is heard last.
+/// A reconnecting client must not take its live service offline when its old connection closes late
+/// (nacos#10975).
 #[test]
 fn nacos_10975_the_late_end_of_an_old_connection_takes_nothing_away() {
     let mut world = World::new();
@@ -118,7 +120,7 @@ fn nacos_10975_the_late_end_of_an_old_connection_takes_nothing_away() {
     assert_eq!(world.run(10_000), []);
 }
 
-/// Pushes pile up for clients that do not keep up (nacos#10379), until there is no memory left (nacos#11637).
+/// Pushes must not pile up for slow clients (nacos#10379) until memory runs out (nacos#11637).
 #[test]
 fn nacos_10379_11637_who_does_not_keep_up_costs_no_memory() {
     let mut world = World::new();
@@ -136,7 +138,7 @@ fn nacos_10379_11637_who_does_not_keep_up_costs_no_memory() {
     }
     let mut first = world.registry.outgoing(world.now).len();
     let mut pushes = 0;
-    // Ten seconds of changes in all of them, and not one acknowledgement.
+    // All services change for ten seconds, and no push is acknowledged.
     for change in 0..100 {
         for service in 0..200 {
             let changed = Publication {
@@ -155,11 +157,11 @@ fn nacos_10379_11637_who_does_not_keep_up_costs_no_memory() {
         pushes += world.registry.outgoing(world.now).len();
         first = first.max(pushes);
     }
-    // As many as fit on their way, and fewer each time that none is acknowledged.
+    // The number of pushes is bounded by the in-flight limit, which shrinks after each timeout.
     assert!(first <= 64 + 32 + 16, "{first}");
 }
 
-/// A picture of everything takes longer than a heartbeat may (nacos#7697): here it is made in parts.
+/// A full snapshot must not block heartbeats (nacos#7697), so it is built in parts.
 #[test]
 fn nacos_7697_a_picture_is_made_service_by_service() {
     let mut world = World::new();
@@ -178,7 +180,7 @@ fn nacos_7697_a_picture_is_made_service_by_service() {
     assert_eq!(parts, [1; 50]);
 }
 
-/// A subscription is answered, and the data never come (sofa-registry#36).
+/// An acknowledged subscription must eventually receive its data (sofa-registry#36).
 #[test]
 fn sofa_registry_36_what_is_not_acknowledged_is_sent_again() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! What operators stop: pushes, and clients of single addresses.
+//! Tests of operator controls: stopping pushes, blacklists and disabled clients.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
@@ -9,13 +9,13 @@ use diwan_registry_wire::{Scope, Version};
 
 use crate::one::{self, CELL};
 
-/// One whose clients have addresses, and settings that it obeys.
+/// A test registry whose clients have addresses and whose control settings can be changed.
 struct World {
     one: one::World,
     settings: i64,
 }
 
-/// The client of connection N is at 10.0.0.N.
+/// Returns the client address of connection N, which is 10.0.0.N.
 fn address(connection: u64) -> SocketAddr {
     format!("10.0.0.{connection}:4000").parse().unwrap()
 }
@@ -55,7 +55,8 @@ impl World {
         self.one.subscribe(connection, Scope::Global, CELL);
     }
 
-    /// Everybody acknowledges. Who was told what.
+    /// Advances the time while all clients acknowledge. Returns the connection and instance list of
+    /// each push.
     fn run(&mut self, millis: u64) -> Vec<(u64, String)> {
         let seen = self.one.run(millis).into_iter();
         seen.map(|(_, connection, list)| (connection, list.join(" ")))
@@ -83,7 +84,7 @@ fn while_pushes_are_stopped_all_else_goes_on_and_then_everybody_is_told_once_wha
         assert_eq!(world.run(50), []);
     }
     world.publish(4, "q", 1);
-    // Registrations, graces and the end of connections are as always.
+    // Registrations, grace periods and disconnects are processed as usual.
     world
         .one
         .registry
@@ -107,7 +108,7 @@ fn some_addresses_are_pushed_to_while_pushes_are_stopped() {
     assert_eq!(world.run(1_000), told(&[(2, "p1")]));
     world.publish(3, "p", 2);
     assert_eq!(world.run(1_000), told(&[(2, "p2")]));
-    // What makes no sense changes nothing.
+    // An invalid value changes nothing.
     world.set(Control::GrayOpen, "nobody");
     world.publish(3, "p", 3);
     assert_eq!(world.run(1_000), told(&[(2, "p3")]));
@@ -131,13 +132,14 @@ fn who_is_black_listed_loses_what_it_has_registered_and_publishes_no_more() {
         r#"{"FORBIDDEN_PUB":{"IP_FULL":["10.0.0.2"]},"FORBIDDEN_SUB_BY_PREFIX":{"IP_FULL":["10.0.0.9"]}}"#,
     );
     assert_eq!(world.run(1_000), told(&[(1, "q1")]));
-    // It is answered as if it were taken; the original does not stop who subscribes.
+    // The publication is acknowledged but ignored. As in SOFARegistry, new subscriptions still
+    // work.
     world.publish(2, "p", 2);
     world.subscribe(2);
     world.subscribe(9);
     assert_eq!(world.run(1_000), told(&[(2, "q1"), (9, "q1")]));
     assert_eq!(world.one.registry.closing(), []);
-    // It comes back by itself when it is on the list no more.
+    // A client that is removed from the list is disconnected, so that it registers again.
     world.set(
         Control::BlackList,
         r#"{"FORBIDDEN_SUB_BY_PREFIX":{"IP_FULL":["10.0.0.9"]}}"#,
@@ -191,7 +193,8 @@ fn clients_that_are_off_publish_nothing_until_they_are_on_again() {
     assert_eq!(world.run(1_000), told(&[(1, "")]));
     world.publish(2, "p", 2);
     assert_eq!(world.run(1_000), []);
-    // One is let go without being told, the other is to come back.
+    // The reduced client keeps its connection. The other is disconnected, so that it registers
+    // again.
     world.set(
         Control::ClientsOff,
         r#"{"clientOffAddress":[],"reduces":["10.0.0.3"]}"#,
@@ -240,7 +243,7 @@ fn what_is_published_of_a_service_that_is_listed_is_not_taken() {
     assert_eq!(world.run(1_000), []);
     world.set(Control::Services, r#"["other"]"#);
     world.run(10);
-    // Whoever had something to publish comes back, and nobody else has to.
+    // Only the clients whose publications were ignored are disconnected.
     assert_eq!(world.one.registry.closing(), [2, 3, 4].map(ConnectionId));
     world.publish(5, "a", 1);
     assert_eq!(world.run(1_000), [(1, "a1".to_owned())]);

@@ -1,4 +1,4 @@
-//! Nacos' clients at a registry that runs.
+//! Tests of Nacos naming requests against a running registry.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tower::ServiceExt as _;
 
-/// Longer than anything takes on a slow machine.
+/// A timeout that is generous even on a slow host.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A registry without a grace of its own, and the settings that outlive it.
+/// Starts a registry without a grace period. Also returns its settings, which can be passed to a
+/// later start.
 fn start(settings: Option<Settings>) -> (Http, Settings) {
     let (new, signals) = Settings::new();
     let machine = Mutex::new(new.machine());
@@ -135,7 +136,7 @@ async fn a_service_can_be_made_changed_and_removed_by_hand() {
         assert_eq!(status, 400, "{bad}: {why}");
     }
 
-    // It is there without instances, also after a start.
+    // The service exists without instances, even after a restart.
     let (http, _) = start(Some(settings));
     let (_, list) = ask(
         &http,
@@ -215,7 +216,7 @@ async fn the_class_and_the_type_of_a_request_select_its_operation() {
     let error = send("removeInstance").await.unwrap_err();
     assert_eq!(error.message, "Unsupported request type removeInstance");
     send("registerInstance").await.unwrap();
-    // Only a persistent instance is known to a registry that starts later.
+    // Only a persistent instance survives a restart of the registry.
     let (http, _) = start(Some(settings));
     let started = Instant::now();
     let find = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";

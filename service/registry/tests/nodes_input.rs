@@ -1,4 +1,5 @@
-//! What other nodes send may be anything: nothing panics, what makes no sense is counted, and what was known before stays.
+//! Property tests with arbitrary messages from other nodes. The registry must not panic, must count
+//! malformed messages, and must keep its existing state.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
@@ -31,7 +32,7 @@ fn node() -> Registry {
     Registry::start(Config::default(), start, now(0))
 }
 
-/// Mostly small, now and then absurd.
+/// Generates mostly small numbers and occasional extreme ones.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![0_u64..300, Just(u64::MAX), any::<u64>()]
 }

@@ -1,4 +1,4 @@
-//! The settings that all nodes agree on, between their log and whoever watches them.
+//! Tests of the replicated settings, from the log to their watchers.
 
 use std::sync::{Arc, Mutex};
 
@@ -65,7 +65,7 @@ async fn each_change_is_newer_and_a_snapshot_brings_them_back() {
         assert_eq!(other.get(&name()), settings.get(&name()));
         assert_eq!(other.get(&name()).unwrap().version, last);
         assert!(other.machine().restore(&mut &b"[1]"[..]).is_err());
-        // Whoever watches is told what a snapshot brings.
+        // Watchers are notified of the settings in a restored snapshot.
         machine.restore(&mut snapshot.as_slice()).unwrap();
     }
     assert_eq!(told.recv().await.unwrap().version, last);
@@ -82,7 +82,7 @@ fn a_condition_is_about_the_version() {
     let next = entry(change(None).if_version(Some(version)));
     assert_eq!(apply(&mut *machine, &next), "");
     assert_eq!(apply(&mut *machine, &next), CHANGED);
-    // As commands were before there were conditions.
+    // An unconditional change keeps the format from before conditions were added.
     let old = br#"{"name":{"data_id":"switch","instance_id":"DEFAULT_INSTANCE_ID","group":"DEFAULT_GROUP"},"value":"x"}"#;
     assert_eq!(entry(change(Some("x"))), &old[..]);
     assert_eq!(apply(&mut *machine, &Bytes::from_static(old)), "");
@@ -92,6 +92,6 @@ fn a_condition_is_about_the_version() {
 fn what_is_too_long_is_refused() {
     let long = "x".repeat(VALUE_BYTES_MAX + 1);
     let refused = Change::new(name(), Some(long));
-    let says = "a value of 1048577 bytes, 1048576 are the most";
+    let says = "the setting's value is too large: 1048577 bytes, maximum 1048576";
     assert_eq!(refused.unwrap_err().to_string(), says);
 }

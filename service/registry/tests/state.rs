@@ -1,4 +1,5 @@
-//! What the registry tells whom, and when: connections, graces, coalescing, acknowledgements, the shrink guard.
+//! Tests of push behaviour: connections, grace periods, coalescing, acknowledgements and the shrink
+//! guard.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ fn a_subscriber_is_told_at_once_what_there_is_and_what_changes() {
     assert_eq!(world.run(100), [(0, 1, texts(&["a"]))]);
     world.publish(2, "p", "b", 2);
     assert_eq!(world.run(100), [(0, 1, texts(&["b"]))]);
-    // The same again, and something late, change nothing.
+    // A duplicate registration and a late one change nothing.
     world.publish(2, "p", "b", 2);
     world.publish(2, "p", "a", 1);
     assert_eq!(world.run(1_000), []);
@@ -65,7 +66,7 @@ fn an_instance_that_comes_back_in_time_was_never_away() {
     assert_eq!(world.run(1_400), []);
     world.publish(3, "p", "a", 1);
     assert_eq!(world.run(10_000), []);
-    // Its old connection is not its own any more.
+    // The instance no longer belongs to its old connection.
     world.registry.disconnected(ConnectionId(3), world.now);
     world.publish(4, "p", "a", 1);
     world.registry.disconnected(ConnectionId(3), world.now);
@@ -102,7 +103,7 @@ fn half_of_many_that_vanish_at_once_are_held_back_until_the_guard_ends_or_is_rel
         world.registry.disconnected(ConnectionId(2), world.now);
         world.registry.disconnected(ConnectionId(3), world.now);
         assert_eq!(world.run(60_000), []);
-        // One comes back.
+        // One instance registers again.
         world.publish(4, "p00", "0", 1);
         if release {
             assert!(world.registry.release(&name("s"), world.now));
@@ -150,7 +151,7 @@ fn a_client_that_does_not_acknowledge_is_told_again_and_costs_no_others() {
         world.pass(20);
         world.registry.advance(world.now);
     }
-    // It was to be told again after three seconds: the newest, once.
+    // The retry after three seconds sends only the newest list, once.
     world.pass(2_000);
     let again = world.run(0);
     let silent: Vec<_> = again.iter().filter(|push| push.1 == 1).collect();
@@ -249,7 +250,8 @@ fn what_is_too_much_is_refused() {
     assert_eq!(other, Err(Rejection::TooMany { limit: 1 }));
 }
 
-/// The room for pushes is one for all: who never acknowledges takes one push of it, and everybody else is told everything.
+/// All clients share the limit on bytes in flight. A client that never acknowledges holds only one
+/// push, and the other clients receive everything.
 #[test]
 fn clients_that_never_acknowledge_hold_nobody_up() {
     let mut world = World::new();
@@ -299,8 +301,8 @@ fn clients_that_never_acknowledge_hold_nobody_up() {
     assert_eq!(most_deaf, 5);
 }
 
-/// A version is the client's own: however wrong its clock, what it says later with a higher one counts, nothing overflows, and
-/// subscribers' versions are the registry's.
+/// Registration versions come from the client. Even with a wrong client clock, a higher version
+/// wins, nothing overflows, and subscribers get the registry's own versions.
 #[test]
 fn clients_whose_clocks_are_wrong_disturb_nobody() {
     let mut world = World::new();
@@ -313,7 +315,8 @@ fn clients_whose_clocks_are_wrong_disturb_nobody() {
     world.publish(4, "future", "late", 7);
     world.run(1_000);
     assert_eq!(list(world.sent.last().unwrap()), ["c", "b"]);
-    // Taken back with a version of a clock that was set right: the connection is the instance's own.
+    // Unregistering works even with a lower version from a corrected clock, because it uses the
+    // instance's own connection.
     let taken_back = |world: &mut World, id: &str, version| {
         let id = RegistId::new(id);
         let connection = ConnectionId(4);
@@ -333,8 +336,9 @@ fn clients_whose_clocks_are_wrong_disturb_nobody() {
     assert!(version(world.sent.last().unwrap()) < Version(i64::MAX / 2));
 }
 
-/// Everybody's connection ends at once, and everybody is back within a second: those who stayed see nothing of it, and those who are
-/// back are told once, never a list that misses one of those who are still on their way.
+/// All clients disconnect together and reconnect within a second. A client that stayed sees no
+/// change. Each returning client gets one push, whose list includes the providers that are still
+/// reconnecting.
 #[test]
 fn a_storm_of_10_000_clients_that_come_back_is_no_storm_of_pushes() {
     const CLIENTS: u64 = 10_000;
@@ -352,13 +356,13 @@ fn a_storm_of_10_000_clients_that_come_back_is_no_storm_of_pushes() {
     }
     world.run(1_000);
     world.sent.clear();
-    // The last one, a consumer only, stays.
+    // The last client, which only subscribes, stays connected.
     for client in 0..CLIENTS {
         world.registry.disconnected(ConnectionId(client), world.now);
     }
     let mut seen = Vec::new();
     for ms in 0..1_000 {
-        // In another order than they left.
+        // The clients reconnect in a different order than they left.
         for client in (0..CLIENTS).filter(|client| client * 7 % 1_000 == ms) {
             come(&mut world, CLIENTS + 1 + client, client);
         }

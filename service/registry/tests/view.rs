@@ -1,4 +1,4 @@
-//! What operators see of a registry's state.
+//! Tests of the operator views of the registry state.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ fn what_there_is_and_how_it_stands() {
     assert_eq!(registry.outgoing(at(0)).len(), 1);
     assert_eq!(registry.subscribers(&name())[0].state, "waiting");
 
-    // Nothing is acknowledged: it is sent again, and the client counts as slow.
+    // The push is not acknowledged, so it is sent again and the client is counted as slow.
     let counts = registry.counts(at(4_000));
     assert_eq!(
         (counts.pushes, counts.retries, counts.slow_clients),
@@ -91,7 +91,7 @@ fn what_there_is_and_how_it_stands() {
     assert_eq!(registry.guarded(at(22_000)), []);
     assert_eq!(registry.slot_sums(), vec![0; 256]);
 
-    // Names as people write them.
+    // Users may abbreviate service names.
     for text in ["com.x.S:1.0", "com.x.S:1.0@DEFAULT", &name().to_string()] {
         assert_eq!(registry.meant(text), [name()], "{text}");
     }

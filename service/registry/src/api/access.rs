@@ -1,8 +1,11 @@
-//! Who may register: whoever signs with a key that this node knows.
+//! Authentication of registrations by access key and signature.
 //!
-//! The original reserves the names (sofastack/sofa-registry:core/.../core/constants/AttributeKeyConstants.java) and lets a client's
-//! `AuthManager` fill them in; how is left open. Here `!Signature` is the HMAC-SHA256, in hexadecimal, of `dataInfoId`, `registId` and
-//! `!Timestamp`, each on a line of its own (LF between them), with the secret of `!AccessKey`.
+//! SOFARegistry reserves the attribute names
+//! (sofastack/sofa-registry:core/.../core/constants/AttributeKeyConstants.java) and lets a client's
+//! `AuthManager` fill them in, but it does not define the signature.
+//!
+//! In Diwan, `!Signature` is the hexadecimal HMAC-SHA256 of `dataInfoId`, `registId` and
+//! `!Timestamp`, joined by line feeds. The HMAC key is the secret of `!AccessKey`.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +15,23 @@ use diwan_registry_wire::BaseRegister;
 use crate::state::{ServiceName, Setting};
 
 const ALGORITHM: &str = "HmacSHA256";
-/// Clocks of clients may differ so much, and what is signed is worth something for so long.
+/// Maximum difference between a signature's timestamp and this node's clock, in milliseconds.
 const SKEW_MS_MAX: u64 = 300_000;
 const SECRET_BYTES_MIN: usize = RegistryKeys::SECRET_BYTES_MIN;
 
-/// Keys there may be in the log.
+/// Maximum number of access keys in the replicated log.
 const KEYS_MAX: usize = 10_000;
 
-/// The setting that holds the keys which all nodes know: secrets by access key. No client is told what is in it.
+/// Returns the name of the setting that stores the cluster-wide access keys. Its value is never
+/// pushed to clients.
 pub(super) fn setting() -> ServiceName {
     ServiceName::new("registry.access.keys", Some("9600"), Some("CONFIG"))
 }
 
-/// What is in that setting.
+/// Secrets by access key, as stored in the access key setting.
 pub(super) type Secrets = BTreeMap<String, String>;
 
-/// Adds a key, or gives it another secret.
+/// Adds an access key or replaces its secret.
 pub(super) fn add(secrets: &mut Secrets, key: &str, secret: &str) -> Result<(), AccessKeysError> {
     let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_whitespace);
     if !is_word(key) || !is_word(secret) {
@@ -47,36 +51,39 @@ pub(super) fn add(secrets: &mut Secrets, key: &str, secret: &str) -> Result<(), 
 /// The reason why a key cannot be added to the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AccessKeysError {
-    /// A key or a secret is no word.
-    #[error("an access key and its secret are words without spaces")]
+    /// The key or the secret is empty or contains whitespace.
+    #[error("the access key and its secret must not be empty or contain whitespace")]
     Word,
-    /// A secret is too short.
-    #[error("the secret has less than {SECRET_BYTES_MIN} bytes")]
+    #[error("the secret must have at least {SECRET_BYTES_MIN} bytes")]
     TooShort,
-    /// There are too many.
-    #[error("there are {KEYS_MAX} access keys already")]
+    /// The maximum number of access keys is reached.
+    #[error("too many access keys: the limit is {KEYS_MAX}")]
     Many,
 }
 
-/// Why a registration is refused for good.
+/// Reason why a registration failed authentication. The client does not retry it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Denied {
-    #[error("this registry wants signed registrations: attribute {0} is missing")]
+    #[error("this registry requires signed registrations: attribute {0} is missing")]
     Missing(&'static str),
-    #[error("registrations are signed by {ALGORITHM}, not by {0:?}")]
+    #[error("unsupported signature algorithm {0:?}: use {ALGORITHM}")]
     Algorithm(String),
-    #[error("!Timestamp {0:?}: it must be milliseconds since 1970, at most 300 s from now")]
+    #[error(
+        "invalid !Timestamp {0:?}: it must be in milliseconds since the Unix epoch and within 300 \
+         s of the server's clock"
+    )]
     Timestamp(String),
-    /// It is not said which.
-    #[error("no such access key, or not its signature")]
+    /// The key is unknown or the signature is wrong. The message does not distinguish the two
+    /// cases.
+    #[error("the access key does not exist or the signature is invalid")]
     Signature,
 }
 
-/// Who may register at this node.
+/// The access keys that this node accepts for registrations.
 pub(super) struct Access {
-    /// The keys of this node's file.
+    /// Keys from this node's `registry.access_keys_file`.
     file: RegistryKeys,
-    /// Those of the log.
+    /// Cluster-wide keys from the replicated log.
     shared: RegistryKeys,
 }
 
@@ -92,7 +99,8 @@ impl Access {
         self.file.is_empty() && self.shared.is_empty()
     }
 
-    /// The keys of the log are others now. Whether what is registered may have been signed with none of them.
+    /// Replaces the cluster-wide keys. Returns whether existing registrations must be repeated,
+    /// because a key was removed or authentication was turned on or off.
     pub(super) fn told(&mut self, setting: &Setting) -> Result<bool, serde_json::Error> {
         let was_open = self.is_open();
         let new = RegistryKeys::new(setting.json()?);
@@ -101,7 +109,7 @@ impl Access {
         Ok(was_open != self.is_open() || !old.names().all(is_kept))
     }
 
-    /// Whether a registration is signed as it should be, if it has to be.
+    /// Verifies a registration's signature. Every registration is accepted if there are no keys.
     pub(super) fn check(
         &self,
         base: &BaseRegister,
@@ -166,8 +174,10 @@ mod tests {
         Access::new(Some(keys()))
     }
 
-    /// The signature is what Python says:
-    /// `hmac.new(b'0123456789abcdef', b'com.x.S:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA\nid-7\n1800000000000', 'sha256').hexdigest()`
+    /// Returns a signed registration. The signature was computed in Python:
+    /// `hmac.new(b'0123456789abcdef',
+    /// b'com.x.S:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA\nid-7\n1800000000000',
+    /// 'sha256').hexdigest()`
     fn signed(changes: &[(&str, Option<&str>)]) -> BaseRegister {
         let mut attributes: BTreeMap<String, String> = [
             ("!AccessKey", "ak-one"),

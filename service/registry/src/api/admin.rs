@@ -21,7 +21,7 @@ use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::Unchanged;
 use crate::state::{InstanceSum, ServiceName};
 
-/// The default limit of services and differences.
+/// Default page size for lists of services and differences.
 const DEFAULT_LIMIT: usize = 1_000;
 
 impl Http {
@@ -69,11 +69,14 @@ impl Http {
         match found.as_slice() {
             [one] => Ok(one.clone()),
             [] => Err(ApiError::not_found(format!(
-                "there is no service {service}: `diwan registry services` lists them"
+                "service {service} does not exist: list the services with `diwan registry services`"
             ))),
             several => {
                 let names: Vec<String> = several.iter().map(ServiceName::to_string).collect();
-                let message = format!("{service} may mean {}", names.join(" or "));
+                let message = format!(
+                    "service name {service} is ambiguous: it may mean {}",
+                    names.join(" or ")
+                );
                 Err(ApiError::new(ErrorCode::AmbiguousName, message))
             }
         }
@@ -139,7 +142,8 @@ type NodeServices = (Vec<ServiceView>, bool);
 async fn services(http: Http, call: Call) -> Reply<ServiceList> {
     let (caller, ServicesQuery { everywhere }) = (call.extension::<Principal>()?, call.query()?);
     let query = call.list()?.limited(DEFAULT_LIMIT, usize::MAX);
-    // For a viewer with namespaces, the limit applies after filtering.
+    // A viewer that is limited to namespaces needs the full list, because the limit applies after
+    // filtering.
     let needs_all = query.count || caller.namespaces().next().is_some();
     let limit = if needs_all { usize::MAX } else { query.end() };
     let request = AdminRequest::Services(query.contains.clone(), limit);
@@ -153,7 +157,8 @@ async fn services(http: Http, call: Call) -> Reply<ServiceList> {
     Ok(Json(merge(lists.collect(), caller, &query)))
 }
 
-/// Merges the lists of nodes, this node's first. Each has all instances but only its own clients.
+/// Merges the service lists of several nodes, starting with this node's. Each node has all
+/// instances but counts only its own clients.
 fn merge(lists: Vec<NodeServices>, caller: &Principal, query: &ListQuery) -> ServiceList {
     let is_truncated = lists.iter().any(|(_, more)| *more);
     let mut all = BTreeMap::<String, ServiceView>::new();
@@ -216,8 +221,12 @@ async fn diff(http: Http, call: Call) -> Reply<DifferenceList> {
     let query = call.list()?.limited(DEFAULT_LIMIT, DEFAULT_LIMIT);
     let request = async |node: &str, request: AdminRequest| {
         let response = http.at(node, &request).await;
-        response
-            .map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, format!("{node}: {error}")))
+        response.map_err(|error| {
+            ApiError::new(
+                ErrorCode::UpstreamFailed,
+                format!("cannot query node {node}: {error}"),
+            )
+        })
     };
     let checksums = async |node: &str, slot: u8| {
         let response = request(node, AdminRequest::Slot(slot)).await?;
@@ -339,7 +348,7 @@ async fn remove_key(http: Http, call: Call) -> Reply<KeyRemoved> {
     let KeyQuery { key } = call.query()?;
     let remove = |secrets: &mut Secrets| match secrets.remove(&key) {
         Some(_) => Ok(()),
-        None => Err(format!("there is no access key {key}")),
+        None => Err(format!("access key {key} does not exist")),
     };
     http.change(access::setting(), remove).await?;
     Ok(Json(KeyRemoved { removed: key }))
@@ -352,7 +361,8 @@ async fn guarded(http: Http, call: Call) -> Reply<NodeLists<ServiceView>> {
     Ok(Json(node_lists(None, nodes, &query, name)))
 }
 
-/// Releases retained instances at all nodes, because each node has its own guard.
+/// Releases the instances that the shrink guard retains. This runs on all nodes, because each has
+/// its own guard.
 async fn release(http: Http, call: Call) -> Reply<GuardRelease> {
     let name = http.resolve(&call).await?;
     Ok(Json(GuardRelease {

@@ -1,4 +1,4 @@
-//! Registrations over Bolt.
+//! Handling of SOFARegistry registrations over Bolt.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,12 +14,12 @@ use super::compress::Accepts;
 use super::{Client, Shared};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
-/// A client asks again for the data centres that count after so many milliseconds.
+/// Interval at which clients refresh the list of available data centres, in milliseconds.
 const SYNC_INTERVAL_MS: i32 = 30_000;
-/// Of clients that do not say in which cell they run.
+/// Cell (zone) of clients that do not report one.
 pub(super) const DEFAULT_CELL: &str = "DEFAULT_ZONE";
 
-/// Makes each connection its handler.
+/// Bolt handler that creates a separate handler for each connection.
 pub(super) struct Connections {
     edge: Rc<Shared>,
 }
@@ -32,7 +32,7 @@ impl Connections {
 
 impl Handler for Connections {
     fn request(&self, mut incoming: Incoming<'_>) {
-        // Each connection has its own.
+        // Unreachable in practice: each connection has its own handler.
         incoming.responder.send_status(Status::NoProcessor);
     }
 
@@ -48,7 +48,7 @@ impl Handler for Connections {
     }
 }
 
-/// Of a registry that has not begun.
+/// Fallback handler that rejects every request. Used if a worker has no registry.
 pub(super) struct Nobody;
 
 impl Handler for Nobody {
@@ -57,11 +57,11 @@ impl Handler for Nobody {
     }
 }
 
-/// One client, for as long as it is connected.
+/// Handler for one client connection. Dropping it disconnects the client in the registry.
 struct Connection {
     edge: Rc<Shared>,
     id: ConnectionId,
-    /// It has sent something.
+    /// Whether the client has sent a valid request and is therefore known to the registry.
     known: Cell<bool>,
 }
 
@@ -87,7 +87,7 @@ impl Handler for Connection {
             Ok(decoded) => decoded,
             Err(error) => {
                 self.edge.malformed.set(self.edge.malformed.get() + 1);
-                tracing::warn!(connection = self.id.0, %error, "a request was refused");
+                tracing::warn!(connection = self.id.0, %error, "rejected a malformed request from a registry client");
                 return incoming.responder.send_status(match error {
                     DecodeError::UnknownClass(_) => Status::NoProcessor,
                     DecodeError::Serializer(_) | DecodeError::Damaged { .. } => {
@@ -140,7 +140,7 @@ fn respond(responder: &mut Responder, answer: &Answer, codec: Codec) {
         answer.encode(codec, writer.content());
     });
     if let Err(error) = sent {
-        tracing::warn!(%error, "an answer does not fit into a frame");
+        tracing::warn!(%error, "cannot send a registry response: it exceeds the maximum frame size");
     }
 }
 
@@ -179,7 +179,7 @@ impl Connection {
                 self.registered(subscriber.base, |base, service, id| {
                     let scope = subscriber.scope.as_deref();
                     let scope = scope.and_then(Scope::of).ok_or_else(|| {
-                        format!("scope {scope:?}: it must be zone, dataCenter or global")
+                        format!("invalid scope {scope:?}: it must be zone, dataCenter or global")
                     })?;
                     match base.event() {
                         EventType::Register => {
@@ -219,7 +219,7 @@ impl Connection {
             }
             Request::SyncConfigRequest(_) => Answer::SyncConfigResponse(SyncConfigResponse {
                 retry_interval: SYNC_INTERVAL_MS,
-                // Data of all counts.
+                // An empty list makes the client accept data from all data centres.
                 available_segments: Some(Vec::new()),
                 result: SyncResult {
                     success: true,
@@ -231,7 +231,8 @@ impl Connection {
 }
 
 impl Connection {
-    /// Answers a registration. What cannot be taken now never can be: the client is told to give up.
+    /// Validates and applies a registration, and builds the response. Every failure is permanent,
+    /// so the response tells the client not to retry.
     fn registered(
         &self,
         base: BaseRegister,
@@ -248,7 +249,8 @@ impl Connection {
             }
         };
         Answer::RegisterResponse(RegisterResponse {
-            // Clients look at `refused` only in what succeeded: otherwise they would ask again for ever.
+            // Clients check `refused` only in a successful response, and would otherwise retry
+            // forever. Source:
             // sofastack/sofa-registry:client/impl/.../client/task/WorkerThread.java (`handleTask`)
             success: true,
             regist_id: base.regist_id,
@@ -258,7 +260,7 @@ impl Connection {
         })
     }
 
-    /// Whether a registration is signed, if it has to be.
+    /// Verifies the registration's signature if access keys are configured.
     fn allowed(&self, base: &BaseRegister, service: &ServiceName) -> Result<(), String> {
         let access = self.edge.access.borrow();
         let checked = access.check(base, service, super::unix_ms());

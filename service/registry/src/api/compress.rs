@@ -1,6 +1,9 @@
-//! Compressed pushes, for clients that say that they read them and speak protocol buffers, as the original has it.
-//! sofastack/sofa-registry:server/common/util/.../compress/{CompressConstants,CompressUtils}.java and
-//! sofastack/sofa-registry:server/server/session/.../converter/pb/ReceivedDataConvertor.java
+//! Compressed pushes. As in SOFARegistry, they are sent only to protobuf clients that announce
+//! support for them.
+//!
+//! Sources:
+//! sofastack/sofa-registry:server/common/util/.../compress/{CompressConstants,CompressUtils}.java
+//! and sofastack/sofa-registry:server/server/session/.../converter/pb/ReceivedDataConvertor.java
 
 use std::io::Write as _;
 
@@ -10,10 +13,10 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use crate::state::Instances;
 
-/// Less is not worth it.
+/// Minimum size of an instance list that is compressed, in bytes.
 const BYTES_MIN: usize = 4 << 10;
 
-/// How a list may be compressed.
+/// Compression algorithm for an instance list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     Zstd,
@@ -42,17 +45,19 @@ impl Encoding {
     }
 }
 
-/// What the subscribers of a connection read. The original has it with each, but those of one client are the same.
+/// Push formats that a connection supports. SOFARegistry tracks them per subscriber, but all
+/// subscribers of a client use the same ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Accepts {
-    /// Lists of several data centres in one.
+    /// Whether the client accepts the lists of several data centres in one push.
     pub(super) multi: bool,
-    /// The first of those it names that there is.
+    /// The first supported compression algorithm that the client lists.
     pub(super) encoding: Option<Encoding>,
 }
 
 impl Accepts {
-    /// Only in protocol buffers there is a form for it.
+    /// Reads the supported formats from a subscription. Only the protobuf encoding can express
+    /// them.
     pub(super) fn of(subscriber: &SubscriberRegister, codec: Codec) -> Self {
         if codec != Codec::Protobuf {
             return Self::default();
@@ -69,17 +74,20 @@ impl Accepts {
     }
 }
 
-/// A compressed list.
+/// A compressed instance list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Compressed<'a> {
     pub(super) encoding: Encoding,
     pub(super) body: &'a [u8],
-    /// What it was before.
+    /// Size before compression, in bytes.
     pub(super) bytes: usize,
 }
 
-/// A list compressed, if it is worth it: once for all who are pushed it. What is compressed is the list as it stands in a push: in
-/// the original's `ReceivedDataBodyPb` it has the same number.
+/// Returns the compressed instance list, or `None` if compression would not help. The result is
+/// cached for all subscribers.
+///
+/// The input is the list as encoded in a push, because it has the same field number in
+/// SOFARegistry's `ReceivedDataBodyPb`.
 pub(super) fn compressed(
     instances: &Instances,
     encoding: Option<Encoding>,

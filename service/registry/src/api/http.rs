@@ -1,4 +1,4 @@
-//! The HTTP of the original's session and meta servers.
+//! The HTTP APIs of SOFARegistry's session server and meta server.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -15,14 +15,14 @@ use super::{Handle, Nodes, access, overview, session, switches};
 use crate::settings::Table;
 use crate::state::ServiceName;
 
-/// What the registry answers over HTTP.
+/// Shared state of the registry's HTTP handlers.
 #[derive(Clone)]
 pub struct Http {
-    /// The registry.
     pub registry: Handle,
-    /// What changes its settings.
+    /// Handle for submitting changes to the replicated settings.
     pub settings: Host<Table>,
-    /// The other nodes, as operators' requests reach them: [`super::OPERATE_CLASS`]. None for a registry that is alone.
+    /// Transport for admin requests to the other nodes, under [`super::OPERATE_CLASS`]. `None` for
+    /// a standalone registry.
     pub nodes: Option<Nodes>,
 }
 
@@ -65,7 +65,8 @@ async fn require_operator(
         .await
 }
 
-/// Some switches are GET requests, as in SOFARegistry, so even an image in a web page could use them.
+/// Rejects requests that originate from web pages. Some switches are GET requests, as in
+/// SOFARegistry, so even an image tag could trigger them.
 pub(super) async fn reject_web_pages(request: Request, next: Next) -> Response {
     let policy = BrowserPolicy {
         serves_pages: false,
@@ -78,7 +79,9 @@ pub(super) async fn reject_web_pages(request: Request, next: Next) -> Response {
 }
 
 impl Http {
-    /// What the session server answers: port 9603.
+    /// Returns the routes of SOFARegistry's session server (port 9603).
+    ///
+    /// Source:
     /// sofastack/sofa-registry:server/server/session/.../resource/{SessionOpenResource,HealthResource}.java
     pub fn session(self, operators: &Operators) -> Router {
         Router::new()
@@ -94,8 +97,9 @@ impl Http {
             .with_state(self)
     }
 
-    /// What the meta server answers: port 9615.
-    /// sofastack/sofa-registry:server/server/meta/.../resource/ProvideDataResource.java
+    /// Returns the routes of SOFARegistry's meta server (port 9615).
+    ///
+    /// Source: sofastack/sofa-registry:server/server/meta/.../resource/ProvideDataResource.java
     pub fn meta(self, operators: &Operators) -> Router {
         let changes = Router::new()
             .route("/persistentData/put", post(put))
@@ -136,7 +140,7 @@ async fn health() -> Response {
     Json(json!({ "success": true, "message": "Registry is running" })).into_response()
 }
 
-/// The body of a change of persistent data.
+/// Request body for setting or removing persistent data.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PersistentData {
@@ -162,7 +166,7 @@ async fn change(http: &Http, body: &PersistentData, value: Option<String>) -> Re
         body.group.as_deref(),
     );
     if name == access::setting() {
-        let why = "access keys are changed by `diwan registry keys`";
+        let why = "access keys cannot be changed through this API: use `diwan registry keys`";
         return switches::failed(StatusCode::FORBIDDEN, why);
     }
     match http.set(name, value).await {

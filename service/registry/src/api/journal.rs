@@ -1,11 +1,15 @@
-//! What is published, on disk: a node that finds no other one when it starts goes on from it, so that no list misses instances whose
-//! clients are only slower to come back. Whatever the page cache holds survives the end of the process; a sync each second is for
-//! the end of the machine. It is a hint, not a log: what cannot be read is left out.
+//! The on-disk journal of published instances.
+//!
+//! A node that starts and finds no other node restores its instances from the journal, so that its
+//! lists do not omit instances whose clients are slow to reconnect.
+//!
+//! Writes survive a process crash in the page cache, and a sync every second limits the loss in a
+//! host crash. The journal is only a hint, so unreadable records are dropped.
 
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the edge has files and a clock for them"
+    reason = "the API layer performs the file I/O and reads the clock"
 )]
 
 use std::collections::BTreeMap;
@@ -24,25 +28,25 @@ use crate::state::{Publication, RegistId, ServiceName, Written};
 
 const FILE: &str = "instances.journal";
 const NEW_FILE: &str = "instances.journal.new";
-/// A record: u32 length, u32 CRC-32 of what follows, a [`Record`].
+/// Size of a record header, in bytes: a u32 length and a u32 CRC-32 of the [`Record`] that follows.
 const HEAD_BYTES: usize = 8;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An instance as it is now, or a start.
+/// A journal record: an instance's current state, a node start, or a version mark.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
     #[prost(message, optional, tag = "1")]
     service: Option<Name>,
     #[prost(string, tag = "2")]
     id: String,
-    /// None if it is gone.
+    /// The instance, or `None` if it was removed.
     #[prost(message, optional, tag = "3")]
     instance: Option<Instance>,
-    /// A node began its life with this number.
+    /// Epoch with which the node started.
     #[prost(uint64, optional, tag = "4")]
     epoch: Option<u64>,
-    /// No version above this was given.
+    /// Highest version issued so far.
     #[prost(int64, optional, tag = "5")]
     version: Option<i64>,
 }
@@ -50,7 +54,7 @@ struct Record {
 fn append(record: &Record, out: &mut Vec<u8>) {
     let begin = out.len();
     out.extend_from_slice(&[0; HEAD_BYTES]);
-    // A Vec grows: there is always room.
+    // Encoding into a `Vec` cannot fail.
     let _ = record.encode(out);
     let content = begin + HEAD_BYTES;
     let length = u32::try_from(out.len() - content).unwrap_or(u32::MAX);
@@ -69,7 +73,8 @@ fn append_written(written: &Written, out: &mut Vec<u8>) {
     append(&record, out);
 }
 
-/// The first record of `bytes` and what follows it; None where they cannot be read.
+/// Decodes the first record in `bytes` and returns it with the remaining bytes. Returns `None` if
+/// it is truncated or corrupt.
 fn first(bytes: &[u8]) -> Option<(Record, &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (sum, rest) = rest.split_first_chunk::<4>()?;
@@ -84,16 +89,16 @@ fn first(bytes: &[u8]) -> Option<(Record, &[u8])> {
     Some((Record::decode(content).ok()?, rest))
 }
 
-/// What a journal told.
+/// State recovered from a journal.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
-    /// The highest of all starts.
+    /// Highest epoch of any recorded start.
     pub(super) epoch: u64,
     pub(super) publications: Vec<Publication>,
     pub(super) version: Version,
-    /// How far it could be read.
+    /// Length of the readable prefix, in bytes.
     bytes: u64,
-    /// What could not.
+    /// Length of the unreadable remainder, in bytes.
     damaged_bytes: u64,
 }
 
@@ -126,7 +131,8 @@ fn replay(bytes: &[u8]) -> Recovered {
     }
 }
 
-/// For the fuzz target: reads `bytes` as a journal, and then as what a record holds whose checksum is right.
+/// Fuzzes the journal: reads `bytes` as a journal, and then as the content of a record with a valid
+/// checksum.
 pub(crate) fn fuzz(bytes: &[u8]) {
     let whole = replay(bytes);
     assert_eq!(whole.bytes + whole.damaged_bytes, bytes.len() as u64);
@@ -137,7 +143,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     }
 }
 
-/// A journal of a start, an instance and its end, and the records' contents.
+/// Returns fuzz seeds: a journal with a start, an instance and its removal, and the content of each
+/// record.
 pub(crate) fn fuzz_seeds() -> Vec<Vec<u8>> {
     let started = Record {
         epoch: Some(7),
@@ -164,41 +171,45 @@ pub(crate) fn fuzz_seeds() -> Vec<Vec<u8>> {
 }
 
 enum Command {
-    /// To the journal, and to the new one if there is one.
+    /// Appends to the journal, and also to its replacement if a rewrite is in progress.
     Append(Vec<u8>),
-    /// A new one begins.
+    /// Starts a rewrite by creating the replacement file.
     Begin(Vec<u8>),
-    /// To the new one only.
+    /// Appends part of the full state to the replacement file only.
     Picture(Vec<u8>),
-    /// The new one takes the old one's place.
+    /// Finishes the rewrite by renaming the replacement over the journal.
     Replace,
 }
 
-/// The journal, written by a thread of its own, which has written everything when this is dropped.
+/// Handle to the journal, which a dedicated thread writes. Dropping it waits for all pending
+/// writes.
 pub(super) struct Journal {
-    /// None once it ends.
+    /// Channel to the writer thread. `None` during shutdown.
     commands: Option<mpsc::Sender<Command>>,
     thread: Option<JoinHandle<()>>,
     epoch: u64,
     version: Version,
     bytes: usize,
-    /// After the last picture.
+    /// Size of the journal after its last rewrite, in bytes.
     picture_bytes: usize,
-    /// It begins with what earlier lives knew, which may be true no more.
+    /// Whether the journal starts with records from earlier runs, which may be outdated.
     stale: bool,
-    /// The service whose instances come next into the picture that is being made.
+    /// Index of the next service to write in the current rewrite. `None` if no rewrite is in
+    /// progress.
     next: Option<usize>,
 }
 
-/// No picture is made of less.
+/// Minimum number of appended bytes that triggers a rewrite.
 const PICTURE_BYTES_MIN: usize = 16 << 20;
-/// About so much of a picture is made in one turn.
+/// Approximate number of instances written per step of a rewrite.
 const PART_INSTANCES: usize = 1_000;
 
 impl Journal {
-    /// Reads the journal of earlier lives in a directory, and begins this one's.
+    /// Recovers the journal of earlier runs in `directory` and opens it for this run.
+    ///
     /// # Errors
-    /// The directory cannot be used.
+    ///
+    /// The directory or the journal file cannot be accessed.
     pub(super) fn open(directory: &Path, unix_ms: u64) -> io::Result<(Self, Recovered)> {
         std::fs::create_dir_all(directory)?;
         let path = directory.join(FILE);
@@ -213,7 +224,7 @@ impl Journal {
         let recovered = replay(&bytes);
         if recovered.damaged_bytes > 0 {
             let (lost, at) = (recovered.damaged_bytes, recovered.bytes);
-            tracing::warn!(path = %path.display(), lost, at, "the end of the journal of instances cannot be read");
+            tracing::warn!(path = %path.display(), lost, at, "truncating the instance journal: its end is incomplete or corrupt");
             file.set_len(recovered.bytes)?;
         }
         file.seek(io::SeekFrom::End(0))?;
@@ -254,12 +265,13 @@ impl Journal {
 
     fn send(&self, command: Command) {
         if let Some(commands) = &self.commands {
-            // A thread that failed has said why.
+            // If the writer thread has failed, it has already reported the reason.
             let _ = commands.send(command);
         }
     }
 
-    /// Writes down what changed, and the highest version; the latter once a second, if it is all there is.
+    /// Appends changed instances and the highest version. Without changes, the version is written
+    /// at most once per second.
     pub(super) fn changed(&mut self, changes: &[Written], version: Version) {
         if changes.is_empty() && version.unix_ms() < self.version.unix_ms() + 1_000 {
             return;
@@ -278,8 +290,12 @@ impl Journal {
         self.send(Command::Append(out));
     }
 
-    /// Goes on with a picture of everything, if there is one to be made, and tells whether there is more to do. `instances` are
-    /// those of a service, by its place; None after the last. `settled`: what earlier lives knew is in them, or not needed.
+    /// Starts or continues a rewrite of the journal from the full state, if one is due. Returns
+    /// whether more steps remain.
+    ///
+    /// `instances` returns the instances of the service at an index, or `None` after the last
+    /// service. `settled` must be true only once the recovered instances have been adopted or are
+    /// no longer needed.
     pub(super) fn paint(
         &mut self,
         settled: bool,
@@ -331,9 +347,9 @@ struct Writer {
     directory: PathBuf,
     file: File,
     new: Option<File>,
-    /// Something is not synced, since then.
+    /// Time of the oldest write that is not synced.
     dirty: Option<Instant>,
-    /// It does not work, which was said.
+    /// Whether the last write failed. This avoids logging the error repeatedly.
     failed: bool,
 }
 
@@ -364,7 +380,7 @@ impl Writer {
             match result {
                 Ok(()) => self.failed = false,
                 Err(error) if !std::mem::replace(&mut self.failed, true) => {
-                    tracing::error!(%error, "the journal of instances cannot be written");
+                    tracing::error!(%error, "cannot write the instance journal");
                 }
                 Err(_) => {}
             }
@@ -470,7 +486,7 @@ mod tests {
             open(unix_ms)
         };
         let (mut journal, recovered) = again(journal, 4);
-        // The clock went back, epochs do not.
+        // The epoch increases even though the clock went back.
         assert_eq!(journal.epoch(), 6);
         assert_eq!(recovered.publications.len(), 2);
         let parts = [vec![written("u", "x", Some("9"))]];

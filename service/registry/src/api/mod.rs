@@ -1,5 +1,7 @@
-//! The registry on its ports: SOFARegistry's session protocol over Bolt (9600), and the HTTP of its session and meta servers (9603,
-//! 9615). All connections live on one thread, beside the state.
+//! The registry's network APIs: SOFARegistry's session protocol over Bolt (9600), and the HTTP APIs
+//! of its session and meta servers (9603, 9615).
+//!
+//! All Bolt connections run on one thread, which also owns the state.
 
 mod access;
 mod admin;
@@ -51,35 +53,37 @@ use crate::state::{
 use compress::{Accepts, compressed};
 use journal::Journal;
 
-/// The name of the one data centre that there is.
+/// Name of the only data centre.
 const DATA_CENTER: &str = "DefaultDataCenter";
 
-/// What a registry needs to run.
+/// Options for starting a registry.
 pub struct Options {
-    /// Where clients connect.
+    /// Listen address for SOFARegistry clients.
     pub listen: SocketAddr,
-    /// The same as clients and other nodes see it, `ip:port`.
+    /// Address advertised to clients and other nodes, as `ip:port`.
     pub advertise: String,
-    /// Bounds and times.
+    /// Limits and timeouts.
     pub config: Config,
-    /// Limits of connections. It always runs on one thread.
+    /// Connection limits. The worker count is ignored, because the registry always uses one thread.
     pub server: ServerOptions,
-    /// What all nodes agree on.
+    /// The replicated settings.
     pub settings: Settings,
-    /// The other nodes; None for a registry that is alone.
+    /// Transport to the other nodes. `None` for a standalone registry.
     pub nodes: Option<Nodes>,
-    /// Where it writes down what is published, to go on from it after its end; None for nowhere.
+    /// Directory of the instance journal, from which the registry recovers after a restart. `None`
+    /// disables the journal.
     pub directory: Option<PathBuf>,
-    /// Keys with which registrations are to be signed, beside those of the log; they are taken unsigned only if there are none.
+    /// Access keys for signed registrations, in addition to those in the log. Unsigned
+    /// registrations are accepted only if there are no keys at all.
     pub access_keys: Option<diwan_auth::RegistryKeys>,
 }
 
-/// Where clients may connect.
+/// Shared list of the addresses at which clients can connect.
 type Addresses = Arc<Mutex<Arc<[String]>>>;
 
 type Task = Box<dyn FnOnce(&Rc<Shared>) + Send>;
 
-/// A registry that runs, as other threads see it.
+/// Thread-safe handle to a running registry.
 #[derive(Clone)]
 pub struct Handle {
     addr: SocketAddr,
@@ -90,29 +94,31 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Where clients connect.
+    /// Returns the local address of the client listener.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Where clients may connect, `ip:port` each: this node, and the others that serve.
+    /// Returns the client addresses (`ip:port`) of this node and of the other nodes that are
+    /// serving.
     pub fn addresses(&self) -> Arc<[String]> {
         let addresses = self.addresses.lock();
         addresses.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What all nodes agree on.
+    /// Returns the replicated settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Connections of clients.
+    /// Returns the number of open client connections.
     pub fn connections(&self) -> usize {
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
         server.as_ref().map_or(0, Server::connections)
     }
 
-    /// Another node speaks: to be given the answer, unless what it says makes no sense.
+    /// Handles a replication message from another node and passes the response to `answer`. A
+    /// malformed message gets no response.
     pub fn received(
         &self,
         content: bytes::Bytes,
@@ -136,7 +142,7 @@ impl Handle {
         told.await.ok()
     }
 
-    /// Ends all connections and stops.
+    /// Closes all client connections and stops the listener.
     pub async fn stop(&self) {
         let server = self
             .server
@@ -150,8 +156,11 @@ impl Handle {
 }
 
 /// Starts a registry.
+///
 /// # Errors
-/// Its address, its thread or its directory is not to be had.
+///
+/// Fails if the address cannot be bound, a thread cannot be started, or the journal directory
+/// cannot be used.
 pub fn start(options: Options) -> io::Result<Handle> {
     let (tasks, todo) = mpsc::unbounded_channel();
     let mut server_options = options.server;
@@ -182,7 +191,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
         node = start.node,
         epoch,
         instances = start.recovered.len(),
-        "the registry begins"
+        "starting the registry"
     );
     let addresses = Addresses::new(Mutex::new([options.advertise].into()));
     let make = {
@@ -196,7 +205,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
     let once = Mutex::new(Some((make, todo)));
     let factory: HandlerFactory = Arc::new(move || {
         let once = once.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // There is one worker, and it asks once.
+        // There is only one worker, so the factory is called only once.
         let Some((make, todo)) = once else {
             return Rc::new(bolt::Nobody) as Rc<dyn Handler>;
         };
@@ -234,24 +243,24 @@ pub fn start(options: Options) -> io::Result<Handle> {
     })
 }
 
-/// A client as it is called.
+/// A connected Bolt client that pushes are sent to.
 struct Client {
     connection: Rc<Connection>,
-    /// The form in which it writes.
+    /// Serialisation format that the client uses.
     codec: Codec,
-    /// What else it reads.
+    /// Optional push formats that the client supports.
     accepts: Accepts,
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the edge has the clocks that the state is told"
+    reason = "the API layer reads the clocks and passes the time to the state"
 )]
 fn unix_ms() -> u64 {
     diwan_clock::unix_ms()
 }
 
-/// The state and its clients.
+/// The registry state and its clients, shared by the tasks on the registry's thread.
 struct Shared {
     registry: RefCell<Registry>,
     journal: RefCell<Option<Journal>>,
@@ -259,9 +268,9 @@ struct Shared {
     addresses: Addresses,
     clients: RefCell<HashMap<ConnectionId, Client>>,
     next_connection: Cell<u64>,
-    /// Registrations that were refused.
+    /// Number of rejected registrations.
     refused: Cell<u64>,
-    /// Messages of clients that could not be read.
+    /// Number of malformed client requests.
     malformed: Cell<u64>,
     clocks: watch::Clocks,
     local: mosn::Local,
@@ -314,13 +323,13 @@ impl Shared {
         }
     }
 
-    /// Does something with the state; what follows from it is sent at the end of the thread's turn.
+    /// Runs `act` on the state and wakes the main loop, which sends the resulting pushes.
     fn act<T>(&self, act: impl FnOnce(&mut Registry, Now) -> T) -> T {
         self.wake.notify_one();
         act(&mut self.registry.borrow_mut(), self.now())
     }
 
-    /// A setting changed.
+    /// Applies a changed setting.
     fn told(&self, name: ServiceName, setting: Setting) {
         if self.is_kept_instance(&name) {
             return self.kept(&name, &setting);
@@ -332,7 +341,7 @@ impl Shared {
             Ok(false) => {}
             Ok(true) => self.act(|registry, _| registry.all_again()),
             Err(error) => {
-                tracing::error!(%error, "the log's access keys cannot be read: those before stay")
+                tracing::error!(%error, "cannot parse the replicated access keys; keeping the previous ones")
             }
         }
     }
@@ -358,7 +367,8 @@ impl Shared {
         }
     }
 
-    /// Sends what is due. When the state wants to be looked at again.
+    /// Advances the state, sends due pushes and node messages, and updates the journal. Returns the
+    /// time of the next deadline.
     fn turn(self: &Rc<Self>) -> Option<Duration> {
         let now = self.now();
         let mut registry = self.registry.borrow_mut();
@@ -407,7 +417,8 @@ impl Shared {
             return;
         };
         if client.connection.outbox_bytes() > OUTBOX_BYTES_MAX {
-            // It takes nothing: it is sent the newest when the time for its acknowledgement is over.
+            // The client is not reading. Skip this push: the newest data is sent after the
+            // acknowledgement times out.
             return;
         }
         let (codec, accepts) = (client.codec, client.accepts);
@@ -423,28 +434,32 @@ impl Shared {
             writer.finish()
         });
         if let Err(error) = written {
-            tracing::warn!(connection = push.connection.0, %error, "a push does not fit into a frame");
+            tracing::warn!(connection = push.connection.0, %error, "cannot push to a registry client: the data exceeds the maximum frame size");
         }
     }
 
-    /// A client answered a push.
+    /// Handles a client's response to a push.
     fn answered(&self, connection: ConnectionId, answer: &Frame<'_>) {
         let taken = matches!(answer.head.kind, Kind::Response { status } if status == diwan_bolt::Status::Success.code())
             && acknowledges(answer.class, answer.head.codec, answer.content);
         if !taken {
-            tracing::debug!(connection = connection.0, "a client did not take a push");
+            tracing::debug!(
+                connection = connection.0,
+                "a registry client rejected a push"
+            );
         }
         let push = PushId(answer.head.id);
         self.act(|registry, now| registry.acknowledged(connection, push, taken, now));
     }
 }
 
-/// Nothing is added while so much waits to be written to a client.
+/// Maximum number of unsent bytes for a client. Above it, pushes to that client are skipped.
 const OUTBOX_BYTES_MAX: usize = 8 << 20;
-/// As long as the original waits (`SessionServerConfigBean.dataNodeExchangeTimeoutMillis` and its kin).
+/// Timeout in the header of a push, in milliseconds. It matches SOFARegistry's
+/// (`SessionServerConfigBean.dataNodeExchangeTimeoutMillis` and related settings).
 const PUSH_TIMEOUT_MS: i32 = 3000;
 
-/// For their classes' names.
+/// Empty push values, used only to look up their class names.
 static PUSHED_INSTANCES: std::sync::LazyLock<Push> =
     std::sync::LazyLock::new(|| Push::ReceivedData(ReceivedData::default()));
 static PUSHED_CENTERS: std::sync::LazyLock<Push> =
@@ -467,7 +482,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
             cell,
             instances,
         } if accepts.multi => {
-            // All nodes are one data centre.
+            // All nodes form a single data centre.
             let zones = instances.zones();
             let count = |boxes: &Vec<DataBox>| i32::try_from(boxes.len()).unwrap_or(i32::MAX);
             let counts = zones.iter().map(|(zone, all)| (zone.clone(), count(all)));
@@ -535,7 +550,7 @@ fn write(push: &Outgoing, codec: Codec, accepts: Accepts, out: &mut Vec<u8>) {
     }
 }
 
-/// Whether a client's answer says that it took the push.
+/// Returns whether a client's response acknowledges a push successfully.
 fn acknowledges(class: &[u8], serializer: u8, content: &[u8]) -> bool {
     match Answer::decode(class, serializer, content) {
         Ok((Answer::Result(result), _)) => result.success,

@@ -1,6 +1,10 @@
-//! The local API of a MOSN sidecar (13330), by which applications without a registry client publish and subscribe: this node is a
-//! client of its own registry for them, over a connection that exists only here.
-//! Its messages: alipay/sofa-bolt-python:anthunder/mesh/mesh_client.py, as PyPI anthunder 0.8.1 has it.
+//! The local API of a MOSN sidecar (port 13330), through which applications without a registry
+//! client publish and subscribe.
+//!
+//! The node registers on their behalf, over a virtual connection to its own registry.
+//!
+//! Source of the messages: alipay/sofa-bolt-python:anthunder/mesh/mesh_client.py, as released in
+//! anthunder 0.8.1 on PyPI.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -21,14 +25,15 @@ use super::bolt::DEFAULT_CELL;
 use super::{Handle, Shared};
 use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
 
-/// The applications of this machine, as one client.
+/// The virtual connection that represents all applications on this host.
 #[derive(Debug, Default)]
 pub(super) struct Local {
     connection: Cell<Option<ConnectionId>>,
 }
 
 impl Shared {
-    /// The connection of this machine's applications, which begins when it is needed and never ends.
+    /// Returns the virtual connection of this host's applications. It is created on first use and
+    /// never closes.
     pub(super) fn local(&self) -> ConnectionId {
         if let Some(known) = self.local.connection.get() {
             return known;
@@ -41,25 +46,26 @@ impl Shared {
         id
     }
 
-    /// Whether a push is for this machine's applications: they ask for lists when they want them.
+    /// Returns whether `connection` is the virtual local connection. It needs no pushes, because
+    /// local applications fetch lists on demand.
     pub(super) fn is_local(&self, connection: ConnectionId) -> bool {
         self.local.connection.get() == Some(connection)
     }
 }
 
-/// Who looks after the services of this machine's applications: a node, or somebody who speaks to one.
+/// Backend of the local API: either a node's own registry or a client of a remote one.
 pub trait LocalServices: Send + Sync + 'static {
-    /// An application wants to know who offers a service, now and until it says otherwise.
+    /// Subscribes to a service and returns its current provider addresses.
     fn subscribe(&self, service: String, zone: Option<String>) -> LocalResult<Vec<String>>;
-    /// It does not want to know any more.
+    /// Cancels the subscription to a service.
     fn unsubscribe(&self, service: String) -> LocalResult<()>;
-    /// An application offers a service.
+    /// Publishes a provider of a service.
     fn publish(&self, provider: LocalProvider, zone: Option<String>) -> LocalResult<()>;
-    /// It offers it no longer.
+    /// Unpublishes this host's provider of a service.
     fn unpublish(&self, service: String) -> LocalResult<()>;
 }
 
-/// An application's request to its local API has failed.
+/// Error from a request to the local API.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     #[error("{0}")]
@@ -71,41 +77,41 @@ pub enum LocalError {
 /// The eventual result of a request to the local API.
 pub type LocalResult<T> = Pin<Box<dyn Future<Output = Result<T, LocalError>> + Send>>;
 
-/// A service that an application of this machine offers.
+/// A service that an application on this host provides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalProvider {
-    /// `interface:version`
+    /// Service name, as `interface:version`.
     pub service: String,
-    /// Where the application listens.
+    /// Port on which the application listens.
     pub port: u16,
-    /// 1 for Bolt.
+    /// Protocol code. `1` means Bolt.
     pub protocol: String,
-    /// Of the client's RPC.
+    /// Version of the application's RPC framework.
     pub version: String,
-    /// What it reads: `hessian2`, `protobuf`.
+    /// Serialisation format that the provider accepts, such as `hessian2` or `protobuf`.
     pub serialization: String,
-    /// The application's name.
     pub application: String,
 }
 
-/// This node's registry.
+/// Backend of the local API that uses this node's registry.
 #[derive(Clone)]
 struct OfNode {
     registry: Handle,
-    /// Where the applications of this machine are reached.
+    /// IP address at which other hosts reach this host's applications.
     ip: IpAddr,
-    /// Tells this node's registrations from those of others.
+    /// Name of this node, which makes its registration IDs distinct from those of other nodes.
     node: Arc<str>,
 }
 
-/// What the API needs.
+/// Shared state of the local API's handlers.
 #[derive(Clone)]
 struct Api {
     services: Arc<dyn LocalServices>,
     application: Arc<std::sync::Mutex<Application>>,
 }
 
-/// The local API of a node. `ip`: where other machines reach the applications of this one; `node`: this node's name.
+/// Returns the local API backed by this node's registry. `ip` is the address at which other hosts
+/// reach this host's applications, and `node` is this node's name.
 pub fn mosn(registry: Handle, ip: IpAddr, node: &str) -> Router {
     local_api(Arc::new(OfNode {
         registry,
@@ -114,7 +120,7 @@ pub fn mosn(registry: Handle, ip: IpAddr, node: &str) -> Router {
     }))
 }
 
-/// The local API, for whoever looks after the services.
+/// Returns the local API backed by `services`.
 pub fn local_api(services: Arc<dyn LocalServices>) -> Router {
     let state = Api {
         services,
@@ -130,7 +136,7 @@ pub fn local_api(services: Arc<dyn LocalServices>) -> Router {
         .with_state(state)
 }
 
-/// What an application says of itself. Keys of a cloud are not read.
+/// An application's description of itself. Cloud access keys in the request are ignored.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Application {
@@ -161,7 +167,7 @@ struct Meta {
     app_name: String,
 }
 
-/// Clients write it either way.
+/// A port, which clients send as either a number or a string.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Port {
@@ -178,7 +184,7 @@ impl Port {
     }
 }
 
-/// Names are SOFARPC's: `interface:version`, and the group of its services.
+/// Converts `interface:version` to the service name that SOFARPC uses in SOFARegistry.
 fn named(name: &str) -> ServiceName {
     let data_id = if name.contains('@') {
         name.to_owned()
@@ -188,8 +194,9 @@ fn named(name: &str) -> ServiceName {
     ServiceName::new(&data_id, None, Some("SOFA"))
 }
 
-/// An address as SOFARPC's consumers read it.
-/// sofastack/sofa-rpc:registry/registry-sofa/.../SofaRegistryHelper.java
+/// Formats a provider address in the form that SOFARPC consumers parse.
+///
+/// Source: sofastack/sofa-rpc:registry/registry-sofa/.../SofaRegistryHelper.java
 fn url(ip: IpAddr, provider: &LocalProvider) -> String {
     let host = match ip {
         IpAddr::V4(ip) => ip.to_string(),
@@ -217,7 +224,8 @@ fn done() -> Response {
     Json(json!({ "success": true, "errorMessage": "" })).into_response()
 }
 
-/// Clients look at `success`, and take any status but 200 for a sidecar that is not there.
+/// Builds an error response with status 200. Clients check `success`, and treat any other status as
+/// a missing sidecar.
 fn refused(why: impl ToString) -> Response {
     let answer = json!({ "success": false, "errorMessage": why.to_string() });
     (StatusCode::OK, Json(answer)).into_response()
@@ -281,7 +289,7 @@ async fn publish(State(api): State<Api>, Json(provider): Json<Provider>) -> Resp
         return refused(NO_NAME);
     }
     let Some(port) = provider.port.number() else {
-        return refused("port is none");
+        return refused("port is not a valid port number");
     };
     let meta = provider.provider_meta_info;
     let application = if meta.app_name.is_empty() {
@@ -406,7 +414,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
     use super::*;
 
-    /// As anthunder 0.8.1 writes it.
+    /// The request is in the form that anthunder 0.8.1 sends.
     #[test]
     fn a_publication_is_an_address_of_sofarpc() {
         let said = r#"{"serviceName":"com.x.S:1.0","providerMetaInfo":{"protocol":"1","version":"4.0","serializeType":"protobuf","appName":"app"},"port":"12200","protocolType":"DEFAULT","onlyPublishInCloud":false}"#;

@@ -1,4 +1,6 @@
-//! Services as Nacos' clients see them. They are those of the registry: what one wire publishes, the other one finds.
+//! The Nacos naming protocol. It shares the registry's services, so an instance published through
+//! either protocol is visible through the other.
+//!
 //! Sources: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/remote/rpc/handler;
 //! sofastack/sofa-rpc:registry/registry-nacos/src/main/java/com/alipay/sofa/rpc/registry/nacos/NacosRegistryHelper.java
 
@@ -26,27 +28,31 @@ use crate::state::{ConnectionId, Outgoing, Publication, RegistId, ServiceName, S
 
 pub use names::Name;
 
-/// A client that lost its connection registers again up to 3 s after it has a new one
-/// (alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/naming/remote/gprc/redo). The registry's own grace, which may be none, comes
-/// on top.
+/// Time for which a disconnected Nacos client's instances are kept, in addition to the registry's
+/// own grace period.
+///
+/// A client registers again up to 3 s after it reconnects
+/// (alibaba/nacos:client/src/main/java/com/alibaba/nacos/client/naming/remote/gprc/redo).
 const GRACE: Duration = Duration::from_secs(4);
-/// Clients ask again after so long if they are not told.
+/// Interval at which clients refresh a service if they get no push, in milliseconds.
 const CACHE_MS: u64 = 10_000;
 
-/// The way to a client: false if it takes nothing now.
+/// Callback that pushes a message to a Nacos client. It returns false if the client cannot accept
+/// it now.
 pub type Push = Arc<dyn Fn(Payload) -> bool + Send + Sync>;
 
-/// A client of Nacos on the registry's thread.
+/// State of a Nacos client, owned by the registry's thread.
 pub(super) struct Client {
     push: Push,
     next_push: u64,
-    /// What it has registered.
+    /// Registration IDs of the client's instances, by service.
     published: BTreeMap<ServiceName, BTreeSet<String>>,
-    /// What it subscribes to, as it names it.
+    /// Subscribed services, each with the Nacos names under which the client subscribed.
     subscribed: BTreeMap<ServiceName, BTreeSet<Readable<Name>>>,
 }
 
-/// All of them, by the number that their connection has at Nacos' port.
+/// All Nacos naming clients, and the mapping from their gRPC connection IDs to registry
+/// connections.
 #[derive(Default)]
 pub(super) struct Clients {
     beating: http::Beating,
@@ -56,7 +62,7 @@ pub(super) struct Clients {
 }
 
 impl Http {
-    /// Answers what a client of Nacos says of services.
+    /// Handles a naming request from a Nacos gRPC client.
     pub async fn answer_nacos(
         &self,
         connection: u64,
@@ -91,7 +97,8 @@ impl Http {
         answer.await.ok_or_else(stopped)?
     }
 
-    /// A client's connection has ended.
+    /// Handles the closing of a Nacos client's connection. Its instances are removed after a grace
+    /// period.
     pub fn nacos_ended(&self, connection: u64) {
         let _ = self.registry.tasks.send(Box::new(move |edge: &Rc<Shared>| {
             let mut clients = edge.nacos.borrow_mut();
@@ -175,11 +182,16 @@ impl Shared {
                 let answer = json!({ "count": names.len(), "serviceNames": shown });
                 response("ServiceListResponse", Ok(answer))
             }
-            _ => return Err(Failure::new(Code::NoHandler, "this is not said here")),
+            _ => {
+                return Err(Failure::new(
+                    Code::NoHandler,
+                    "the naming service does not support this request type",
+                ));
+            }
         })
     }
 
-    /// These are all that the connection has of the service from now on.
+    /// Replaces all instances that the connection has registered for a service.
     fn nacos_publish(
         &self,
         connection: ConnectionId,
@@ -191,10 +203,7 @@ impl Shared {
         let mut ids = BTreeSet::new();
         for instance in &instances {
             if instance.ip.is_empty() {
-                return Err(Failure::new(
-                    Code::BadParameter,
-                    "an instance without an ip",
-                ));
+                return Err(Failure::new(Code::BadParameter, "the instance has no ip"));
             }
             let id = names::id(instance);
             let publication = Publication {
@@ -317,7 +326,7 @@ impl Shared {
         names.into_iter().collect()
     }
 
-    /// Whether a push is for a client of Nacos; then it is sent.
+    /// Sends a push if its connection belongs to a Nacos client. Returns false otherwise.
     pub(super) fn push_to_nacos(&self, outgoing: &Outgoing) -> bool {
         let mut clients = self.nacos.borrow_mut();
         let Some(client) = clients.clients.get_mut(&outgoing.connection) else {
@@ -341,17 +350,18 @@ impl Shared {
         if taken {
             self.act(|registry, now| registry.acknowledged(connection, push, true, now));
         }
-        // Who takes nothing now is sent the newest when the time for its acknowledgement is over.
+        // If the client could not accept the push, the newest data is sent after the
+        // acknowledgement times out.
         true
     }
 }
 
-/// The answer to what is done with instances.
+/// Builds the success response to an instance request.
 fn done(class: &str, kind: &str) -> Payload {
     response(class, Ok(json!({ "type": kind })))
 }
 
-/// `group@@service`, which instances name.
+/// Returns `group@@service`, the form that instances use for their service name.
 fn full_name(name: &Name) -> String {
     grouped_name(&name.group, &name.service)
 }

@@ -1,4 +1,4 @@
-//! The way to the other nodes.
+//! Transport of replication messages between registry nodes.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use tokio::sync::watch;
 
 use super::Shared;
 
-/// How this node reaches the others.
+/// This node's identity in the cluster and its transport to the other nodes.
 #[derive(Clone)]
 pub struct Nodes {
-    /// This node's own name.
+    /// Name of this node.
     pub name: String,
-    /// The names of all of them, as they change.
+    /// Names of all nodes, updated when the membership changes.
     pub all: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
 }
 
 impl Shared {
-    /// Sends the other nodes what is due.
+    /// Sends the replication messages that are due to the other nodes.
     pub(super) fn tell_nodes(self: &Rc<Self>) {
         let Some(nodes) = &self.nodes else { return };
         let messages = self.registry.borrow_mut().to_nodes(self.now());
@@ -38,7 +38,7 @@ impl Shared {
                 edge.act(|registry, now| match answer {
                     Ok(answer) => registry.answered(&node, answer, now),
                     Err(error) => {
-                        tracing::debug!(%node, error, "a node of the registry does not answer");
+                        tracing::debug!(%node, error, "a replication request to another registry node failed");
                         registry.unanswered(&node, now);
                     }
                 });
@@ -47,7 +47,8 @@ impl Shared {
         }
     }
 
-    /// Another node spoke; its answer, if it made sense.
+    /// Handles a replication message from another node. Returns the response, or `None` if the
+    /// message is malformed.
     pub(super) fn received(&self, content: Bytes) -> Option<Bytes> {
         match NodesMessage::decode(content) {
             Ok(message) => {
@@ -55,7 +56,7 @@ impl Shared {
                 Some(answer.encode_to_vec().into())
             }
             Err(error) => {
-                tracing::warn!(%error, "a message of another node cannot be read");
+                tracing::warn!(%error, "ignored a malformed replication message from another registry node");
                 None
             }
         }

@@ -1,4 +1,5 @@
-//! What operators ask of this node and of the others, as JSON: the same questions over HTTP and between nodes.
+//! Admin queries and actions. They are encoded as JSON and run on this node or are forwarded to
+//! other nodes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,53 +15,54 @@ use super::http::Http;
 use super::{Handle, Shared};
 use crate::state::{Counts, NodeState, ServiceName};
 
-/// The class under which nodes ask each other what operators want to know.
+/// Class name of the admin requests between registry nodes.
 pub const OPERATE_CLASS: &str = "diwan.RegistryOperate";
 
-/// A question, or something to do.
+/// An admin query or action for one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum AdminRequest {
-    /// How much there is.
+    /// Returns the node's counters and its view of the other nodes.
     Status,
-    /// Services whose names contain a text, so many at most, and whether there are more.
+    /// Lists the services whose names contain a string, up to a limit, and reports whether there
+    /// are more.
     Services(String, usize),
-    /// The services that a person may mean.
+    /// Resolves an abbreviated service name to the matching services.
     Meant(String),
-    /// Subscribers.
+    /// Lists this node's subscribers of a service.
     Subscribers(ServiceName),
-    /// What was pushed lately.
+    /// Lists the recent pushes of a service.
     PushHistory(ServiceName),
-    /// This node's publishers.
+    /// Lists the instances of a service that this node's clients have published.
     Publishers(ServiceName),
-    /// A sum over each slot.
+    /// Returns the checksum of each slot.
     SlotSums,
-    /// What is in a slot.
+    /// Lists the instances in a slot.
     Slot(u8),
-    /// Services that the shrink guard holds back.
+    /// Lists the services whose instances the shrink guard retains.
     Guarded,
-    /// Lets go of what it holds.
+    /// Releases the instances of a service that the shrink guard retains.
     Release(ServiceName),
-    /// Takes out what these clients publish, once.
+    /// Removes the instances of the clients at these addresses, once.
     ClientsOff(BTreeSet<IpAddr>),
-    /// Ends these clients' connections.
+    /// Closes the connections of the clients at these addresses, so that they register again.
     ClientsOpen(BTreeSet<IpAddr>),
 }
 
-/// A node in short.
+/// Summary of a registry node's state.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// How much there is.
+    /// Counts of connections, registrations and pushes.
     pub counts: Counts,
-    /// Registrations of clients that were refused.
+    /// Number of rejected registrations.
     pub refused: u64,
-    /// Messages of clients that could not be read.
+    /// Number of malformed client requests.
     pub malformed_requests: u64,
-    /// The other nodes.
+    /// State of each other node.
     pub nodes: Vec<NodeState>,
 }
 
-/// Services that are listed at once.
+/// Maximum number of guarded services in one response.
 const GUARDED_MAX: usize = 10_000;
 
 impl Shared {
@@ -129,12 +131,13 @@ fn describe_peer(node: &NodeState) -> RegistryPeer {
 }
 
 impl Handle {
-    /// A node in short.
+    /// Returns a summary of this node's state.
     pub async fn status(&self) -> Status {
         self.ask(|edge| edge.status()).await.unwrap_or_default()
     }
 
-    /// Another node asks for its operator: to be given the answer, unless the question makes no sense.
+    /// Handles an admin request from another node and passes the response to `answer`. A malformed
+    /// request gets no response.
     pub fn asked(&self, content: &Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
         match serde_json::from_slice::<AdminRequest>(content) {
             Ok(ask) => {
@@ -142,7 +145,9 @@ impl Handle {
                     answer(edge.answer(ask).to_string().into());
                 }));
             }
-            Err(error) => tracing::warn!(%error, "a question of another node cannot be read"),
+            Err(error) => {
+                tracing::warn!(%error, "ignored a malformed admin request from another registry node")
+            }
         }
     }
 
@@ -152,11 +157,11 @@ impl Handle {
     }
 }
 
-/// What each node says; of those that say nothing, why.
+/// Each node's name with its response, or with the error from querying it.
 pub(super) type NodeAnswers = Vec<(String, Result<Value, String>)>;
 
 impl Http {
-    /// This node's name.
+    /// Returns this node's name.
     pub(super) fn own_name(&self) -> String {
         let nodes = self.nodes.as_ref();
         nodes.map_or_else(
@@ -165,7 +170,7 @@ impl Http {
         )
     }
 
-    /// All nodes, this one first.
+    /// Returns the names of all nodes, starting with this one.
     pub(super) fn all_names(&self) -> Vec<String> {
         let own = self.own_name();
         let mut names = vec![own.clone()];
@@ -176,16 +181,16 @@ impl Http {
         names
     }
 
-    /// Asks one node.
+    /// Runs an admin request on one node.
     pub(super) async fn at(&self, node: &str, ask: &AdminRequest) -> Result<Value, String> {
         if node == self.own_name() {
             return Ok(self.registry.here(ask.clone()).await);
         }
         let Some(nodes) = &self.nodes else {
-            return Err(format!("there is no node {node}"));
+            return Err(format!("node {node} is not a member of the registry"));
         };
         if !nodes.all.borrow().iter().any(|name| name == node) {
-            return Err(format!("there is no node {node}"));
+            return Err(format!("node {node} is not a member of the registry"));
         }
         let content = serde_json::to_vec(ask).map_err(|error| error.to_string())?;
         let answer = nodes.caller.request(node, content.into()).await;
@@ -193,7 +198,7 @@ impl Http {
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }
 
-    /// Asks all nodes at the same time.
+    /// Runs an admin request on all nodes concurrently.
     pub(super) async fn everywhere(&self, ask: AdminRequest) -> NodeAnswers {
         let mut asked = JoinSet::new();
         for (place, node) in self.all_names().into_iter().enumerate() {

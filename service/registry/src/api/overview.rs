@@ -1,5 +1,5 @@
-//! What the original's meta and data servers say of services and slots, as far as it means something where all nodes are equal:
-//! there are 256 slots, and every node has all of them.
+//! The service and slot queries of SOFARegistry's meta and data servers, where they apply to Diwan.
+//! All nodes are equal, and each has all 256 slots.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +18,15 @@ use super::session::Named;
 use super::switches::found;
 use crate::state::{ServiceName, ServiceView};
 
-/// Services that are listed at once.
+/// Maximum number of services in one response.
 const LIST_MAX: usize = 100_000;
 const DATA_CENTER: &str = super::DATA_CENTER;
 
-/// sofastack/sofa-registry:server/server/meta/.../resource/{SlotTableResource,MetaDigestResource}.java and
+/// Returns the routes for slot and service queries.
+///
+/// Sources:
+/// sofastack/sofa-registry:server/server/meta/.../resource/{SlotTableResource,MetaDigestResource}.java
+/// and
 /// sofastack/sofa-registry:server/server/data/.../resource/{DataDigestResource,DatumApiResource}.java
 pub(super) fn routes() -> Router<Http> {
     Router::new()
@@ -46,7 +50,8 @@ async fn slots(State(http): State<Http>) -> Response {
     found(json!({ "slotNum": slots.len(), "slots": slots }))
 }
 
-/// A slot is stable when all nodes know the same of it.
+/// Reports whether the slot table is stable, which means that all nodes have the same checksum for
+/// every slot.
 async fn slot_status(State(http): State<Http>) -> Response {
     let said = http.everywhere(AdminRequest::SlotSums).await;
     let own = said.first().and_then(|(_, said)| said.as_ref().ok());

@@ -1,4 +1,4 @@
-//! What operators do with the clients of this node, over the HTTP of the original's session server.
+//! The client management and digest endpoints of SOFARegistry's session server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +16,9 @@ use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::{Ips, done, failed, found};
 use crate::state::{InstanceView, ServiceName, SubscriberView};
 
+/// Returns the routes for managing and inspecting this node's clients.
+///
+/// Source:
 /// sofastack/sofa-registry:server/server/session/.../resource/{ClientManagerResource,ClientsOpenResource,SessionDigestResource,
 /// ConnectionsResource}.java
 pub(super) fn routes(operators: &Operators) -> Router<Http> {
@@ -81,7 +84,8 @@ fn done_everywhere(said: &NodeAnswers) -> Response {
     }
 }
 
-/// Settings are the same everywhere; the original asks each node what it has heard of them.
+/// Lists the disabled clients per node. SOFARegistry queries each node, but Diwan reads the
+/// replicated setting, which all nodes share.
 async fn zone_query_client_off(State(http): State<Http>) -> Response {
     let off = http.clients_that_are_off().client_off_address;
     let view = json!({ "success": true, "ips": off });
@@ -108,7 +112,7 @@ impl Http {
     }
 }
 
-/// The address of a connection, and that of the client behind it.
+/// Maps the address of each connection to its client's IP address.
 async fn connection_mapper(State(http): State<Http>) -> Json<BTreeMap<String, IpAddr>> {
     let addresses = http.addresses().await.into_iter();
     Json(addresses.map(|at| (at.to_string(), at.ip())).collect())
@@ -125,7 +129,9 @@ struct CancelAddresses {
     connect_ids: Vec<ConnectId>,
 }
 
-/// sofastack/sofa-registry:server/common/model/.../ConnectId.java
+/// Identifier of a client connection.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../ConnectId.java
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ConnectId {
@@ -198,10 +204,11 @@ fn subscriber(name: &ServiceName, one: &SubscriberView) -> Value {
     Value::Object(view)
 }
 
-/// Lists by what they are of: `PUB`, `SUB`, `WAT`; those that are asked for and not empty.
+/// Returns the non-empty lists of the requested type (`PUB`, `SUB` or `WAT`). Any other type
+/// selects all three.
 fn lists(asked: &str, lists: [(&str, Vec<Value>); 3]) -> Json<Map<String, Value>> {
     let asked = asked.to_uppercase();
-    // `watcher` is what people say.
+    // Also accept `watcher`, which users commonly type.
     let asked = match asked.as_str() {
         "WATCHER" => "WAT",
         other => other,
@@ -243,7 +250,8 @@ async fn data(
     )
 }
 
-/// Connections are named `ip:port`, or `ip:port_ip:port` with the server's own address.
+/// Lists the registrations of the given connections. A connection is named `ip:port`, or
+/// `ip:port_ip:port` with the server's address appended.
 async fn connect(
     State(http): State<Http>,
     Path(kind): Path<String>,
@@ -278,7 +286,7 @@ async fn connect(
     )
 }
 
-/// All nodes are equal: each is a session, a data and a meta server.
+/// Lists all nodes for any server type, because each node acts as a session, data and meta server.
 async fn servers(State(http): State<Http>, Path(_): Path<String>) -> Json<Vec<String>> {
     Json(http.all_names())
 }
@@ -319,7 +327,9 @@ async fn names_by_count(
     Json(sorted.into_iter().map(one).collect())
 }
 
-/// sofastack/sofa-registry:server/common/model/.../sessionserver/SimplePublisher.java
+/// Converts an instance to SOFARegistry's `SimplePublisher`.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../sessionserver/SimplePublisher.java
 fn simple(one: &Value) -> Value {
     json!({
         "clientId": one["regist_id"],
@@ -328,7 +338,7 @@ fn simple(one: &Value) -> Value {
     })
 }
 
-/// All instances, whichever node their clients are at.
+/// Lists all instances of a service, whichever node their clients are connected to.
 async fn publishers(State(http): State<Http>, Query(named): Query<Named>) -> Response {
     let name = named.name();
     let all = http

@@ -1,4 +1,5 @@
-//! What operators stop, over the HTTP of the original's meta server: pushes, and clients of single addresses.
+//! The operator switches of SOFARegistry's meta server: stopping pushes, disabling clients by
+//! address, and blacklists.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,6 +18,9 @@ use super::http::{Http, Operators};
 use crate::settings::{CHANGED, Change, TooLong};
 use crate::state::{BlackList, ClientsOff, Control, GrayOpen, ServiceName, Setting};
 
+/// Returns the routes of the meta server's switches.
+///
+/// Source:
 /// sofastack/sofa-registry:server/server/meta/.../resource/{StopPushDataResource,BlacklistDataResource,ClientManagerResource,
 /// DataInfoIDBlacklistResource,MetaDigestResource}.java
 pub(super) fn routes(operators: &Operators) -> Router<Http> {
@@ -37,7 +41,10 @@ pub(super) fn routes(operators: &Operators) -> Router<Http> {
         .route("/datainfoid/blacklist/query", get(silenced))
 }
 
-/// The same with the versions that settings have afterwards.
+/// Returns the session server's routes for disabling clients persistently. Their responses include
+/// the new version of the setting.
+///
+/// Source:
 /// sofastack/sofa-registry:server/server/session/.../resource/PersistenceClientManagerResource.java
 pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
     let changes = Router::new()
@@ -65,12 +72,16 @@ pub(super) fn persistence_routes(operators: &Operators) -> Router<Http> {
         )
 }
 
-/// sofastack/sofa-registry:server/common/model/.../CommonResponse.java
+/// Returns a success response without data.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../CommonResponse.java
 pub(super) fn done() -> Response {
     Json(json!({ "success": true, "message": "" })).into_response()
 }
 
-/// sofastack/sofa-registry:server/common/model/.../GenericResponse.java
+/// Returns a success response with `data`.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../GenericResponse.java
 pub(super) fn found(data: impl Serialize) -> Response {
     Json(json!({ "success": true, "message": null, "data": data })).into_response()
 }
@@ -80,7 +91,7 @@ pub(super) fn failed(code: StatusCode, why: impl ToString) -> Response {
     (code, Json(answer)).into_response()
 }
 
-/// Why a setting is not as it should be now.
+/// Error from changing a setting, with its HTTP status.
 #[derive(Debug)]
 pub(super) struct Unchanged {
     code: StatusCode,
@@ -110,11 +121,11 @@ impl From<TooLong> for Unchanged {
     }
 }
 
-/// A setting that others change at the same time is tried again so often.
+/// Maximum number of attempts to change a setting that is being changed concurrently.
 const TRIES: usize = 10;
 
 impl Http {
-    /// Sets a setting, or removes it.
+    /// Sets a setting, or removes it if `value` is `None`.
     pub(super) async fn set(
         &self,
         name: ServiceName,
@@ -136,7 +147,8 @@ impl Http {
         answer.map_err(|why| Unchanged::new(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// Makes a setting what `new` makes of it. What somebody else changes at the same time is not lost.
+    /// Replaces a setting with the value that `new` computes from it. It uses compare-and-set, so
+    /// concurrent changes are not lost.
     async fn amend(
         &self,
         name: ServiceName,
@@ -155,10 +167,12 @@ impl Http {
             if answer != CHANGED {
                 return Err(conflict(String::from_utf8_lossy(&answer).into_owned()));
             }
-            // This node may have to hear of it first.
+            // Give this node time to apply the conflicting change.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
-        Err(conflict("others change this at the same time".into()))
+        Err(conflict(
+            "the setting is being changed concurrently; try again".into(),
+        ))
     }
 
     fn value(&self, control: Control) -> Option<String> {
@@ -180,7 +194,7 @@ impl Http {
             .unwrap_or_default()
     }
 
-    /// Clients at these addresses publish nothing until they are turned on again.
+    /// Disables the clients at these addresses. They publish nothing until they are enabled again.
     pub(super) async fn turn_off(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
         self.change_clients_off(|off| {
             off.client_off_address.extend(ips);
@@ -189,7 +203,8 @@ impl Http {
         .await
     }
 
-    /// They may publish again: their connections end, so that they do.
+    /// Enables the clients at these addresses and closes their connections, so that they publish
+    /// again.
     pub(super) async fn turn_on(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
         self.change_clients_off(|off| {
             off.client_off_address.retain(|ip| !ips.contains(ip));
@@ -198,7 +213,8 @@ impl Http {
         .await
     }
 
-    /// They may publish again, once they come back by themselves.
+    /// Enables the clients at these addresses without closing their connections. They publish again
+    /// when they next reconnect.
     async fn reduce(&self, ips: &BTreeSet<IpAddr>) -> Result<(), Unchanged> {
         self.change_clients_off(|off| {
             let listed = off.client_off_address.iter();
@@ -217,7 +233,7 @@ impl Http {
         self.change(Control::ClientsOff.name(), change).await
     }
 
-    /// Changes what a setting holds as JSON.
+    /// Applies `change` to a setting whose value is JSON.
     pub(super) async fn change<T: Default + Serialize + DeserializeOwned>(
         &self,
         name: ServiceName,
@@ -232,7 +248,7 @@ impl Http {
         .await
     }
 
-    /// The version of what says which clients are off; none yet is 0.
+    /// Returns the version of the list of disabled clients, or 0 if it was never set.
     fn version_of_clients_off(&self) -> i64 {
         let setting = self.registry.settings().get(&Control::ClientsOff.name());
         setting.map_or(0, |setting| setting.version.unix_ms())
@@ -270,7 +286,7 @@ async fn black_list(State(http): State<Http>, body: String) -> Response {
     }
 }
 
-/// What the meta server says of the switch: the settings as they are.
+/// Reports the raw settings of the push switch, as SOFARegistry's meta server does.
 async fn push_switch(State(http): State<Http>) -> Json<Map<String, Value>> {
     let mut said = Map::new();
     match http.value(Control::StopPush) {
@@ -290,7 +306,7 @@ async fn push_switch(State(http): State<Http>) -> Json<Map<String, Value>> {
     Json(said)
 }
 
-/// Addresses as a form gives them: `ips=1.1.1.1;2.2.2.2`.
+/// IP addresses extracted from a form such as `ips=1.1.1.1;2.2.2.2`.
 pub(super) struct Ips(pub(super) BTreeSet<IpAddr>);
 
 #[derive(Deserialize)]
@@ -311,14 +327,17 @@ impl<S: Send + Sync> FromRequest<S> for Ips {
     }
 }
 
+/// Parses IP addresses separated by semicolons or commas.
+///
 /// # Errors
-/// There is none, or one that is no address.
+///
+/// The list is empty or contains an invalid address.
 fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, String> {
     let ips = text.split([';', ',']).map(str::trim);
     let ips = ips.filter(|ip| !ip.is_empty());
     let parsed = ips.map(|ip| {
         let address = ip.parse::<IpAddr>();
-        address.map_err(|_| format!("{ip:?} is no address"))
+        address.map_err(|_| format!("{ip:?} is not a valid IP address"))
     });
     let parsed: BTreeSet<IpAddr> = parsed.collect::<Result<_, _>>()?;
     if parsed.is_empty() {
@@ -381,7 +400,8 @@ struct CheckVersion {
     version: i64,
 }
 
-/// Whether this node obeys the setting of a version, or of a later one.
+/// Reports whether this node has applied the list of disabled clients at the given version or
+/// later.
 async fn check_version(State(http): State<Http>, Query(asked): Query<CheckVersion>) -> Response {
     if http.version_of_clients_off() >= asked.version {
         done()
@@ -407,7 +427,8 @@ impl ServiceForm {
 
 type Names = BTreeSet<String>;
 
-/// What is published of a service is answered and not taken, and what was published is taken out.
+/// Blacklists a service. Its instances are removed, and new registrations are acknowledged but
+/// ignored.
 async fn silence(State(http): State<Http>, Form(service): Form<ServiceForm>) -> Response {
     let add = |names: &mut Names| {
         names.insert(service.name());

@@ -1,4 +1,4 @@
-//! Says so when the clock of another node is ahead: versions follow the one that is furthest ahead.
+//! Warnings about nodes whose clocks are ahead. Versions follow the clock that is furthest ahead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 
 use crate::state::NodeState;
 
-/// A clock that is further ahead is worth a line.
+/// Clock lead of another node at which a warning is logged, in milliseconds.
 const AHEAD_MS: i64 = 500;
 
-/// Nodes whose clocks are ahead, as was said.
+/// The nodes whose clocks have been reported as ahead.
 #[derive(Debug, Default)]
 pub(super) struct Clocks(RefCell<BTreeSet<Arc<str>>>);
 
 impl Clocks {
-    /// Looks at all nodes, and says once when a clock goes ahead and once when it is not any more.
+    /// Checks all nodes, and logs once when a clock gets ahead and once when it recovers.
     pub(super) fn look(&self, nodes: &[NodeState]) {
         for (node, ahead_ms, begins) in self.news(nodes) {
             if begins {
-                tracing::warn!(%node, ahead_ms, "the clock of a node is ahead of this one's: versions follow it")
+                tracing::warn!(%node, ahead_ms, "another node's clock is ahead of this node's; registry versions follow the faster clock")
             } else {
-                tracing::info!(%node, ahead_ms, "the clock of a node is ahead no more")
+                tracing::info!(%node, ahead_ms, "another node's clock is no longer ahead of this node's")
             }
         }
     }
@@ -30,7 +30,7 @@ impl Clocks {
         known.retain(|node| nodes.iter().any(|one| one.node == *node));
         let mut news = Vec::new();
         for NodeState { node, ahead_ms, .. } in nodes {
-            // A clock near the limit does not say so again and again.
+            // Use hysteresis, so that a clock near the threshold is not logged repeatedly.
             let changed = match *ahead_ms {
                 AHEAD_MS.. => known.insert(node.clone()),
                 ahead if ahead < AHEAD_MS / 2 => known.remove(node),

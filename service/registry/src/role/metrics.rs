@@ -9,22 +9,22 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
     let figures = [
         (
             "connections",
-            "Clients of this node that have registered something",
+            "Clients of this node that have at least one registration",
             counts.connections,
         ),
         (
             "publishers",
-            "Instances of this node's clients",
+            "Instances published by this node's clients",
             counts.publishers,
         ),
         (
             "subscribers",
-            "Subscribers of this node",
+            "Subscribers connected to this node",
             counts.subscribers,
         ),
         (
             "watchers",
-            "Of this node, who wants to know settings",
+            "Watchers of settings connected to this node",
             counts.watchers,
         ),
         (
@@ -34,20 +34,20 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
         ),
         (
             "instances",
-            "Instances of all nodes' clients",
+            "Instances published by the clients of all nodes",
             counts.instances,
         ),
         (
             "copies",
-            "Copies of them, one for each node that vouches for one",
+            "Instance records stored, one for each node on which an instance is registered",
             counts.copies,
         ),
         (
             "withdrawn",
-            "Withdrawals of instances that are remembered for a while",
+            "Tombstones of recently unregistered instances",
             counts.withdrawn,
         ),
-        ("pushes_total", "What was sent to clients", counts.pushes),
+        ("pushes_total", "Pushes sent to clients", counts.pushes),
         (
             "retries_total",
             "Pushes that were not acknowledged in time",
@@ -55,27 +55,27 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
         ),
         (
             "slow_clients",
-            "Clients that were sent something and acknowledged nothing for more than 5 s",
+            "Clients that have acknowledged no push for more than 5 s",
             counts.slow_clients,
         ),
         (
             "held_instances",
-            "Instances that the shrink guard holds back",
+            "Instances that the shrink guard retains",
             counts.held,
         ),
         (
             "refused_total",
-            "Registrations of clients that were refused",
+            "Client registrations that were rejected",
             status.refused,
         ),
         (
             "malformed_requests_total",
-            "Messages of clients that could not be read",
+            "Malformed client requests",
             status.malformed_requests,
         ),
         (
             "malformed_total",
-            "Messages of other nodes, and settings, that make no sense",
+            "Malformed messages from other nodes and malformed settings",
             counts.malformed,
         ),
         (
@@ -83,24 +83,28 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
             "1 while an operator has stopped all pushes",
             counts.pushes_stopped.into(),
         ),
-        ("serving", "1 once lists are pushed", counts.serving.into()),
+        (
+            "serving",
+            "1 once this node has finished starting and pushes instance lists",
+            counts.serving.into(),
+        ),
     ];
     readings.add_all("diwan_registry_", figures);
     for node in &status.nodes {
         for (name, help, value) in [
             (
                 "diwan_registry_node_ahead_seconds",
-                "So far another node's clock is ahead of this one's",
+                "Time by which another node's clock is ahead of this node's, in seconds",
                 node.ahead_ms as f64 / 1e3,
             ),
             (
                 "diwan_registry_node_behind_changes",
-                "Changes of this node that another does not know yet",
+                "Changes on this node that another node has not received yet",
                 node.behind as f64,
             ),
             (
                 "diwan_registry_node_serving",
-                "1 if another node answers, and pushes lists",
+                "1 if another node is reachable and pushes instance lists",
                 f64::from(node.serving),
             ),
         ] {

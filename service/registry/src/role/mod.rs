@@ -1,4 +1,5 @@
-//! The registry's role: its ports, and the group of its settings.
+//! The registry role: its settings, its listeners and the Raft group that stores the replicated
+//! settings.
 
 mod metrics;
 
@@ -24,20 +25,20 @@ use crate::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
 use crate::settings::{Settings, Table};
 use crate::state;
 
-/// The group whose log holds the settings. Its members are the registry's nodes.
+/// Name of the Raft group that stores the settings. Its members are the registry's nodes.
 const GROUP: &str = "registry";
 
 const ROUTES: &str = "\
-GET  /registry/v1/nodes           the service registry, if this node is one; also services, instances, subscribers,
+GET  /registry/v1/nodes           list the registry nodes, if this node is one; also services, instances, subscribers,
                                   push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
 POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
 DELETE /registry/v1/keys          ?name=
 ";
 
-/// The entry for the node's table of roles.
+/// Descriptor of the registry role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a registry",
-    off: ("no-registry", "Be no service registry"),
+    off: ("no-registry", "Disable the service registry"),
     logs: &[GROUP],
     came_later: false,
     shared_logins: &["access_keys_file"],
@@ -63,32 +64,35 @@ fn is_audited(is_read: bool, path: &str) -> bool {
     ];
     let is_change =
         CHANGES.iter().any(|prefix| path.starts_with(prefix)) && !path.ends_with("/queryClientOff");
-    // The switch changes with any method.
+    // The push switch changes state with any HTTP method.
     path.starts_with("/stopPushDataSwitch/") || !is_read && is_change
 }
 
 role_section! { registry: Registry {
-    /// be a service registry
+    /// enable the service registry
     enabled: bool = true,
-    /// clients of SOFARegistry
+    /// listen address for SOFARegistry clients
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9600)),
-    /// clients that ask where the registry is, over HTTP
+    /// listen address of SOFARegistry's session server HTTP API, which clients query for registry
+    /// addresses
     session_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9603)),
-    /// SOFARegistry's meta server API over HTTP
+    /// listen address of SOFARegistry's meta server HTTP API
     meta_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9615)),
-    /// address that clients are given, if it differs from the listening address
+    /// address advertised to clients, if it differs from the listen address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
-    /// a sidecar's local API, for applications without a registry client; on loopback only
+    /// listen address of the MOSN sidecar API, for applications without a registry client; must be
+    /// on loopback
     mosn: Option<SocketAddr> = None,
-    /// registrations have to be signed with one of these keys
+    /// file with access keys; if set, registrations must be signed with an access key
     access_keys_file: Option<PathBuf> = None,
-    /// time for which the instances of a broken connection are kept
+    /// time in milliseconds for which the instances of a broken connection are kept
     grace_ms: u64 = 1500,
-    /// time after which an unresponsive node counts as lost
+    /// time in milliseconds after which an unresponsive node is considered lost
     lease_ms: u64 = 30_000,
-    /// time for which a sudden shrinking of an instance list is held back
+    /// maximum time in milliseconds for which instances are retained after an instance list shrinks
+    /// suddenly
     guard_ms: u64 = 300_000,
 } }
 
@@ -111,7 +115,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         && !mosn.ip().is_loopback()
     {
         return Err(ConfigError(format!(
-            "registry.mosn = {mosn}: it is for applications of this machine, so it must be an address of loopback, such as 127.0.0.1:{}",
+            "registry.mosn = {mosn}: this API is for applications on this host, so it must \
+             use a loopback address such as 127.0.0.1:{}",
             mosn.port()
         )));
     }
@@ -170,10 +175,11 @@ impl Config {
         let propose = node.cluster.proposer(GROUP);
         let barrier = node.cluster.barrier(GROUP);
         let host = settings.start(signals, propose, barrier);
-        // Nothing is to be pushed that an operator has stopped.
+        // Load the settings first, so that the registry does not push while an operator has stopped
+        // pushes.
         if !host.read(SETTINGS_TIMEOUT).await {
             tracing::warn!(
-                "the registry begins without its settings: nobody leads the group `{GROUP}`"
+                "starting the registry without up-to-date settings: Raft group `{GROUP}` has no leader"
             );
         }
         let registry = api::start(api::Options {
@@ -200,7 +206,8 @@ impl Config {
             access_keys,
         })
         .map_err(RoleError::io(format!(
-            "registry at {listen} (registry.listen; --no-registry if this node is not to be one)"
+            "cannot start the registry at {listen} (change registry.listen, or pass \
+             --no-registry to disable it)"
         )))?;
         let received = registry.clone();
         node.cluster.serve(
@@ -300,8 +307,8 @@ impl Running for Http {
     }
 }
 
-/// A registry that begins looks so long for its settings: a node without a majority has to serve, too.
+/// Maximum wait for the settings at startup. A node without a majority must still serve clients.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node that says nothing for so long is asked again.
+/// Timeout for a request to another node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

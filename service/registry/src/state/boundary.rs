@@ -1,4 +1,4 @@
-//! What goes into a registry and what comes out of it, and its bounds.
+//! The input and output types of the registry state, and its configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,50 +11,53 @@ use super::connection::{ConnectionId, PushId};
 use super::ids::{RegistId, ServiceName};
 use super::service::Instances;
 
-/// Bounds and times of a registry.
+/// Limits and timeouts of a registry.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// A connection that ended may come back within this time before its instances are removed.
+    /// Time for which a disconnected client's instances are kept, so that it can reconnect.
     pub grace: Duration,
-    /// After a push the next one of the same service waits at least so long.
+    /// Minimum delay between two pushes of the same service.
     pub window_min: Duration,
-    /// At most so long, however often it changes.
+    /// Maximum delay between two pushes of a service that keeps changing.
     pub window_max: Duration,
-    /// A push that is not acknowledged in time is sent again.
+    /// Time after which an unacknowledged push is sent again.
     pub ack_timeout: Duration,
-    /// Pushes on their way to one client.
+    /// Maximum number of pushes in flight to one client.
     pub inflight_max: usize,
-    /// Bytes of pushes on their way to all clients; beyond them each client has one at a time.
+    /// Maximum bytes of pushes in flight to all clients. Above it, each client gets one push at a
+    /// time.
     pub inflight_bytes_max: usize,
-    /// Registrations of one connection.
+    /// Maximum number of registrations per connection.
     pub registrations_max: usize,
-    /// Bytes of what one instance publishes.
+    /// Maximum size of one instance's data, in bytes.
     pub data_bytes_max: usize,
-    /// The shrink guard looks back so far.
+    /// Time window over which the shrink guard counts vanished instances.
     pub guard_window: Duration,
-    /// It holds back when so many instances of a service vanish, if they are more than half.
+    /// Minimum number of vanished instances that triggers the shrink guard. They must also be more
+    /// than half of the service's instances.
     pub guard_instances_min: usize,
-    /// It lets go after this time.
+    /// Maximum time for which the shrink guard retains instances.
     pub guard_max: Duration,
-    /// Instances of a node that was not heard of for so long are removed.
+    /// Time without contact after which another node's instances are removed.
     pub lease: Duration,
-    /// Other nodes are told at least so often that this one lives.
+    /// Maximum interval between heartbeats to the other nodes.
     pub beat: Duration,
-    /// How often what two nodes know is compared.
+    /// Interval at which two nodes compare their digests.
     pub digest_interval: Duration,
-    /// A node that begins looks so long for others.
+    /// Time for which a starting node waits to find other nodes.
     pub start_wait: Duration,
-    /// It begins in any case after this.
+    /// Maximum startup time, after which the node serves clients in any case.
     pub start_max: Duration,
-    /// Lives of other nodes are forgotten after this.
+    /// Time after which earlier incarnations of other nodes are forgotten.
     pub forget: Duration,
-    /// Lists that were made for pushes are kept for the next ones, up to so many bytes.
+    /// Maximum size of the cache of instance lists built for pushes, in bytes.
     pub list_bytes: usize,
-    /// Changes that are kept for nodes that have not heard of them. One that is further behind is told everything.
+    /// Maximum number of changes kept for replication. A node that lags further gets a full
+    /// synchronisation.
     pub changes_max: usize,
-    /// About so much goes in one message to another node.
+    /// Approximate maximum size of a message to another node, in bytes.
     pub message_bytes: usize,
-    /// Drawn at the start: decides which names share a place in memory.
+    /// Random seed for the hash tables, chosen at startup.
     pub seed: u64,
 }
 
@@ -86,34 +89,33 @@ impl Default for Config {
     }
 }
 
-/// Both clocks of the node.
+/// The current time on the node's monotonic clock and wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// A clock that never goes back.
+    /// Monotonic time.
     pub monotonic: Duration,
-    /// Milliseconds since 1970: only for versions.
+    /// Milliseconds since the Unix epoch. Used only for versions.
     pub unix_ms: u64,
 }
 
-/// An instance as its client describes it.
+/// An instance as its client registers it.
 #[derive(Clone, Debug)]
 pub struct Publication {
-    /// What it publishes to.
     pub service: ServiceName,
-    /// Its name.
+    /// Registration ID chosen by the client.
     pub id: RegistId,
-    /// What it publishes.
+    /// Published data, usually the provider's address.
     pub data: Vec<DataBox>,
-    /// The cell in which it runs.
+    /// Cell (zone) in which the instance runs.
     pub cell: String,
-    /// How often the client changed it.
+    /// The client's version counter for this registration.
     pub version: i64,
-    /// When, by the client's clock.
+    /// Time of the registration on the client's clock, in milliseconds since the Unix epoch.
     pub timestamp: i64,
 }
 
 impl Publication {
-    /// An instance that was written down.
+    /// Builds a publication from a stored instance.
     pub fn new(service: ServiceName, id: RegistId, instance: Instance) -> Self {
         let items = instance.items.into_iter();
         Self {
@@ -127,76 +129,68 @@ impl Publication {
     }
 }
 
-/// A subscriber as its client describes it.
+/// A subscriber as its client registers it.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    /// What it wants to know.
     pub service: ServiceName,
-    /// Its name.
+    /// Registration ID chosen by the client.
     pub id: RegistId,
-    /// How far it looks.
+    /// Scope of the subscription: the subscriber's zone, its data centre, or global.
     pub scope: Scope,
-    /// The cell in which it runs.
+    /// Cell (zone) in which the subscriber runs.
     pub cell: String,
 }
 
-/// Why a registration is refused for good.
+/// Reason why a registration is rejected. The client does not retry it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// Its connection has too many.
-    #[error("this connection has {limit} registrations, which is the most")]
-    TooMany {
-        /// The limit.
-        limit: usize,
-    },
-    /// It publishes too much.
-    #[error("{bytes} bytes of data, {limit} are the most")]
+    /// The connection has the maximum number of registrations.
+    #[error("this connection has reached the limit of {limit} registrations")]
+    TooMany { limit: usize },
+    /// The instance's data exceeds the maximum size.
+    #[error("the instance's data is too large: {bytes} bytes, maximum {limit}")]
     TooLarge {
-        /// Its bytes.
+        /// Actual size, in bytes.
         bytes: usize,
-        /// The limit.
+        /// Maximum size, in bytes.
         limit: usize,
     },
-    /// Its connection is not known (any more).
-    #[error("the connection has ended")]
+    /// The connection is unknown or already closed.
+    #[error("the connection is closed")]
     NoConnection,
 }
 
-/// A push for a client, which is to be acknowledged.
+/// A push that must be sent to a client and acknowledged.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// To whom.
     pub connection: ConnectionId,
-    /// How its acknowledgement is told.
+    /// ID by which the acknowledgement refers to this push.
     pub push: PushId,
-    /// Of what.
     pub service: Arc<ServiceName>,
-    /// What it says.
     pub content: Content,
-    /// Which registrations of the connection it is for.
+    /// IDs of the connection's registrations that the push is for.
     pub registrations: Vec<RegistId>,
 }
 
-/// What a push says.
+/// The payload of a push.
 #[derive(Clone, Debug)]
 pub enum Content {
     /// The instances of a service.
     Instances {
-        /// What they are called by.
+        /// Version of the instance list.
         version: Version,
-        /// How far the subscribers look.
+        /// Scope of the subscribers.
         scope: Scope,
-        /// The subscribers' own cell.
+        /// Cell (zone) of the subscribers.
         cell: Arc<str>,
-        /// The instances.
         instances: Arc<Instances>,
     },
-    /// A setting.
+    /// The value of a watched setting.
     Setting(Setting),
 }
 
 impl Content {
-    /// About what a push of it takes.
+    /// Returns the approximate size of the push, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Instances { instances, .. } => instances.bytes,
@@ -204,7 +198,7 @@ impl Content {
         }
     }
 
-    /// What it is called by.
+    /// Returns the version of the pushed data.
     pub fn version(&self) -> Version {
         match self {
             Self::Instances { version, .. } => *version,
@@ -213,19 +207,21 @@ impl Content {
     }
 }
 
-/// A setting as clients are told it.
+/// A setting's value and version, as pushed to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Clients take only what is newer.
+    /// Version of the value. Clients accept only a newer version than they have.
     pub version: Version,
-    /// None if it was never set, or was removed.
+    /// The value, or `None` if it was never set or was removed.
     pub value: Option<Arc<str>>,
 }
 
 impl Setting {
-    /// What it holds as JSON; what was never set, was removed, or is empty is the default.
+    /// Parses the value as JSON. A missing or empty value yields the default.
+    ///
     /// # Errors
-    /// It holds something else.
+    ///
+    /// The value is not valid JSON for `T`.
     pub fn json<T: Default + DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         match self.value.as_deref() {
             None | Some("") => Ok(T::default()),
@@ -234,30 +230,28 @@ impl Setting {
     }
 }
 
-/// An instance as it is to be written down.
+/// An instance change to record in the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Its service.
     pub service: Arc<ServiceName>,
-    /// Its name.
     pub id: RegistId,
-    /// None if it is gone.
+    /// The instance, or `None` if it was removed.
     pub instance: Option<Instance>,
 }
 
-/// What this node is among others.
+/// The identity and recovered state with which a node starts.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// Its name.
+    /// Name of this node.
     pub node: String,
-    /// Higher than at any start before.
+    /// Incarnation number, higher than that of every earlier start.
     pub epoch: u64,
-    /// Where its clients connect, `ip:port`.
+    /// Address at which clients connect to this node, as `ip:port`.
     pub address: String,
-    /// The other nodes.
+    /// Names of the other nodes.
     pub nodes: Vec<String>,
-    /// What was published when it ended the last time.
+    /// Instances that were published when the node last stopped.
     pub recovered: Vec<Publication>,
-    /// [`Registry::version`] then.
+    /// Value of [`Registry::version`] when the node last stopped.
     pub version: Version,
 }

@@ -1,4 +1,4 @@
-//! What is known of a client's connection: its registrations, and the pushes on their way to it.
+//! Per-connection state: a client's registrations and the pushes in flight to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -9,46 +9,48 @@ use diwan_registry_wire::Version;
 use super::ids::RegistId;
 use super::service::ServiceId;
 
-/// A connection of a client, named by whoever owns the socket; never used again.
+/// ID of a client connection. The API layer assigns it and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// A push that its client has to acknowledge.
+/// ID of a push that the client must acknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PushId(pub u32);
 
 #[derive(Debug, Default)]
 pub(super) struct Connection {
-    /// Where its client is.
+    /// Remote address of the client.
     pub(super) address: Option<SocketAddr>,
     pub(super) publishers: BTreeSet<(ServiceId, RegistId)>,
     pub(super) subscribers: BTreeSet<(ServiceId, RegistId)>,
-    /// What it published was taken out, or not taken: its client has to come back to publish it.
+    /// Whether the connection's instances were removed or ignored. The client must reconnect to
+    /// publish them again.
     pub(super) silenced: bool,
-    /// Services of which it does not have the newest, in the order in which they changed; each once. What it is sent is looked up
-    /// when it leaves, so that a slow client costs no memory for what is outdated.
+    /// Services with an update pending for this client, in order of change and without duplicates.
+    /// The data is looked up when the push is sent, so a slow client holds no outdated lists in
+    /// memory.
     pub(super) waiting: VecDeque<ServiceId>,
-    /// The same, to be looked up.
+    /// The services in `waiting`, as a set for fast lookup.
     pub(super) queued: BTreeSet<ServiceId>,
     pub(super) inflight: BTreeMap<PushId, Inflight>,
-    /// So many fewer pushes than others may be on their way to it, since it did not acknowledge some in time.
+    /// Reduction of this client's in-flight limit because it missed acknowledgements.
     pub(super) distrust: usize,
-    /// It has acknowledged nothing since then, though something was sent.
+    /// Time since which the client has acknowledged none of its pushes.
     pub(super) silent_since: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Inflight {
     pub(super) service: ServiceId,
-    /// About what it takes until it is written.
+    /// Approximate size of the push, in bytes.
     pub(super) bytes: usize,
     pub(super) version: Version,
-    /// When it is given up and sent again.
+    /// Time at which the push times out and is sent again.
     pub(super) deadline: Duration,
 }
 
 impl Connection {
-    /// Where its client is, in one form for each.
+    /// Returns the client's IP address in canonical form.
     pub(super) fn ip(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip().to_canonical())
     }
@@ -57,7 +59,8 @@ impl Connection {
         self.publishers.len() + self.subscribers.len()
     }
 
-    /// Something of this service is on its way: the next one waits until it is there.
+    /// Returns whether a push of this service is in flight. The next one must wait for its
+    /// acknowledgement.
     pub(super) fn is_inflight(&self, service: ServiceId) -> bool {
         self.inflight.values().any(|push| push.service == service)
     }

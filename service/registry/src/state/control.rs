@@ -1,5 +1,7 @@
-//! What operators stop: pushes, and what clients at single addresses publish. It stands in the settings, under the names that the
-//! original has for it, so that all nodes agree on it.
+//! Operator controls that stop pushes and ignore the registrations of selected clients or services.
+//!
+//! They are stored as replicated settings under SOFARegistry's names, so that all nodes apply the
+//! same controls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,24 +16,25 @@ use super::origin::OWN;
 use super::registry::Registry;
 use super::service::ServiceId;
 
-/// A setting that nodes obey.
-/// sofastack/sofa-registry:server/common/model/.../constants/ValueConstants.java
+/// A replicated setting that controls the behaviour of the registry nodes.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../constants/ValueConstants.java
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Control {
-    /// `true`: nothing is pushed.
+    /// Stops all pushes if its value is `true`.
     StopPush,
-    /// [`GrayOpen`]: who is pushed to nevertheless.
+    /// Clients that still receive pushes while pushes are stopped. See [`GrayOpen`].
     GrayOpen,
-    /// [`BlackList`].
+    /// Clients that are barred from publishing or subscribing. See [`BlackList`].
     BlackList,
-    /// [`ClientsOff`].
+    /// Clients that an operator has disabled. See [`ClientsOff`].
     ClientsOff,
-    /// Names of services, as they are displayed, that nobody publishes.
+    /// Full names of the services whose registrations are ignored.
     Services,
 }
 
 impl Control {
-    /// All of them.
+    /// All controls.
     pub const ALL: [Self; 5] = [
         Self::StopPush,
         Self::GrayOpen,
@@ -40,7 +43,7 @@ impl Control {
         Self::Services,
     ];
 
-    /// The setting's name.
+    /// Returns the name of the setting that stores this control.
     pub fn name(self) -> ServiceName {
         let data_id = match self {
             Self::StopPush => "session.stop.push.data.switch",
@@ -57,34 +60,38 @@ impl Control {
     }
 }
 
-/// The addresses to which is pushed while pushes are stopped.
+/// The clients that still receive pushes while pushes are stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrayOpen {
-    /// Of clients.
+    /// IP addresses of the clients.
     pub ips: BTreeSet<IpAddr>,
 }
 
-/// Addresses by how they are given: `IP_FULL` is the only way there is.
+/// Client addresses by match type. `IP_FULL` is the only supported type.
 pub type Patterns = BTreeMap<String, BTreeSet<IpAddr>>;
 
-/// Who may not do what, as the original writes it:
+/// The client blacklist, in SOFARegistry's format:
 /// `{"FORBIDDEN_PUB":{"IP_FULL":["1.1.1.1"]},"FORBIDDEN_SUB_BY_PREFIX":{"IP_FULL":["1.1.1.1"]}}`.
-/// sofastack/sofa-registry:server/server/meta/.../resource/BlacklistDataResource.java
+///
+/// Source: sofastack/sofa-registry:server/server/meta/.../resource/BlacklistDataResource.java
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BlackList {
-    /// What they publish is answered and not taken.
+    /// Clients whose publications are acknowledged but ignored.
     #[serde(rename = "FORBIDDEN_PUB")]
     pub publish: Patterns,
-    /// What they have subscribed to when they are listed ends; what they subscribe to later does not.
+    /// Clients whose existing subscriptions are removed when they are listed. Their later
+    /// subscriptions are accepted.
     #[serde(rename = "FORBIDDEN_SUB_BY_PREFIX")]
     pub subscribe: Patterns,
 }
 
 impl BlackList {
-    /// Reads a list.
+    /// Parses a blacklist from JSON.
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// The JSON is malformed or uses a match type other than `IP_FULL`.
     pub fn parse(text: &str) -> Result<Self, ControlError> {
         let list: Self = serde_json::from_str(text)
             .map_err(|error| ControlError::Malformed(error.to_string()))?;
@@ -98,29 +105,30 @@ impl BlackList {
 
 const IP_FULL: &str = "IP_FULL";
 
-/// Whose instances are off, over restarts of clients and nodes.
-/// sofastack/sofa-registry:server/common/model/.../metaserver/ClientManagerAddress.java
+/// The disabled clients. The list persists across restarts of clients and nodes.
+///
+/// Source: sofastack/sofa-registry:server/common/model/.../metaserver/ClientManagerAddress.java
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientsOff {
-    /// What they publish is answered and not taken.
+    /// Addresses of the clients whose publications are acknowledged but ignored.
     pub client_off_address: BTreeSet<IpAddr>,
-    /// Addresses that were taken from the list without ending their connections.
+    /// Addresses that were removed from the list without closing their connections.
     pub reduces: BTreeSet<IpAddr>,
 }
 
-/// Why a setting that nodes are to obey makes no sense.
+/// Error for an invalid control setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// It is no JSON of its kind.
-    #[error("not what this setting is made of: {0}")]
+    /// The value is not JSON of the expected shape.
+    #[error("invalid JSON for this setting: {0}")]
     Malformed(String),
-    /// A way of giving addresses that does not exist.
-    #[error("addresses by `{0}`: they are given by {IP_FULL}")]
+    /// The blacklist uses an unsupported address match type.
+    #[error("unsupported address match type `{0}`: use {IP_FULL}")]
     Way(String),
 }
 
-/// What is stopped, as this node obeys it.
+/// The operator controls that are in effect on this node.
 #[derive(Debug, Default)]
 pub(super) struct Controls {
     stopped: bool,
@@ -128,14 +136,14 @@ pub(super) struct Controls {
     forbidden: BlackList,
     off: ClientsOff,
     services: BTreeSet<ServiceName>,
-    /// Not obeyed yet.
+    /// Changed settings that have not been applied yet.
     news: Vec<(Control, Setting)>,
-    /// Connections that are to be closed.
+    /// Connections that the API layer must close.
     closing: BTreeSet<ConnectionId>,
 }
 
 impl Controls {
-    /// A setting changed.
+    /// Queues a changed setting if it is a control.
     pub(super) fn told(&mut self, name: &ServiceName, setting: &Setting) {
         if let Some(control) = Control::of(name) {
             self.news.push((control, setting.clone()));
@@ -157,25 +165,29 @@ fn read<T: Default + for<'a> Deserialize<'a>>(setting: &Setting) -> Result<T, Co
 }
 
 impl Registry {
-    /// A client connected from an address. Black lists are about addresses.
+    /// Registers a client connection with its remote address, against which blacklists are matched.
     pub fn connected_from(&mut self, connection: ConnectionId, address: SocketAddr) {
         self.connections.entry(connection).or_default().address = Some(address);
     }
 
-    /// Connections that are to be closed: their clients come back and register again.
+    /// Takes the connections that must be closed. Their clients reconnect and register again.
     pub fn closing(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.controls.closing)
             .into_iter()
             .collect()
     }
 
-    /// Whether pushes are stopped, and to whom they go nevertheless.
+    /// Returns `None` if pushes are enabled. Otherwise returns the addresses that still receive
+    /// them.
     pub fn stopped_pushes(&self) -> Option<&BTreeSet<IpAddr>> {
         let controls = &self.controls;
         controls.stopped.then_some(&controls.open_to)
     }
 
-    /// What clients at these addresses publish is taken out, once: what they publish later is taken.
+    /// Removes the current instances of the clients at these addresses. Their later registrations
+    /// are accepted.
+    ///
+    /// Source:
     /// sofastack/sofa-registry:server/server/session/.../resource/ClientManagerResource.java
     pub fn clients_off(&mut self, ips: &BTreeSet<IpAddr>, now: Now) {
         for connection in self.at(|ip| ips.contains(&ip)) {
@@ -183,20 +195,23 @@ impl Registry {
         }
     }
 
-    /// Connections from these addresses end, so that their clients register again what was taken out.
+    /// Closes the connections from these addresses, so that their clients register their removed
+    /// instances again.
     pub fn clients_open(&mut self, ips: &BTreeSet<IpAddr>) {
         let connections = self.at(|ip| ips.contains(&ip));
         self.controls.closing.extend(connections);
     }
 
-    /// All connections end, so that all clients register again.
+    /// Closes all connections, so that all clients register again.
     pub fn all_again(&mut self) {
         let connections = self.connections.keys().copied();
         self.controls.closing.extend(connections);
     }
 
-    /// All that a client has registered over a connection ends; the connection does not. Whether there is such a connection.
-    /// sofastack/sofa-registry:server/server/session/.../resource/ClientsOpenResource.java
+    /// Removes all registrations of the connection from `address`, but keeps it open. Returns false
+    /// if there is no such connection.
+    ///
+    /// Source: sofastack/sofa-registry:server/server/session/.../resource/ClientsOpenResource.java
     pub fn clean(&mut self, address: SocketAddr, now: Now) -> bool {
         let mut connections = self.connections.iter();
         let found = connections.find(|(_, one)| one.address == Some(address));
@@ -223,7 +238,8 @@ impl Registry {
         ip.is_none_or(|ip| controls.takes_from(ip))
     }
 
-    /// Whether what is published of a service is answered and not taken.
+    /// Returns whether a service is blacklisted. If so, marks the connection so that it is closed
+    /// when the blacklist shrinks.
     pub(super) fn is_silenced(&mut self, service: &ServiceName, connection: ConnectionId) -> bool {
         let silenced = self.controls.services.contains(service);
         if silenced && let Some(connection) = self.connections.get_mut(&connection) {
@@ -242,11 +258,11 @@ impl Registry {
         there.map(|(id, _)| *id).collect()
     }
 
-    /// Obeys the settings that changed.
+    /// Applies the control settings that have changed.
     pub(super) fn obey(&mut self, now: Now) {
         for (control, setting) in std::mem::take(&mut self.controls.news) {
             if self.obey_one(control, &setting, now).is_err() {
-                // What was valid before stays so.
+                // The previous valid value stays in effect.
                 self.malformed += 1;
             }
         }
@@ -278,7 +294,8 @@ impl Registry {
                         || Controls::is_listed(&list.subscribe, ip)
                 };
                 let new = &self.controls.forbidden;
-                // As the original: whoever comes onto either list loses all that it has registered.
+                // As in SOFARegistry, a client that is added to either list loses all of its
+                // registrations.
                 let listed = self.at(|ip| is_in(new, ip) && !is_in(&old, ip));
                 let open = self.at(|ip| is_in(&old, ip) && !is_in(new, ip));
                 let silenced = self.at(|ip| {
@@ -347,7 +364,7 @@ impl Registry {
         own.silenced |= !ended.is_empty();
         for (service, id) in ended {
             let copy = self.services[service].copy(&id, OWN);
-            // It may have moved to another connection.
+            // The instance may have been registered again over another connection.
             if copy.is_some_and(|copy| copy.owner == Owner::Connection(connection)) {
                 self.take(service, &id, OWN, None, now);
             }

@@ -1,4 +1,5 @@
-//! What was pushed lately, for operators: of each service the newest pushes, of the services those that changed last.
+//! Recent push history for operators. It keeps the newest pushes of the most recently pushed
+//! services.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,9 +10,9 @@ use diwan_registry_wire::Version;
 use super::boundary::Now;
 use super::service::ServiceId;
 
-/// Pushes that are kept of a service.
+/// Maximum number of pushes recorded per service.
 const PUSHES_MAX: usize = 16;
-/// Services of which any are kept.
+/// Maximum number of services with a push history.
 const SERVICES_MAX: usize = 10_000;
 
 #[derive(Debug)]
@@ -33,13 +34,13 @@ struct Ring {
 #[derive(Debug, Default)]
 pub(super) struct History {
     rings: BTreeMap<ServiceId, Ring>,
-    /// By when they were used.
+    /// Services in order of their last push, for evicting the least recent.
     used: BTreeMap<u64, ServiceId>,
     next: u64,
 }
 
 impl History {
-    /// Something was sent to a client.
+    /// Records that a version of a service was pushed to a client.
     pub(super) fn sent(&mut self, service: ServiceId, version: Version, now: Now) {
         let ring = self.rings.entry(service).or_default();
         if let Some(newest) = ring.pushes.back_mut()
@@ -70,7 +71,7 @@ impl History {
         }
     }
 
-    /// A client acknowledged it.
+    /// Records that a client acknowledged a version of a service.
     pub(super) fn acknowledged(&mut self, service: ServiceId, version: Version, now: Now) {
         let Some(ring) = self.rings.get_mut(&service) else {
             return;
@@ -82,7 +83,7 @@ impl History {
         }
     }
 
-    /// The newest comes last.
+    /// Returns the recorded pushes of a service, oldest first.
     pub(super) fn of(&self, service: ServiceId) -> Vec<PushView> {
         let pushes = self.rings.get(&service).into_iter();
         let view = |pushed: &Pushed| {

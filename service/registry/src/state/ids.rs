@@ -1,24 +1,25 @@
-//! Names of services and of registrations.
+//! Service names and registration IDs.
 
 use std::fmt;
 
 use diwan_registry_wire::nodes;
 use serde::{Deserialize, Serialize};
 
-/// What is published and subscribed to.
+/// The full name of a service: data ID, instance ID (tenant) and group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServiceName {
-    /// Its name, for SOFARPC `interface:version@DEFAULT`.
+    /// Name of the service. SOFARPC uses `interface:version@DEFAULT`.
     pub data_id: String,
-    /// The tenant.
+    /// Tenant to which the service belongs.
     pub instance_id: String,
-    /// Its group.
     pub group: String,
 }
 
 impl ServiceName {
-    /// Client's names with the original's defaults for what they leave out.
-    /// sofastack/sofa-registry:core/.../constants/ValueConstants (`DEFAULT_INSTANCE_ID`, `DEFAULT_GROUP`).
+    /// Builds a name, using SOFARegistry's defaults for a missing instance ID or group.
+    ///
+    /// Source: sofastack/sofa-registry:core/.../constants/ValueConstants (`DEFAULT_INSTANCE_ID`,
+    /// `DEFAULT_GROUP`).
     pub fn new(data_id: &str, instance_id: Option<&str>, group: Option<&str>) -> Self {
         let or = |value: Option<&str>, default: &str| match value.map(str::trim) {
             None | Some("") => default.to_owned(),
@@ -33,7 +34,7 @@ impl ServiceName {
 }
 
 impl ServiceName {
-    /// What [`ServiceName`] is displayed as; what is left out gets its default.
+    /// Parses the display form of a [`ServiceName`]. Missing parts get their defaults.
     pub fn parse(text: &str) -> Self {
         let mut parts = text.splitn(3, "#@#");
         let data_id = parts.next().unwrap_or_default();
@@ -61,7 +62,7 @@ impl From<nodes::Name> for ServiceName {
     }
 }
 
-/// `dataId#@#instanceId#@#group`, as the original writes it.
+/// Formats the name as `dataId#@#instanceId#@#group`, as SOFARegistry does.
 impl fmt::Display for ServiceName {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -73,20 +74,21 @@ impl fmt::Display for ServiceName {
     }
 }
 
-/// A registration's name. Clients draw UUIDs; there are millions of them, so they take 16 bytes.
+/// The ID of a registration. Clients usually generate UUIDs. There can be millions, so those are
+/// stored in 16 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RegistId {
-    /// A UUID in lower case with hyphens.
+    /// A UUID that was given in lower case with hyphens.
     Uuid([u8; 16]),
-    /// Anything else.
+    /// Any other ID.
     Text(Box<str>),
 }
 
 impl RegistId {
-    /// None is before it.
+    /// The smallest ID, used as the lower bound of range queries.
     pub(super) const FIRST: Self = Self::Uuid([0; 16]);
 
-    /// A name as a client wrote it.
+    /// Parses a registration ID as sent by a client.
     pub fn new(text: &str) -> Self {
         match uuid(text) {
             Some(uuid) => Self::Uuid(uuid.to_be_bytes()),
@@ -95,7 +97,7 @@ impl RegistId {
     }
 }
 
-/// Only what [`RegistId`] writes again in the same way.
+/// Parses a UUID only if [`RegistId`] would format it identically.
 fn uuid(text: &str) -> Option<u128> {
     let bytes: &[u8; 36] = text.as_bytes().try_into().ok()?;
     let mut uuid = 0;

@@ -1,4 +1,4 @@
-//! One instance of a service: what each node knows of it.
+//! An instance of a service, stored as one copy per node on which it is registered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +10,25 @@ use super::connection::ConnectionId;
 use super::ids::RegistId;
 use super::origin::{OriginId, Sum};
 
-/// Who answers for an instance.
+/// The reason why a copy of an instance is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// A connection.
+    /// The instance is registered over this connection.
     Connection(ConnectionId),
-    /// Nobody, since its connection ended; it is removed then unless it registers again.
+    /// The connection has closed. The instance is removed at this time unless it is registered
+    /// again.
     Grace(Duration),
-    /// Nobody; the shrink guard keeps it, until the guard ends.
+    /// The shrink guard retains the instance until the guard ends.
     Held,
-    /// The node that it comes from.
+    /// The instance is registered on another node, from which it was replicated.
     Node,
 }
 
-/// How often a client changed what it publishes, and when, by its own clock: the highest is the newest.
+/// The client's version counter and timestamp of a registration. The highest pair is the newest.
 pub(super) type Edition = (i64, i64);
 
-/// What an instance publishes, in one piece of memory: for each item the length of its text plus one as u32, or 0 for none, and
-/// the text.
+/// An instance's published data in one allocation. Each item is a u32 (its length plus one, or 0
+/// for null) followed by its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data(Arc<[u8]>);
 
@@ -59,21 +60,22 @@ impl Data {
     }
 }
 
-/// What one node says of an instance: each node has its own copy, so that the late end of an old connection cannot remove an
-/// instance that has moved.
+/// One node's record of an instance. Each node has its own copy, so that a late disconnect on one
+/// node cannot remove an instance that has moved to another.
 #[derive(Clone, Debug)]
 pub(super) struct Copy {
     pub(super) origin: OriginId,
-    /// Among the changes of its origin.
+    /// Sequence number of this copy among its origin's changes.
     pub(super) number: u64,
     pub(super) data: Data,
-    /// The cell in which it runs.
+    /// Cell (zone) in which the instance runs.
     pub(super) cell: Arc<str>,
     pub(super) edition: Edition,
     pub(super) owner: Owner,
-    /// It was published before its node started, and its client has not come back yet.
+    /// Whether the instance was recovered from the journal and its client has not registered it
+    /// again yet.
     pub(super) provisional: bool,
-    /// [`Copy::sum`], once it is put.
+    /// Cached result of [`Copy::sum`], set when the copy is stored.
     pub(super) sum: u64,
 }
 
@@ -82,7 +84,8 @@ impl Copy {
         self.data == other.data && self.cell == other.cell
     }
 
-    /// For digests: everything of an instance that clients see. `seed`: what the sums of its service's instances begin with.
+    /// Computes the checksum for digests over everything that clients see of the instance. `seed`
+    /// is the checksum of the service's name.
     pub(super) fn sum(&self, seed: u64, id: &RegistId) -> u64 {
         let sum = Sum::new(seed).with(&[u8::from(self.provisional)]);
         let sum = match id {
@@ -109,14 +112,15 @@ impl Copy {
     }
 }
 
-/// All copies of one instance; nearly always one.
+/// All copies of one instance. There is almost always exactly one.
 pub(super) type Copies = SmallVec<[Copy; 1]>;
 
 pub(super) fn of_origin(copies: &Copies, origin: OriginId) -> Option<&Copy> {
     copies.iter().find(|copy| copy.origin == origin)
 }
 
-/// The copy that is shown: the newest, unless it was taken back. All nodes choose the same.
+/// Returns the copy that subscribers see: the newest one that was not unregistered. All nodes
+/// choose the same copy.
 pub(super) fn shown(copies: &Copies, withdrawn: Option<Edition>) -> Option<&Copy> {
     let current = copies
         .iter()

@@ -1,5 +1,6 @@
-//! Who publishes what and who wants to know it, as a pure state machine: registrations, ends of connections, acknowledgements and
-//! time go in, pushes come out.
+//! The registry's publishers and subscribers, as a state machine without I/O. Its inputs are
+//! registrations, disconnects, acknowledgements and time. Its outputs are pushes and replication
+//! messages.
 
 mod boundary;
 mod connection;

@@ -1,4 +1,4 @@
-//! What this node tells the others, and what it learns from them.
+//! Replication between registry nodes: streaming changes, comparing digests and repairing slots.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,34 +18,36 @@ use super::own::OwnChange;
 use super::registry::{Registry, Timer};
 use super::service::ServiceId;
 
-/// Another node, as it is spoken to.
+/// Replication state for another node.
 #[derive(Debug, Default)]
 pub(super) struct Node {
-    /// It knows this node's changes up to this number.
+    /// Sequence number up to which the node has this node's changes.
     known: u64,
-    /// A message is on its way.
+    /// Whether a message to the node is in flight.
     awaiting: bool,
-    /// Nothing is sent before: it did not answer.
+    /// Earliest time of the next message, as a backoff after a failed request.
     not_before: Duration,
     next_beat: Duration,
     next_digests: Duration,
-    /// What it asked for.
+    /// Slots that the node has requested, by origin.
     owed: BTreeSet<(OriginId, u8)>,
-    /// How long it had pushed lists when it last said so; None if it is not known, or does not answer.
+    /// Time for which the node had been serving at its last report. The inner `None` means that it
+    /// is still starting, and the outer that it is unreachable or unknown.
     pub(super) serving: Option<Option<Duration>>,
-    /// Nothing that it knows was missing here.
+    /// Whether the last digest comparison found nothing missing on this node.
     pub(super) synced: bool,
-    /// So many milliseconds its clock is ahead of ours.
+    /// Time by which the node's clock is ahead of this node's, in milliseconds.
     ahead_ms: i64,
-    /// Where its clients connect.
+    /// Address at which clients connect to the node.
     address: String,
-    /// When all that living nodes knew was known there, as it says.
+    /// Time up to which the node reports having received the changes of all live nodes.
     heard_by_it: Duration,
-    /// When nothing of its own was unknown here for the last time; at first, when it was named.
+    /// Last time at which this node had all of the node's changes. Initially the time at which the
+    /// node was added.
     heard_all: Duration,
 }
 
-/// The names of services in one message.
+/// Table of the service names in one message, to which its changes refer by index.
 #[derive(Default)]
 struct Names {
     places: HashMap<ServiceId, u32, FixedState>,
@@ -62,23 +64,22 @@ impl Names {
     }
 }
 
-/// Where another node stands, for operators.
+/// Replication status of another node, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
-    /// Its name.
     pub node: Arc<str>,
-    /// Whether it answers, and pushes lists.
+    /// Whether the node is reachable and pushes instance lists.
     pub serving: bool,
-    /// Nothing that it knows was missing here when it was last compared.
+    /// Whether the last digest comparison found nothing missing on this node.
     pub synced: bool,
-    /// Changes of this node that it does not know yet.
+    /// Number of this node's changes that the node has not received yet.
     pub behind: u64,
-    /// So many milliseconds its clock is ahead of ours.
+    /// Time by which the node's clock is ahead of this node's, in milliseconds.
     pub ahead_ms: i64,
 }
 
 impl Registry {
-    /// The other nodes, from now on.
+    /// Replaces the set of cluster members.
     pub fn set_nodes(&mut self, names: impl IntoIterator<Item = String>, now: Now) {
         let own = self.origins.get(OWN).node.clone();
         let names: BTreeSet<Arc<str>> = names.into_iter().map(Arc::from).collect();
@@ -95,7 +96,7 @@ impl Registry {
         self.tick_nodes(now);
     }
 
-    /// Where the other nodes stand.
+    /// Returns the replication status of the other nodes.
     pub fn nodes(&self) -> Vec<NodeState> {
         let state = |(name, node): (&Arc<str>, &Node)| NodeState {
             node: name.clone(),
@@ -107,7 +108,8 @@ impl Registry {
         self.nodes.iter().map(state).collect()
     }
 
-    /// Where clients may connect: here, and to the other nodes that push lists; None if that is as it was.
+    /// Returns the client addresses of this node and of the other serving nodes, or `None` if they
+    /// have not changed since the last call.
     pub fn new_addresses(&mut self) -> Option<Vec<String>> {
         std::mem::take(&mut self.addresses_changed).then(|| {
             let others = self.nodes.values();
@@ -123,7 +125,8 @@ impl Registry {
         })
     }
 
-    /// Whether lists are pushed: not before all is known that living nodes know.
+    /// Returns whether this node pushes instance lists. It starts to do so after it has
+    /// synchronised with the live nodes.
     pub fn is_serving(&self) -> bool {
         self.starting.is_none()
     }
@@ -143,8 +146,10 @@ impl Registry {
         }
     }
 
-    /// What is to be sent to other nodes now, one message at a time to each: [`Registry::answered`] or
-    /// [`Registry::unanswered`] ends it. To be asked for after every turn.
+    /// Returns the messages that are due for other nodes. Call this after every turn.
+    ///
+    /// At most one message per node is in flight. Complete it with [`Registry::answered`] or
+    /// [`Registry::unanswered`].
     pub fn to_nodes(&mut self, now: Now) -> Vec<(Arc<str>, NodesMessage)> {
         let standing = self.standing(now);
         let mut nodes = std::mem::take(&mut self.nodes);
@@ -180,7 +185,7 @@ impl Registry {
         {
             slots.push(self.slot(origin, slot, &mut room, &mut names));
             if node.owed.is_empty() {
-                // Whether that was all.
+                // Send digests now, so that the node can verify that the repair is complete.
                 node.next_digests = now.monotonic;
             }
         }
@@ -203,7 +208,8 @@ impl Registry {
         }
     }
 
-    /// As many changes as there is room for, and the number up to which they are all.
+    /// Collects the changes that fit into the byte budget `room`. Also returns the sequence number
+    /// up to which the collected changes are complete.
     fn told<'a>(
         &self,
         changes: impl Iterator<Item = &'a OwnChange>,
@@ -217,7 +223,7 @@ impl Registry {
             }
             let known = &self.services[own.service];
             let copy = known.copy(&own.id, OWN);
-            // What changed again is told then.
+            // Skip an instance that changed again. Its later change is sent instead.
             if copy.is_some_and(|copy| copy.number > own.number) {
                 continue;
             }
@@ -259,7 +265,7 @@ impl Registry {
         }
     }
 
-    /// All changes of an origin in a slot up to this number are known.
+    /// Returns the sequence number up to which this node has all of an origin's changes in a slot.
     fn known(&self, origin: OriginId, slot: u8) -> u64 {
         match origin {
             OWN => self.own.number(),
@@ -284,7 +290,8 @@ impl Registry {
         known.map(digest).collect()
     }
 
-    /// When this node knew all that living nodes knew. One that is silent for longer than a lease counts as dead.
+    /// Returns the last time at which this node had all changes of all live nodes. A node that is
+    /// unresponsive for longer than the lease is considered dead.
     fn heard_all(&self, now: Now) -> Duration {
         let heard = self.living(now).map(|node| node.heard_all);
         heard.min().unwrap_or(now.monotonic)
@@ -296,10 +303,11 @@ impl Registry {
         self.nodes.values().filter(living)
     }
 
-    /// Whether everybody knows here and at all living nodes what anybody knew then.
+    /// Returns whether this node and all live nodes have received every change that any node had at
+    /// the time `then`.
     pub(super) fn is_known_to_all(&self, then: Duration, now: Now) -> bool {
         let mut living = self.living(now);
-        // What a node knew that has started again since may never be heard of.
+        // A node that has restarted since then may have had changes that it never sent.
         let ended = |origin: &Origin| !origin.expired && self.origins.is_outlived(&origin.life());
         let unheard = |origin: &Origin| origin.met.is_none_or(|met| met < then);
         let mut origins = self.origins.all();
@@ -307,7 +315,8 @@ impl Registry {
             && !origins.any(|(_, origin)| ended(origin) && unheard(origin))
     }
 
-    /// Where an instance has come from, up to an edition, that does not speak any more.
+    /// Returns the unresponsive or restarted origins that have a copy of an instance at `edition`
+    /// or older.
     pub(super) fn ended_with(
         &self,
         service: ServiceId,
@@ -327,7 +336,7 @@ impl Registry {
         old.map(|copy| copy.origin).collect()
     }
 
-    /// A node did not answer.
+    /// Records that a request to a node failed, and delays the next one.
     pub fn unanswered(&mut self, node: &str, now: Now) {
         if let Some(node) = self.nodes.get_mut(node) {
             node.awaiting = false;
@@ -336,7 +345,7 @@ impl Registry {
         }
     }
 
-    /// A node answered.
+    /// Processes a node's response to a replication message.
     pub fn answered(&mut self, node: &str, answer: NodesAnswer, now: Now) {
         self.met(node, &answer.standing.unwrap_or_default(), now);
         let mut owed = BTreeSet::new();
@@ -357,7 +366,7 @@ impl Registry {
         self.check_start(now);
     }
 
-    /// A node spoke.
+    /// Updates a node's status from the header of its message or response.
     fn met(&mut self, node: &str, standing: &Standing, now: Now) {
         self.version = self.version.max(Version(standing.version));
         if let Some(node) = self.nodes.get_mut(node) {
@@ -374,14 +383,14 @@ impl Registry {
         }
     }
 
-    /// The clock that versions are taken from: the one that is furthest ahead, so that a client that changes its node takes what
-    /// it is told.
+    /// Returns the wall time from which versions are derived. It follows the clock that is furthest
+    /// ahead, so that a client that switches nodes still accepts pushes.
     pub(super) fn version_ms(&self, now: Now) -> u64 {
         let ahead = self.nodes.values().map(|node| node.ahead_ms).max();
         now.unix_ms.saturating_add_signed(ahead.unwrap_or(0).max(0))
     }
 
-    /// Another node speaks.
+    /// Processes a replication message from another node and returns the response.
     pub fn received(&mut self, message: NodesMessage, now: Now) -> NodesAnswer {
         let mut answer = NodesAnswer {
             standing: Some(self.standing(now)),
@@ -395,7 +404,7 @@ impl Registry {
             return answer;
         };
         if self.origins.is_outlived(from) {
-            // Late, from an earlier life.
+            // Ignore a delayed message from an earlier incarnation of the node.
             return answer;
         }
         self.met(&from.node, &standing, now);
@@ -439,7 +448,7 @@ impl Registry {
         names.map(|name| self.service(&name)).collect()
     }
 
-    /// What an origin says of one of its instances.
+    /// Applies a replicated change to one of an origin's instances.
     fn apply(&mut self, origin: OriginId, change: &Change, services: &[ServiceId], now: Now) {
         let Some(&service) = services.get(change.name as usize) else {
             self.malformed += 1;
@@ -489,7 +498,8 @@ impl Registry {
             provisional: instance.provisional,
         };
         self.put(service, id, copy, now);
-        // It has moved there: the copy here is not needed any more as soon as everybody knows that.
+        // The instance has moved to the other node. Drop the local copy after a grace period, once
+        // all nodes have the new one.
         let until = now.monotonic + self.config.grace;
         if !instance.provisional
             && let Some(own) = self.services[service].copy_mut(id, OWN)
@@ -505,7 +515,8 @@ impl Registry {
         }
     }
 
-    /// All that another node knows of an origin's slot takes the place of what is known here, unless that is newer.
+    /// Replaces this node's copy of an origin's slot with the received one, unless the local copy
+    /// is newer.
     fn apply_slot(&mut self, slot: &Slot, services: &[ServiceId], now: Now) {
         let origin = slot.origin.as_ref();
         let origin = origin.and_then(|origin| self.origins.find(origin));
@@ -542,7 +553,8 @@ impl Registry {
         self.origins.get_mut(origin).know(place, slot.number);
     }
 
-    /// Which slots differ from what a node knows, and are not newer here.
+    /// Compares a node's digests with the local state. Returns the slots that differ and are not
+    /// newer here.
     fn compare(&mut self, from: OriginId, digests: &[Digest], now: Now) -> Vec<Wanted> {
         let mut all = Vec::new();
         for digest in digests {
@@ -567,7 +579,8 @@ impl Registry {
                 continue;
             }
             known.heard = known.heard.max(now.monotonic.saturating_sub(age));
-            // Who speaks for itself is asked itself: others may only be a moment ahead.
+            // Repair from a third node only if the origin itself is unreachable. Otherwise the
+            // third node may just be slightly ahead.
             let recently = now.monotonic.saturating_sub(self.config.beat * 4);
             if origin != from && known.met.is_some_and(|met| met >= recently) {
                 continue;
@@ -588,7 +601,8 @@ impl Registry {
         all
     }
 
-    /// Looks after the other nodes, again and again.
+    /// Runs periodic node maintenance: completes the startup and expires the origins whose lease
+    /// has run out.
     pub(super) fn tick_nodes(&mut self, now: Now) {
         if !self.ticking && (!self.nodes.is_empty() || !self.is_serving()) {
             self.ticking = true;
@@ -610,7 +624,7 @@ impl Registry {
     }
 }
 
-/// What a change takes beside its data, about.
+/// Approximate encoded size of a change, excluding its data, in bytes.
 const CHANGE_BYTES: usize = 64;
 
 fn change(name: u32, id: &RegistId, copy: &Copy, room: &mut usize) -> Change {

@@ -1,35 +1,40 @@
-//! Where instances come from: the nodes whose clients publish them, in each of their lives, and what is known of each in short.
+//! Origins of instances. An origin is one incarnation of a node, tracked with its replication
+//! progress and checksums.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_registry_wire::nodes::Life;
 
-/// Services are spread over so many slots by their names: what two nodes compare is compared slot by slot.
+/// Number of slots into which services are hashed by name. Nodes compare and repair their state
+/// slot by slot.
 pub(super) const SLOTS: usize = 256;
 
-/// The place of an origin in [`Origins`].
+/// Index of an origin in [`Origins`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OriginId(u32);
 
-/// This node in this life.
+/// The current incarnation of this node.
 pub(super) const OWN: OriginId = OriginId(0);
 
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
     pub(super) node: Arc<str>,
     pub(super) epoch: u64,
-    /// When anybody heard of it last, as far as is known here. Its instances are removed when that is too long ago.
+    /// Last known time at which any node had contact with the origin. Its instances are removed
+    /// when this is older than the lease.
     pub(super) heard: Duration,
-    /// When this node itself heard of it.
+    /// Last time at which this node received a message directly from the origin.
     pub(super) met: Option<Duration>,
-    /// It was not heard of for too long: it counts as gone until it speaks itself.
+    /// Whether the origin's lease has expired. It stays expired until it contacts this node
+    /// directly.
     pub(super) expired: bool,
-    /// All changes up to this number are known.
+    /// Sequence number up to which all of the origin's changes have been received.
     pub(super) stream: u64,
-    /// In single slots more are.
+    /// Sequence number up to which each slot is complete. It can exceed `stream` after a slot
+    /// repair.
     numbers: Box<[u64; SLOTS]>,
-    /// A sum over its instances, by slot.
+    /// Sum of the checksums of the origin's instances, per slot.
     pub(super) sums: Box<[u64; SLOTS]>,
 }
 
@@ -54,7 +59,8 @@ impl Origin {
         }
     }
 
-    /// All changes in the slot up to this number are known.
+    /// Returns the sequence number up to which all of the origin's changes in a slot have been
+    /// received.
     pub(super) fn known(&self, slot: u8) -> u64 {
         self.stream.max(self.numbers[usize::from(slot)])
     }
@@ -66,7 +72,7 @@ impl Origin {
         self.stream = self.stream.max(all.copied().unwrap_or(0));
     }
 
-    /// Nothing counts as known any more: it tells everything again.
+    /// Resets the replication progress, so that the origin sends everything again.
     pub(super) fn forget(&mut self) {
         self.stream = 0;
         self.numbers.fill(0);
@@ -83,7 +89,7 @@ impl Origin {
     }
 }
 
-/// All origins that are known; the first is this node.
+/// All known origins. The first one is this node.
 #[derive(Debug)]
 pub(super) struct Origins(Vec<Origin>);
 
@@ -109,7 +115,8 @@ impl Origins {
         self.all().find(|(_, one)| is(one)).map(|(id, _)| id)
     }
 
-    /// An origin that may be new. One that was forgotten long ago makes room for it.
+    /// Returns the ID of an origin, adding it if it is new. The index of a long-expired origin is
+    /// reused.
     pub(super) fn find_or_add(
         &mut self,
         life: &Life,
@@ -135,14 +142,15 @@ impl Origins {
         }
     }
 
-    /// Whether a later life of this node is known.
+    /// Returns whether a later incarnation of the same node is known.
     pub(super) fn is_outlived(&self, life: &Life) -> bool {
         let mut all = self.0.iter();
         all.any(|one| *one.node == *life.node && one.epoch > life.epoch)
     }
 }
 
-/// FNV-1a with a last mix, so that sums of it tell sets apart. Nodes of all versions compare it: it never changes.
+/// FNV-1a hash with a final mix, so that sums of hashes distinguish sets. Nodes of all releases
+/// compare these values, so the algorithm must never change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sum(u64);
 
@@ -151,7 +159,7 @@ impl Sum {
         Self(0xcbf2_9ce4_8422_2325 ^ seed)
     }
 
-    /// Adds a part and its end.
+    /// Hashes `part` followed by its length.
     #[must_use]
     pub(super) fn with(mut self, part: &[u8]) -> Self {
         for byte in part.iter().chain(&part.len().to_le_bytes()) {

@@ -1,4 +1,4 @@
-//! What changed of this node's own instances, to be told to other nodes: each of them is a cursor into it.
+//! The change log of this node's own instances. Each other node is a cursor into it.
 
 use std::collections::VecDeque;
 
@@ -6,13 +6,13 @@ use super::ids::RegistId;
 use super::instance::Edition;
 use super::service::ServiceId;
 
-/// The last changes of this node's own instances, by their numbers.
+/// The most recent changes to this node's own instances, by sequence number.
 #[derive(Debug)]
 pub(super) struct OwnChanges {
-    /// The highest number.
+    /// Sequence number of the latest change.
     number: u64,
     changes: VecDeque<OwnChange>,
-    /// So many are kept for nodes that have not heard of them.
+    /// Maximum number of changes kept for lagging nodes.
     kept_max: usize,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct OwnChange {
     pub(super) number: u64,
     pub(super) service: ServiceId,
     pub(super) id: RegistId,
-    /// Its client took it back.
+    /// Edition at which the client unregistered the instance, if it did.
     pub(super) withdrawn: Option<Edition>,
 }
 
@@ -34,12 +34,12 @@ impl OwnChanges {
         }
     }
 
-    /// The highest number.
+    /// Returns the sequence number of the latest change.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 
-    /// An instance changes, or goes; the number of that.
+    /// Records that an instance changed or was removed. Returns the change's sequence number.
     pub(super) fn add(
         &mut self,
         service: ServiceId,
@@ -59,7 +59,7 @@ impl OwnChanges {
         self.number
     }
 
-    /// All changes after this number; None if some of them are not kept any more.
+    /// Returns all changes after `number`, or `None` if some of them have been discarded.
     pub(super) fn after(&self, number: u64) -> Option<impl Iterator<Item = &OwnChange>> {
         let first = self.number - self.changes.len() as u64 + 1;
         let skipped = (number + 1).checked_sub(first)?;

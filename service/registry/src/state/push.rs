@@ -1,4 +1,4 @@
-//! What clients are told: pushes, as far as each of them keeps up.
+//! Scheduling of pushes to clients, with acknowledgements and flow control.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +13,13 @@ use super::registry::{Registry, Timer};
 use super::service::ServiceId;
 
 impl Registry {
-    /// A client acknowledged a push, or could not take it.
+    /// Handles a client's response to a push. `taken` is false if the client rejected it.
     pub fn acknowledged(&mut self, connection: ConnectionId, push: PushId, taken: bool, now: Now) {
         let Some(own) = self.connections.get_mut(&connection) else {
             return;
         };
-        // Otherwise it is not sent again at once, but when the time for its acknowledgement is over.
+        // A rejected push stays in flight, so that it is retried only after the acknowledgement
+        // timeout.
         if taken {
             if let Some(inflight) = own.inflight.remove(&push) {
                 self.inflight_bytes -= inflight.bytes;
@@ -32,7 +33,7 @@ impl Registry {
         }
     }
 
-    /// What is to be sent now. To be asked for after every turn.
+    /// Returns the pushes to send now. Call this after every turn.
     pub fn outgoing(&mut self, now: Now) -> Vec<Outgoing> {
         for service in std::mem::take(&mut self.changed) {
             let changed = &self.services[service];
@@ -56,7 +57,8 @@ impl Registry {
         std::mem::take(&mut self.outgoing)
     }
 
-    /// Whether the newest is on its way to a connection that wants nothing else of the service.
+    /// Returns whether `version` is already in flight to a connection that does not also watch the
+    /// service's setting.
     fn is_being_told(
         &self,
         connection: ConnectionId,
@@ -91,7 +93,7 @@ impl Registry {
         self.pump_stalled(now);
     }
 
-    /// Everybody is pushed what was missed, as far as they are pushed to.
+    /// Sends the pending pushes of all connections that may receive them.
     pub(super) fn pump_all(&mut self, now: Now) {
         let all: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in all {
@@ -99,7 +101,7 @@ impl Registry {
         }
     }
 
-    /// Those go on for whom there was no room.
+    /// Resumes the connections that were stalled by the limit on bytes in flight.
     pub(super) fn pump_stalled(&mut self, now: Now) {
         while self.inflight_bytes < self.config.inflight_bytes_max
             && let Some(connection) = self.stalled.pop_first()
@@ -108,7 +110,7 @@ impl Registry {
         }
     }
 
-    /// A connection does not have the newest of a service.
+    /// Marks a service as having an update pending for a connection.
     pub(super) fn tell(&mut self, connection: ConnectionId, service: ServiceId) {
         if let Some(own) = self.connections.get_mut(&connection)
             && own.queued.insert(service)
@@ -117,7 +119,7 @@ impl Registry {
         }
     }
 
-    /// Sends a connection what waits for it, as far as it keeps up.
+    /// Sends a connection's pending pushes, within its flow control limits.
     pub(super) fn pump(&mut self, connection: ConnectionId, now: Now) {
         if !self.is_serving() || !self.pushes_to(connection) {
             return;
@@ -129,7 +131,8 @@ impl Registry {
             if own.inflight.len() + own.distrust >= self.config.inflight_max {
                 return;
             }
-            // One is always let through: who does not acknowledge cannot hold up everybody else.
+            // Always allow one push per connection, so that clients that do not acknowledge cannot
+            // block the others.
             if self.inflight_bytes >= self.config.inflight_bytes_max && !own.inflight.is_empty() {
                 self.stalled.insert(connection);
                 return;

@@ -1,4 +1,4 @@
-//! All services and all connections of a node.
+//! The registry state: all services and client connections of a node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -24,27 +24,27 @@ use super::service::{Service, ServiceId, Services, Subscriber};
 use super::start::Starting;
 use super::view::Counters;
 
-/// Something that is to be looked at in time. It may have become pointless.
+/// A scheduled check. It may be obsolete by the time it fires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// Changes of a service have waited long enough.
+    /// A service's coalescing window ends.
     Window(ServiceId),
-    /// Instances of a service whose connections ended are removed.
+    /// The grace period of a service's disconnected instances ends.
     Grace(ServiceId),
-    /// The shrink guard of a service ends.
+    /// A service's shrink guard ends.
     Guard(ServiceId),
-    /// A push was not acknowledged.
+    /// The acknowledgement timeout of a push expires.
     Ack(ConnectionId, PushId),
-    /// Nobody needs to know any more what clients took back.
+    /// A service's tombstones of unregistered instances expire.
     Withdrawn(ServiceId),
-    /// The other nodes are looked after.
+    /// Periodic maintenance of the other nodes is due.
     Nodes,
 }
 
-/// Names of cells that are kept; who invents more of them pays for each.
+/// Maximum number of interned cell names. Further names are allocated per registration.
 const CELLS_MAX: usize = 1_000;
 
-/// All that a node knows.
+/// The complete in-memory state of a registry node.
 pub struct Registry {
     pub(super) config: Config,
     pub(super) names: HashMap<Arc<ServiceName>, ServiceId, FixedState>,
@@ -54,40 +54,41 @@ pub struct Registry {
     cells: BTreeSet<Arc<str>>,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
     pub(super) timers: BinaryHeap<Reverse<(Duration, Timer)>>,
-    /// Services that changed in this turn and may be told at once.
+    /// Services that changed in this turn and can be pushed immediately.
     pub(super) changed: BTreeSet<ServiceId>,
     pub(super) outgoing: Vec<Outgoing>,
-    /// Services whose lists are made, in the order in which they were, and about how many bytes these take.
+    /// Services with cached instance lists, oldest first, each with the approximate size of its
+    /// lists in bytes.
     pub(super) listed: VecDeque<(ServiceId, usize)>,
     pub(super) listed_bytes: usize,
-    /// What is on its way to clients, and those for whom there was no room.
+    /// Total size of the pushes in flight, in bytes.
     pub(super) inflight_bytes: usize,
     pub(super) stalled: BTreeSet<ConnectionId>,
-    /// The highest that was given, here or elsewhere.
+    /// Highest version issued by this node or seen from another.
     pub(super) version: Version,
     pub(super) next_push: u32,
     pub(super) origins: Origins,
     pub(super) own: OwnChanges,
     pub(super) nodes: BTreeMap<Arc<str>, Node>,
-    /// Until lists are pushed.
+    /// Startup state. `None` once the node pushes instance lists.
     pub(super) starting: Option<Starting>,
     pub(super) serving_since: Duration,
     pub(super) ticking: bool,
-    /// Where clients connect.
+    /// Address at which clients connect to this node.
     pub(super) address: String,
-    /// The addresses of those that push lists are not what they were.
+    /// Whether the set of serving nodes' addresses has changed since it was last read.
     pub(super) addresses_changed: bool,
-    /// Messages of other nodes, or parts of them, that make no sense.
+    /// Number of malformed node messages, message parts and control settings.
     pub(super) malformed: u64,
     pub(super) controls: Controls,
     pub(super) counters: Counters,
     pub(super) history: History,
-    /// Instances that changed since they were written down; None while nothing is written down.
+    /// Instances that changed since they were last journaled. `None` if journaling is off.
     unwritten: Option<BTreeSet<(ServiceId, RegistId)>>,
 }
 
 impl Registry {
-    /// A registry that is alone and begins with nothing.
+    /// Creates an empty standalone registry.
     pub fn new(config: Config) -> Self {
         Self {
             names: HashMap::with_hasher(FixedState::with_seed(config.seed)),
@@ -121,12 +122,14 @@ impl Registry {
         }
     }
 
-    /// One of several, or one that goes on from what it knew. It pushes nothing before it knows what the others know.
+    /// Creates a registry that joins other nodes or recovers from a journal. It pushes nothing
+    /// until it has synchronised with the other nodes.
     pub fn start(config: Config, start: Start, now: Now) -> Self {
         let mut registry = Self::new(config);
         registry.origins = Origins::new(&start.node, start.epoch);
         registry.address = start.address;
-        // What was given after it was written down is passed by.
+        // Skip one second of versions, because the journal records the version at most once per
+        // second.
         let given = u64::try_from(start.version.unix_ms()).unwrap_or(0);
         registry.version = Version::at(given + 1_000).max(Version::NO_DATUM);
         registry.starting = Some(Starting {
@@ -137,17 +140,18 @@ impl Registry {
         registry
     }
 
-    /// The highest version that was given or heard of: to be written down, so that no later life gives a lower one.
+    /// Returns the highest version issued or seen. Persist it, so that a later incarnation does not
+    /// issue a lower one.
     pub fn version(&self) -> Version {
         self.version
     }
 
-    /// From now on [`Registry::changes`] says what changed.
+    /// Enables change tracking for [`Registry::changes`].
     pub fn write_down(&mut self) {
         self.unwritten.get_or_insert_default();
     }
 
-    /// Instances that changed since the last time, and what is shown of each now.
+    /// Takes the instances that changed since the last call, each with its current state.
     pub fn changes(&mut self) -> Vec<Written> {
         let Some(unwritten) = &mut self.unwritten else {
             return Vec::new();
@@ -167,20 +171,20 @@ impl Registry {
         }
     }
 
-    /// All instances of some services, for a whole picture made of parts: from the first service that is not in the parts before.
-    /// None if there is no such service.
+    /// Returns all instances of the service at index `first`, or `None` if there is no such
+    /// service. This lets a caller build a full snapshot one service at a time.
     pub fn picture(&self, first: usize) -> Option<Vec<Written>> {
         let service = self.services.at(first)?;
         let all = self.services[service].all_shown();
         Some(all.map(|(id, _)| self.written(service, id)).collect())
     }
 
-    /// A client connected.
+    /// Registers a new client connection.
     pub fn connected(&mut self, connection: ConnectionId) {
         self.connections.entry(connection).or_default();
     }
 
-    /// A connection ended. Its instances stay for the grace.
+    /// Handles a closed connection. Its instances are kept for the grace period.
     pub fn disconnected(&mut self, connection: ConnectionId, now: Now) {
         let Some(ended) = self.connections.remove(&connection) else {
             return;
@@ -194,7 +198,7 @@ impl Registry {
         let until = now.monotonic + self.config.grace;
         let mut services = BTreeSet::new();
         for (service, id) in ended.publishers {
-            // It may have moved to another connection.
+            // The instance may have been registered again over another connection.
             if let Some(own) = self.services[service].copy_mut(&id, OWN)
                 && own.owner == Owner::Connection(connection)
             {
@@ -211,9 +215,12 @@ impl Registry {
         self.pump_stalled(now);
     }
 
-    /// An instance begins, changes, or says again what it is.
+    /// Registers or updates an instance. Repeating a registration is harmless.
+    ///
     /// # Errors
-    /// It is refused for good.
+    ///
+    /// The data is too large, or the connection is closed or has too many registrations. The client
+    /// should not retry.
     pub fn publish(
         &mut self,
         connection: ConnectionId,
@@ -240,14 +247,15 @@ impl Registry {
         let known = &mut self.services[service];
         let taken_back = known.withdrawn.get(&id);
         if taken_back.is_some_and(|(taken_back, _)| *taken_back >= copy.edition) {
-            // Its client has begun again.
+            // The client has restarted its version counter, so the tombstone no longer applies.
             known.withdrawn.remove(&id);
         }
         if let Some(own) = known.copy_mut(&id, OWN)
             && (own.edition > copy.edition
                 || own.edition == copy.edition && !own.provisional && own.publishes_the_same(&copy))
         {
-            // Late or twice: what is known is as new.
+            // The registration is late or a duplicate. Keep the stored data and update only the
+            // owner.
             own.owner = copy.owner;
             return Ok(());
         }
@@ -255,7 +263,8 @@ impl Registry {
         Ok(())
     }
 
-    /// An instance says that it ends. `edition`: how often its client had changed it then, and when.
+    /// Unregisters an instance. `edition` is the client's version counter and timestamp at that
+    /// time.
     pub fn unpublish(
         &mut self,
         connection: ConnectionId,
@@ -275,9 +284,11 @@ impl Registry {
         self.withdraw(OWN, service, id, edition, now);
     }
 
-    /// Somebody wants to know the instances of a service, and is told them.
+    /// Subscribes to a service and pushes its current instances.
+    ///
     /// # Errors
-    /// It is refused for good.
+    ///
+    /// The connection is closed or has too many registrations. The client should not retry.
     pub fn subscribe(
         &mut self,
         connection: ConnectionId,
@@ -293,7 +304,8 @@ impl Registry {
         };
         let version = self.next_version(now);
         let known = &mut self.services[service];
-        // A client takes only what is newer than what it has, and it may have come from another node.
+        // Issue a new version. A client accepts only a newer version than it has, and it may have
+        // come from another node.
         known.version = version;
         let entry = (connection, subscription.id);
         known.subscribers.insert(entry, subscriber);
@@ -302,9 +314,11 @@ impl Registry {
         Ok(())
     }
 
-    /// Somebody wants to know a setting, and is told it.
+    /// Starts watching a setting and pushes its current value.
+    ///
     /// # Errors
-    /// It is refused for good.
+    ///
+    /// The connection is closed or has too many registrations. The client should not retry.
     pub fn watch_setting(
         &mut self,
         connection: ConnectionId,
@@ -321,7 +335,7 @@ impl Registry {
         Ok(())
     }
 
-    /// A setting changed.
+    /// Updates a setting and schedules a push to its watchers.
     pub fn set(&mut self, name: ServiceName, setting: Setting) {
         self.controls.told(&name, &setting);
         let service = self.service(&name);
@@ -329,7 +343,7 @@ impl Registry {
         self.changed.insert(service);
     }
 
-    /// Somebody does not want to know it any more.
+    /// Removes a subscriber or a watcher of a setting.
     pub fn unsubscribe(&mut self, connection: ConnectionId, service: &ServiceName, id: &RegistId) {
         let Some(&service) = self.names.get(service) else {
             return;
@@ -340,7 +354,7 @@ impl Registry {
         self.services[service].forget(connection, id.clone());
     }
 
-    /// Carries out what time has brought.
+    /// Applies changed controls and fires the timers that are due.
     pub fn advance(&mut self, now: Now) {
         self.obey(now);
         while let Some(Reverse((at, timer))) = self.timers.peek() {
@@ -377,7 +391,7 @@ impl Registry {
         }
     }
 
-    /// When [`Registry::advance`] has something to do.
+    /// Returns the time at which [`Registry::advance`] must next be called.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.timers.peek().map(|Reverse((at, _))| *at)
     }
@@ -394,7 +408,8 @@ impl Registry {
         id
     }
 
-    /// Counts a registration with its connection; one that is known already counts once.
+    /// Adds a registration to its connection, enforcing the per-connection limit. A repeated
+    /// registration counts only once.
     fn register(
         &mut self,
         connection: ConnectionId,
@@ -411,19 +426,19 @@ impl Registry {
         Ok(())
     }
 
-    /// Higher than all before, and near the wall clock when that is ahead.
+    /// Issues a version that is higher than all earlier ones and at least the current wall time.
     pub(super) fn next_version(&mut self, now: Now) -> Version {
         self.version = self.version.next().max(Version::at(self.version_ms(now)));
         self.version
     }
 
-    /// What is shown of a service changed.
+    /// Gives a service a new version after its visible instances changed, and schedules a push.
     pub(super) fn changed(&mut self, service: ServiceId, now: Now) {
         let version = self.next_version(now);
         let changed = &mut self.services[service];
         changed.changed(version);
         if self.changed.contains(&service) {
-            // It is told at the end of this turn anyway.
+            // A push is already scheduled for the end of this turn.
             return;
         }
         match changed.window.changed(now.monotonic, &self.config) {
@@ -433,7 +448,7 @@ impl Registry {
         }
     }
 
-    /// The name of a cell; there are few, so that all who have it share it.
+    /// Interns a cell name. There are few cells, so their instances share one allocation.
     pub(super) fn cell(&mut self, name: &str) -> Arc<str> {
         if let Some(cell) = self.cells.get(name) {
             return cell.clone();
@@ -449,7 +464,7 @@ impl Registry {
         self.timers.push(Reverse((at, timer)));
     }
 
-    /// What a client of this node publishes; its number comes with [`Registry::put`].
+    /// Builds the local copy of a publication. [`Registry::put`] assigns its sequence number.
     pub(super) fn own_copy(&mut self, publication: &Publication, owner: Owner) -> Copy {
         let data = publication.data.iter().map(|item| item.data.as_deref());
         Copy {
@@ -464,7 +479,7 @@ impl Registry {
         }
     }
 
-    /// An instance is so, as its origin says.
+    /// Stores an origin's copy of an instance and updates the slot's checksum.
     pub(super) fn put(&mut self, service: ServiceId, id: &RegistId, mut copy: Copy, now: Now) {
         copy.sum = copy.sum(self.services[service].sum, id);
         if copy.origin == OWN {
@@ -482,7 +497,7 @@ impl Registry {
         });
     }
 
-    /// An instance is gone, as its origin says. Whether it was there.
+    /// Removes an origin's copy of an instance. Returns whether the copy existed.
     pub(super) fn take(
         &mut self,
         service: ServiceId,
@@ -509,7 +524,8 @@ impl Registry {
         there
     }
 
-    /// A client took an instance back, as its origin says: whatever copies of it are on their way are not shown any more.
+    /// Unregisters an instance and leaves a tombstone, so that older copies that are still being
+    /// replicated stay hidden.
     pub(super) fn withdraw(
         &mut self,
         origin: OriginId,
@@ -528,14 +544,16 @@ impl Registry {
             withdrawn.insert(id.clone(), (edition, until));
             registry.set_timer(until, Timer::Withdrawn(service));
             registry.take(service, id, origin, Some(edition), now);
-            // Nobody else removes what a node had that has ended: who starts anew would be told of it.
+            // Also remove the copies of dead origins. No other node would, and a restarting node
+            // would receive them again.
             for ended in registry.ended_with(service, id, edition, now) {
                 registry.take(service, id, ended, None, now);
             }
         });
     }
 
-    /// Does something with an instance; if other than before is shown of it then, subscribers are told.
+    /// Runs `act` on an instance. If its visible state changes, journals it and notifies the
+    /// subscribers.
     fn show(&mut self, service: ServiceId, id: &RegistId, now: Now, act: impl FnOnce(&mut Self)) {
         let shown = |registry: &Self| registry.services[service].shown(id).cloned();
         let before = shown(self);

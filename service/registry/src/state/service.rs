@@ -1,4 +1,4 @@
-//! One service: its instances, its subscribers, and when they are told of changes.
+//! The state of one service: its instances, its subscribers and the timing of its pushes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -17,14 +17,15 @@ use super::origin::{OriginId, Sum};
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber {
     pub(super) scope: Scope,
-    /// The cell in which it runs.
+    /// Cell (zone) in which the subscriber runs.
     pub(super) cell: Arc<str>,
 }
 
-/// The instances of a service as subscribers see them: those of one cell, or all. Each form is encoded once.
+/// An instance list as pushed to subscribers, for one cell or for all. Each encoding is computed
+/// once and cached.
 #[derive(Debug, Default)]
 pub struct Instances {
-    /// About what a push of them takes.
+    /// Approximate size of a push of this list, in bytes.
     pub(super) bytes: usize,
     zones: Zones,
     encoded: [OnceLock<Vec<u8>>; 3],
@@ -32,7 +33,7 @@ pub struct Instances {
 }
 
 impl Instances {
-    /// Instances by cell.
+    /// Creates a list from instances grouped by cell.
     pub fn new(zones: Zones) -> Self {
         Self {
             zones,
@@ -40,17 +41,18 @@ impl Instances {
         }
     }
 
-    /// Compressed in one of two ways: `make` does it the first time. None if it cannot.
+    /// Returns the cached compressed form number `way` (0 or 1), computing it with `make` on first
+    /// use. Returns `None` if compression fails.
     pub fn compressed(&self, way: usize, make: impl FnOnce() -> Option<Vec<u8>>) -> Option<&[u8]> {
         self.compressed.get(way)?.get_or_init(make).as_deref()
     }
 
-    /// By cell.
+    /// Returns the instances grouped by cell.
     pub fn zones(&self) -> &Zones {
         &self.zones
     }
 
-    /// As part of a push: [`ReceivedData::encode_with`].
+    /// Returns the list encoded for [`ReceivedData::encode_with`].
     pub fn encoded(&self, codec: Codec) -> &[u8] {
         let place = match codec {
             Codec::Hessian(Dialect::Draft) => 0,
@@ -65,18 +67,19 @@ impl Instances {
 #[derive(Debug)]
 pub(super) struct Service {
     pub(super) name: Arc<ServiceName>,
-    /// In which slot it is, and what its instances' sums begin with.
+    /// Slot of the service, derived from the checksum of its name in `sum`.
     pub(super) slot: u8,
     pub(super) sum: u64,
     pub(super) publishers: BTreeMap<RegistId, Copies>,
-    /// Instances that their clients took back: copies up to this that are still on their way are not shown, until then.
+    /// Tombstones of unregistered instances. Copies up to the stored edition are hidden until the
+    /// stored time.
     pub(super) withdrawn: BTreeMap<RegistId, (Edition, Duration)>,
     pub(super) subscribers: BTreeMap<(ConnectionId, RegistId), Subscriber>,
-    /// Who wants to know the setting of this name.
+    /// Watchers of the setting that has this service's name.
     pub(super) watchers: BTreeSet<(ConnectionId, RegistId)>,
     pub(super) setting: Setting,
     pub(super) version: Version,
-    /// Its instances of one cell, or all, as they are pushed.
+    /// Cached instance lists, by cell. The key `None` holds the list of all cells.
     lists: BTreeMap<Option<Arc<str>>, Arc<Instances>>,
     pub(super) window: Window,
     pub(super) guard: Guard,
@@ -108,19 +111,19 @@ impl Service {
         }
     }
 
-    /// Its instances changed.
+    /// Sets the new version and drops the cached lists after the instances changed.
     pub(super) fn changed(&mut self, version: Version) {
         self.version = version;
         self.lists.clear();
     }
 
-    /// The copy of an instance that is shown.
+    /// Returns the copy of an instance that subscribers see.
     pub(super) fn shown(&self, id: &RegistId) -> Option<&Copy> {
         let withdrawn = self.withdrawn.get(id).map(|(edition, _)| *edition);
         instance::shown(self.publishers.get(id)?, withdrawn)
     }
 
-    /// All instances that are shown.
+    /// Returns all instances that subscribers see.
     pub(super) fn all_shown(&self) -> impl Iterator<Item = (&RegistId, &Copy)> {
         self.publishers.iter().filter_map(|(id, copies)| {
             let withdrawn = self.withdrawn.get(id).map(|(edition, _)| *edition);
@@ -137,7 +140,7 @@ impl Service {
         copies.iter_mut().find(|copy| copy.origin == origin)
     }
 
-    /// Adds a copy; returns the one that was there of the same origin.
+    /// Stores a copy and returns the previous copy from the same origin.
     pub(super) fn put(&mut self, id: &RegistId, copy: Copy) -> Option<Copy> {
         if let Some(known) = self.copy_mut(id, copy.origin) {
             return Some(std::mem::replace(known, copy));
@@ -156,7 +159,7 @@ impl Service {
         Some(taken)
     }
 
-    /// The subscribers of a connection.
+    /// Returns a connection's subscribers of this service.
     pub(super) fn subscribers_of(
         &self,
         connection: ConnectionId,
@@ -166,7 +169,7 @@ impl Service {
             .map(|((_, id), subscriber)| (id, subscriber))
     }
 
-    /// Those of a connection that want to know the setting.
+    /// Returns a connection's watchers of this service's setting.
     pub(super) fn watchers_of(&self, connection: ConnectionId) -> impl Iterator<Item = &RegistId> {
         let from = self.watchers.range((connection, RegistId::FIRST)..);
         from.take_while(move |(other, _)| *other == connection)
@@ -177,30 +180,31 @@ impl Service {
         !self.lists.is_empty()
     }
 
-    /// About what its lists take: each instance as it is and as it is written.
+    /// Estimates the memory of the cached lists, counting each instance once decoded and once
+    /// encoded.
     pub(super) fn list_bytes(&self) -> usize {
         let bytes = |copy: &Copy| 2 * copy.data.bytes().len() + 64;
         256 + self.all_shown().map(|(_, copy)| bytes(copy)).sum::<usize>()
     }
 
-    /// Nobody publishes to it, subscribes to it or watches it.
+    /// Returns whether the service has no publishers, subscribers or watchers.
     pub(super) fn is_unused(&self) -> bool {
         self.publishers.is_empty() && self.subscribers.is_empty() && self.watchers.is_empty()
     }
 
-    /// A registration of a connection does not want to know anything any more.
+    /// Removes a connection's subscriber or watcher.
     pub(super) fn forget(&mut self, connection: ConnectionId, id: RegistId) {
         let entry = (connection, id);
         self.subscribers.remove(&entry);
         self.watchers.remove(&entry);
     }
 
-    /// Forgets what was made for pushes: it is made again.
+    /// Drops the cached lists. They are rebuilt on demand.
     pub(super) fn forget_lists(&mut self) {
         self.lists.clear();
     }
 
-    /// What a subscriber is shown.
+    /// Returns the instance list for a subscriber with this scope and cell.
     pub(super) fn list(&mut self, scope: Scope, cell: &Arc<str>) -> Arc<Instances> {
         let only = (scope == Scope::Zone).then(|| cell.clone());
         if let Some(made) = self.lists.get(&only) {
@@ -226,7 +230,7 @@ impl Service {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ServiceId(pub(super) u32);
 
-/// All services, by their places.
+/// All services, indexed by `ServiceId`.
 #[derive(Debug, Default)]
 pub(super) struct Services(Vec<Service>);
 
@@ -264,18 +268,20 @@ impl IndexMut<ServiceId> for Services {
     }
 }
 
-/// When changes are pushed: the first one at once, those that follow closely together.
+/// Coalescing window for pushes. The first change is pushed immediately, and changes that follow
+/// closely are combined.
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// Changes before this wait for it.
+    /// End of the current window. Earlier changes wait until then.
     until: Duration,
     width: Duration,
-    /// Something waits.
+    /// Whether a change is waiting for the window to end.
     pub(super) waiting: bool,
 }
 
 impl Window {
-    /// Something changed. When it may be pushed, if that is not now.
+    /// Records a change. Returns the time of the delayed push if this is the first change to wait
+    /// in the window.
     pub(super) fn changed(&mut self, now: Duration, config: &Config) -> Option<Duration> {
         if now >= self.until {
             let quiet = now - self.until > config.window_max;
@@ -286,7 +292,8 @@ impl Window {
         (!std::mem::replace(&mut self.waiting, true)).then_some(self.until)
     }
 
-    /// What waited is pushed: whoever changes all the time is pushed less often.
+    /// Ends a window that had waiting changes and doubles its width, so that a frequently changing
+    /// service is pushed less often.
     pub(super) fn ended(&mut self, now: Duration, config: &Config) {
         self.waiting = false;
         self.width = (self.width * 2).min(config.window_max);
@@ -299,18 +306,19 @@ impl Window {
     }
 }
 
-/// Holds back instances that vanish in large numbers without having said so: rather a dead instance in a list than a list without
-/// live ones.
+/// The shrink guard. It retains instances that vanish in large numbers without unregistering,
+/// because a dead instance in a list is less harmful than a list without the live ones.
 #[derive(Debug, Default)]
 pub(super) struct Guard {
-    /// When instances vanished, and how many.
+    /// Time and count of each recent loss of instances.
     vanished: VecDeque<(Duration, usize)>,
-    /// It holds back until then.
+    /// Time until which the guard retains instances. `None` if it is inactive.
     pub(super) until: Option<Duration>,
 }
 
 impl Guard {
-    /// So many instances vanish now, of `listed`. Whether they are to be held back; then the guard has begun, or goes on.
+    /// Records that `vanishing` of `listed` instances are lost. Returns whether they must be
+    /// retained, and activates the guard if so.
     pub(super) fn holds(
         &mut self,
         vanishing: usize,
@@ -333,7 +341,7 @@ impl Guard {
         false
     }
 
-    /// It holds nothing back any more.
+    /// Deactivates the guard and clears its history.
     pub(super) fn release(&mut self) {
         *self = Self::default();
     }

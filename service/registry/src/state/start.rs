@@ -1,4 +1,5 @@
-//! The beginning of a node: nothing is pushed before it knows what others know, or goes on from what it knew itself.
+//! Node startup. A node pushes nothing until it has synchronised with the other nodes or adopted
+//! its recovered instances.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,17 +8,17 @@ use super::boundary::{Now, Publication};
 use super::instance::{Copy, Owner};
 use super::registry::{Registry, Timer};
 
-/// A registry that has just begun.
+/// State of a registry that is still starting.
 #[derive(Debug)]
 pub(super) struct Starting {
     pub(super) since: Duration,
-    /// What was published when it ended the last time.
+    /// Instances that were published when the node last stopped.
     pub(super) recovered: Vec<Publication>,
 }
 
 impl Registry {
-    /// Lists are pushed as soon as this node knows what living nodes know; if there is none, what it knew when it ended counts
-    /// until clients confirm it.
+    /// Completes the startup once this node has synchronised with the serving nodes. If there are
+    /// none, the recovered instances are served provisionally until their clients register again.
     pub(super) fn check_start(&mut self, now: Now) {
         let Some(starting) = &self.starting else {
             return;
@@ -32,7 +33,8 @@ impl Registry {
             age >= self.config.start_wait || self.nodes.values().all(|node| node.serving.is_some());
         let adopt = match serving.is_empty() {
             true if waited => true,
-            // They may know less than this one did, if they have only just begun themselves.
+            // Nodes that started only recently may have less than this node's journal, so adopt it
+            // in that case.
             false if waited && serving.iter().all(|(_, synced)| *synced) => {
                 serving.iter().any(|(since, _)| *since < self.config.lease)
             }
@@ -49,7 +51,8 @@ impl Registry {
         self.pump_all(now);
     }
 
-    /// Instances of an earlier life count as long as a lost node's, unless they are known already.
+    /// Adds the recovered instances that are not already known. They are kept for the duration of
+    /// one lease, as a lost node's instances are.
     fn adopt(&mut self, recovered: Vec<Publication>, now: Now) {
         let until = now.monotonic + self.config.lease;
         let mut services = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Instances that vanish without having said so.
+//! Removal of instances that disappear without unregistering, subject to the shrink guard.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::registry::{Registry, Timer};
 use super::service::ServiceId;
 
 impl Registry {
-    /// Lets go of what the shrink guard of a service holds back. Whether it held anything.
+    /// Removes the instances of a service that the shrink guard retains. Returns whether there were
+    /// any.
     pub fn release(&mut self, service: &ServiceName, now: Now) -> bool {
         let Some(&id) = self.names.get(service) else {
             return false;
@@ -19,9 +20,10 @@ impl Registry {
         self.let_go(id, now)
     }
 
-    /// Instances whose grace has ended are removed, unless they are too many at once.
+    /// Removes the instances whose grace period has ended, unless the shrink guard retains them.
     pub(super) fn grace_ended(&mut self, service: ServiceId, now: Now) {
-        // Its client may have come back elsewhere: what everybody else knew then has to be known first.
+        // The client may have reconnected to another node, so wait until all nodes have exchanged
+        // their changes up to the end of the grace period.
         let publishers = self.services[service].publishers.values();
         let owners = publishers.filter_map(|copies| instance::of_origin(copies, OWN));
         let over = |owner: Owner| match owner {
@@ -42,7 +44,8 @@ impl Registry {
         }
     }
 
-    /// A node was not heard of for too long: its instances are removed, unless they are too many at once.
+    /// Removes the instances of an origin whose lease has expired, unless the shrink guard retains
+    /// them.
     pub(super) fn expire(&mut self, origin: OriginId, now: Now) {
         for service in self.services.all() {
             let here = |owner: Owner| owner != Owner::Held;
@@ -50,7 +53,8 @@ impl Registry {
         }
     }
 
-    /// Removes what an origin has of a service, as far as its owner is `gone`. What nobody else has may have to be held back.
+    /// Removes an origin's copies of a service's instances whose owner matches `gone`. The shrink
+    /// guard may retain the instances that have no other copy.
     fn vanish(&mut self, id: ServiceId, origin: OriginId, gone: impl Fn(Owner) -> bool, now: Now) {
         let service = &mut self.services[id];
         let is_gone = |copies: &Copies| {
@@ -80,7 +84,7 @@ impl Registry {
         }
     }
 
-    /// The guard of a service ends, and what it held back goes.
+    /// Ends a service's shrink guard and removes the instances that it retained.
     pub(super) fn let_go(&mut self, id: ServiceId, now: Now) -> bool {
         let service = &mut self.services[id];
         service.guard.release();

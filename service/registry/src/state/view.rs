@@ -1,4 +1,4 @@
-//! What operators see of a registry.
+//! Read-only views of the registry state for the admin API and metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,40 +19,39 @@ use super::origin::{OWN, SLOTS};
 use super::registry::Registry;
 use super::service::ServiceId;
 
-/// A client that was sent something and acknowledged nothing for so long is slow.
+/// Time without any acknowledgement after which a client with pushes in flight is considered slow.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 
-/// What happened since the node began.
+/// Push counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
     pub(super) pushes: u64,
     pub(super) retries: u64,
 }
 
-/// A client of this node.
+/// A client connection of this node and its registrations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConnectionView {
-    /// Its address.
+    /// Remote address of the client.
     pub address: Option<SocketAddr>,
-    /// What it publishes: service and registration.
+    /// Service name and registration ID of each published instance.
     pub publishers: Vec<(String, String)>,
-    /// What it subscribes to, settings among it.
+    /// Service name and registration ID of each subscription, including watched settings.
     pub subscribers: Vec<(String, String)>,
 }
 
-/// An instance in short, to be compared with what another node has.
+/// An instance's identity and checksum, for comparing two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceSum {
-    /// `dataId#@#instanceId#@#group`.
+    /// Service name, as `dataId#@#instanceId#@#group`.
     pub service: String,
-    /// Its registration.
     pub regist_id: String,
-    /// Of all that clients see of it.
+    /// Checksum of everything that clients see of the instance.
     pub sum: u64,
 }
 
 impl Registry {
-    /// How much there is.
+    /// Returns the counts of connections, registrations, instances and pushes.
     pub fn counts(&self, now: Now) -> Counts {
         let connections = self.connections.values();
         let slow = connections.clone().filter(|one| one.is_slow(now));
@@ -100,8 +99,8 @@ impl Registry {
         }
     }
 
-    /// Services whose names contain a text and that have instances, subscribers or watchers: as many as are wanted, and whether
-    /// there are more.
+    /// Returns up to `limit` services whose names contain `text` and that have instances,
+    /// subscribers or watchers. Also returns whether there are more.
     pub fn services(&self, text: &str, limit: usize, now: Now) -> (Vec<ServiceView>, bool) {
         let mut found: Vec<(String, ServiceId)> = Vec::new();
         for id in self.services.all() {
@@ -119,7 +118,7 @@ impl Registry {
         (views.collect(), more)
     }
 
-    /// The version of a service that has instances, subscribers or watchers.
+    /// Returns the version of a service, or `None` if it has no instances, subscribers or watchers.
     pub fn version_of(&self, name: &ServiceName) -> Option<Version> {
         let service = &self.services[*self.names.get(name)?];
         (!service.is_unused()).then_some(service.version)
@@ -142,7 +141,8 @@ impl Registry {
         }
     }
 
-    /// The services that a person may mean: by the whole name, or by the data id alone, with or without SOFARPC's `@DEFAULT`.
+    /// Returns the services that match a name typed by a user: the full name, or the data ID alone,
+    /// with or without SOFARPC's `@DEFAULT`.
     pub fn meant(&self, text: &str) -> Vec<ServiceName> {
         let is = |name: &ServiceName| {
             if text.contains("#@#") {
@@ -162,7 +162,7 @@ impl Registry {
         meant
     }
 
-    /// The instances of a service as subscribers see them.
+    /// Returns the instances of a service as subscribers see them.
     pub fn instances(&self, name: &ServiceName) -> Vec<InstanceView> {
         let Some(id) = self.names.get(name).copied() else {
             return Vec::new();
@@ -193,7 +193,8 @@ impl Registry {
         self.services[id].all_shown().map(view).collect()
     }
 
-    /// The subscribers of a service that are this node's clients, and who wants to know the setting of that name.
+    /// Returns this node's subscribers of a service, and the watchers of the setting with that
+    /// name.
     pub fn subscribers(&self, name: &ServiceName) -> Vec<SubscriberView> {
         let Some(id) = self.names.get(name).copied() else {
             return Vec::new();
@@ -232,13 +233,13 @@ impl Registry {
         self.connections.get(&connection)?.address
     }
 
-    /// What was pushed of a service lately, the newest last.
+    /// Returns the recent pushes of a service, oldest first.
     pub fn push_history(&self, name: &ServiceName) -> Vec<PushView> {
         let id = self.names.get(name).copied();
         id.map(|id| self.history.of(id)).unwrap_or_default()
     }
 
-    /// The clients of this node that have these addresses.
+    /// Returns this node's client connections from these addresses.
     pub fn clients_at(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<ConnectionView> {
         let named = |(service, id): &(ServiceId, RegistId)| {
             (self.services[*service].name.to_string(), id.to_string())
@@ -253,13 +254,14 @@ impl Registry {
         there.map(view).collect()
     }
 
-    /// The addresses of this node's clients.
+    /// Returns the remote addresses of this node's clients.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let connections = self.connections.values();
         connections.filter_map(|one| one.address).collect()
     }
 
-    /// What this node's clients have registered, by service: publishers, subscribers, watchers.
+    /// Returns the numbers of publishers, subscribers and watchers among this node's clients, by
+    /// service.
     pub fn registered(&self) -> BTreeMap<String, [usize; 3]> {
         let all = self.services.iter().map(|service| {
             let own = |copy: &&Copy| copy.origin == OWN;
@@ -273,7 +275,7 @@ impl Registry {
             .collect()
     }
 
-    /// Services that the shrink guard holds something back of.
+    /// Returns the services whose instances the shrink guard retains.
     pub fn guarded(&self, now: Now) -> Vec<ServiceView> {
         let all = self.services.all();
         let guarded = all.filter(|id| self.held(*id) > 0);
@@ -281,7 +283,8 @@ impl Registry {
         guarded.map(view).collect()
     }
 
-    /// A sum over all that is known, by slot: nodes that know the same have the same.
+    /// Returns the checksum of each slot over all origins. Nodes with the same state have the same
+    /// checksums.
     pub fn slot_sums(&self) -> Vec<u64> {
         let mut sums = vec![0_u64; SLOTS];
         for (_, origin) in self.origins.all() {
@@ -292,7 +295,7 @@ impl Registry {
         sums
     }
 
-    /// What is shown in a slot.
+    /// Returns the visible instances in a slot with their checksums.
     pub fn slot_instances(&self, slot: u8) -> Vec<InstanceSum> {
         let services = self.slots[usize::from(slot)].iter();
         let mut all: Vec<InstanceSum> = services
@@ -313,7 +316,7 @@ impl Registry {
 impl Connection {
     fn is_slow(&self, now: Now) -> bool {
         let silent = self.silent_since;
-        // What was not acknowledged before pushes were stopped is not on its way any more.
+        // Require a push in flight. While pushes are stopped, timed-out ones are not sent again.
         !self.inflight.is_empty() && silent.is_some_and(|since| since + SLOW_AFTER < now.monotonic)
     }
 }

@@ -1,4 +1,4 @@
-//! One registry in virtual time.
+//! A standalone test registry that runs in virtual time.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -13,7 +13,7 @@ use diwan_registry::state::{
 };
 use diwan_registry_wire::{DataBox, Scope, Version};
 
-/// A registry that is alone, with ten connections.
+/// A standalone registry with ten connections.
 pub struct World {
     pub registry: Registry,
     pub now: Now,
@@ -72,7 +72,8 @@ impl World {
         result.unwrap();
     }
 
-    /// Time goes on; whoever is connected acknowledges. What came: millisecond, connection, instances.
+    /// Advances the time while connected clients acknowledge. Returns the millisecond, connection
+    /// and instances of each push.
     pub fn run(&mut self, millis: u64) -> Vec<(u64, u64, Vec<String>)> {
         let mut seen = Vec::new();
         for passed in 0..=millis {

@@ -1,5 +1,5 @@
-//! Several nodes and their clients in virtual time, with cut connections, partitions, crashes, slow clients and clocks that jump. All
-//! that happens follows from a seed.
+//! Deterministic simulation of several nodes and their clients, with dropped connections,
+//! partitions, crashes, slow clients and clock jumps. A seed determines every event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,22 +12,22 @@ use diwan_registry_wire::nodes::{Instance, NodesAnswer, NodesMessage};
 use diwan_registry_wire::{DataBox, Scope, Version};
 use diwan_sim::Random;
 
-/// One step of time.
+/// Length of one simulation step, in milliseconds.
 const STEP_MS: u64 = 10;
-/// A call between nodes is given up.
+/// Timeout of a call between nodes, in milliseconds.
 const CALL_MS: u64 = 2_000;
 const CELL: &str = "cell";
 
-/// What goes wrong.
+/// The kinds of faults to inject.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
-    /// Nodes stop at once and start again.
+    /// Nodes crash and restart.
     pub crashes: bool,
-    /// Ways between nodes are cut.
+    /// Network links between nodes are cut.
     pub partitions: bool,
-    /// Clients lose their connections and come back, here or elsewhere.
+    /// Clients lose their connections and reconnect to any node.
     pub cuts: bool,
-    /// Nodes stop at once, all of them.
+    /// All nodes crash at the same time.
     pub power: bool,
     /// Clocks jump.
     pub clocks: bool,
@@ -40,7 +40,7 @@ struct Node {
     epoch: u64,
     serving: bool,
     version: Version,
-    /// What it has written down.
+    /// Instances in the node's journal.
     disk: BTreeMap<(ServiceName, RegistId), Instance>,
     clock_ms: i64,
     connections: BTreeMap<ConnectionId, usize>,
@@ -48,16 +48,16 @@ struct Node {
 }
 
 struct Client {
-    /// The node and its connection.
+    /// Index of the node that the client is connected to, and the connection's ID.
     connected: Option<(usize, ConnectionId)>,
     connects_at: u64,
-    /// Registered at the time, in this order; the rest follows.
+    /// Number of registrations sent so far on the current connection.
     registered: usize,
     publishes: BTreeMap<Key, i64>,
     subscribes: BTreeSet<usize>,
-    /// By service: the version and the list.
+    /// Latest version and instance list received, by service.
     views: BTreeMap<usize, (Version, BTreeSet<String>)>,
-    /// It acknowledges after so long.
+    /// Delay before the client acknowledges a push, in milliseconds.
     slow_ms: u64,
 }
 
@@ -71,7 +71,7 @@ struct Letter {
     at: u64,
     from: usize,
     to: usize,
-    /// The life of the one who asked.
+    /// Epoch of the node that sent the request.
     epoch: u64,
     way: Way,
 }
@@ -95,17 +95,19 @@ pub struct World {
     cut: BTreeSet<(usize, usize)>,
     next_connection: u64,
     next_instance: u64,
-    /// Instances that every node has shown at the same time and whose clients live: they must not be missing anywhere.
+    /// Instances that all nodes have listed at the same time and whose clients are alive. They must
+    /// not be missing from any list.
     established: BTreeSet<Key>,
     services: usize,
     quiet_until: u64,
     faults: Faults,
     pub counts: Counts,
-    /// What is told of the instance that TRACE names, of nodes and of ways.
+    /// Instance named by the `TRACE` environment variable. Events of that instance, of nodes and of
+    /// links are printed.
     trace: Option<String>,
 }
 
-/// What happened.
+/// Numbers of injected faults and observed events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub crashes: u64,
@@ -140,7 +142,7 @@ impl World {
         let mut world = Self {
             now_ms: 1_000_000,
             config: Config {
-                // Some are so forgetful that whoever was away is told everything.
+                // Some runs keep so few changes that a lagging node needs a full synchronisation.
                 changes_max: if seed.is_multiple_of(3) { 10 } else { 1_000 },
                 message_bytes: 1 << random.between(8, 18),
                 ..Config::default()
@@ -200,7 +202,7 @@ impl World {
         }
     }
 
-    /// The same name means the same instance.
+    /// Gives a client a new instance with a unique ID.
     fn publish_new(&mut self, client: usize) {
         let service = self.random.below(self.services as u64) as usize;
         let id = RegistId::new(&format!("i{}", self.next_instance));
@@ -208,7 +210,7 @@ impl World {
         self.clients[client].publishes.insert((service, id), 1);
     }
 
-    /// So long, with whatever goes wrong.
+    /// Runs the simulation for `millis`, injecting faults if `disturbed` is true.
     pub fn run(&mut self, millis: u64, disturbed: bool) -> Result<(), String> {
         if !disturbed {
             self.cut.clear();
@@ -245,7 +247,8 @@ impl World {
         if faults.cuts && self.random.chance(1, 100) {
             let client = self.random.below(self.clients.len() as u64) as usize;
             let it = &self.clients[client];
-            // Who is cut off again and again is away for longer than any grace.
+            // Disconnect only fully registered clients. Repeated disconnects would keep a client
+            // away for longer than any grace period.
             if it.connected.is_some() && it.registered >= it.publishes.len() {
                 self.counts.cuts += 1;
                 let wait = self.random.below(1_200);
@@ -261,7 +264,7 @@ impl World {
             return;
         }
         if faults.partitions && !self.cut.is_empty() {
-            // The partition ends; then there is time to recover.
+            // End the partition and allow time to recover.
             self.cut.clear();
             self.tell(None, "all ways are open");
             self.quiet_until = self.now_ms + 12_000;
@@ -272,7 +275,7 @@ impl World {
                 self.counts.partitions += 1;
                 let count = self.nodes.len();
                 match self.random.below(3) {
-                    // One is alone, or is not heard, or hears nobody.
+                    // Isolate one node in one or both directions.
                     0 => {
                         let one = self.random.below(count as u64) as usize;
                         let ways = self.random.between(1, 3);
@@ -285,13 +288,13 @@ impl World {
                             }
                         }
                     }
-                    // Two do not hear each other.
+                    // Cut the link between two nodes.
                     1 => {
                         let one = self.random.below(count as u64) as usize;
                         let other = (one + 1) % count;
                         self.cut.extend([(one, other), (other, one)]);
                     }
-                    // Nobody hears anybody.
+                    // Cut all links.
                     _ => {
                         for one in 0..count {
                             for other in 0..count {
@@ -329,7 +332,7 @@ impl World {
                 .connected
                 .is_some_and(|(to, _)| to == node)
             {
-                // As the Java client: up to 5 s for each address that does not answer.
+                // Like the Java client, wait up to 5 s for each unresponsive address.
                 let wait = 100 + self.random.below(5_000);
                 self.disconnect(client, wait);
             }
@@ -337,7 +340,8 @@ impl World {
         self.nodes[node].connections.clear();
     }
 
-    /// One after the other, each as soon as the one before it serves again.
+    /// Performs a rolling restart, giving each node time to serve again before the next one
+    /// restarts.
     pub fn restart_in_turn(&mut self) -> Result<(), String> {
         for node in 0..self.nodes.len() {
             self.crash(node);
@@ -398,7 +402,7 @@ impl World {
             return;
         };
         let it = &mut self.clients[client];
-        // One registration after the other, as the Java client.
+        // Send one registration at a time, as the Java client does.
         let place = it.registered;
         it.registered += 1;
         if place < it.publishes.len() {
@@ -426,7 +430,7 @@ impl World {
             };
             let _ = registry.subscribe(connection, subscription, now);
         } else if disturbed && self.random.chance(1, 400) {
-            // Something new, something less.
+            // Randomly unregister an instance or publish a new one.
             if self.random.chance(1, 2) && !it.publishes.is_empty() {
                 let place = self.random.below(it.publishes.len() as u64) as usize;
                 let key = it.publishes.keys().nth(place).cloned();
@@ -439,7 +443,7 @@ impl World {
                 }
             } else {
                 self.publish_new(client);
-                // All again: what is known already changes nothing.
+                // Register everything again. Repeated registrations change nothing.
                 self.clients[client].registered = 0;
             }
         }
@@ -492,7 +496,8 @@ impl World {
                         Some(registry) if !cut => Some(registry.received(message, at)),
                         _ => None,
                     };
-                    // A silence is found out only in time, or at once if nobody listens.
+                    // A cut link is detected only by timeout, whereas a stopped node fails the call
+                    // almost immediately.
                     let (way, wait) = match answer {
                         Some(answer) => (Way::Answer(answer), 1 + self.random.below(10)),
                         None if cut => (Way::Silence, CALL_MS),
@@ -558,7 +563,8 @@ impl World {
         };
         registry.advance(now);
         if registry.is_serving() && !std::mem::replace(serving, true) {
-            // What it knew before its start is told, or not needed.
+            // The recovered instances have been adopted or are no longer needed, so rewrite the
+            // journal.
             let pictures = (0..).map_while(|service| registry.picture(service));
             let all = pictures.flatten().filter_map(|written| {
                 let key = ((*written.service).clone(), written.id);
@@ -629,7 +635,7 @@ impl World {
         Ok(())
     }
 
-    /// A client is pushed a list.
+    /// Checks and records a list that was pushed to a client.
     fn seen(
         &mut self,
         client: usize,
@@ -655,7 +661,7 @@ impl World {
         Ok(())
     }
 
-    /// What all nodes show at the same time counts as established.
+    /// Marks the instances that all nodes currently list as established.
     fn establish(&mut self) {
         if !self.now_ms.is_multiple_of(200) || self.nodes.iter().any(|node| node.registry.is_none())
         {
@@ -681,7 +687,7 @@ impl World {
             .collect()
     }
 
-    /// After a quiet time everybody must know the same, and the truth.
+    /// Checks that, after a quiet period, all nodes and clients have exactly the live instances.
     pub fn check_converged(&self) -> Result<(), String> {
         let living: BTreeSet<Key> = self
             .clients
@@ -699,7 +705,8 @@ impl World {
             if states.iter().any(|state| !state.synced || state.behind > 0) {
                 return Err(format!("node {node}: {states:?}"));
             }
-            // Nothing is left of whoever has gone, and nothing is kept twice but by who vouches for it.
+            // No state of departed clients may remain, and each node may hold at most one copy per
+            // origin.
             let counts = registry.counts(self.now(node));
             let (living_max, nodes) = (living.len() as u64, self.nodes.len() as u64);
             if counts.instances > living_max

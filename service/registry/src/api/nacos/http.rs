@@ -1,5 +1,8 @@
-//! Services over HTTP, for scripts and for clients that register by beats.
-//! Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/controllers/InstanceController.java
+//! The Nacos naming API over HTTP, for scripts and for clients that keep instances alive with
+//! heartbeats.
+//!
+//! Source:
+//! alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/controllers/InstanceController.java
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,14 +23,15 @@ use super::names::{self, Name};
 use super::{Http, Shared, services};
 use crate::state::{ConnectionId, ServiceName};
 
-/// How often clients are asked to say that they are alive.
+/// Heartbeat interval that clients are given, in milliseconds.
 const BEAT_MS: u64 = 5_000;
-/// How soon clients ask again.
+/// Interval at which HTTP clients refresh an instance list, in milliseconds.
 const CACHE_MS: u64 = 3_000;
-/// Who said nothing for so long is gone.
+/// Time without a heartbeat after which an instance is removed.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Instances that live by their clients' beats: each has a connection that exists only here, and when it was last heard of.
+/// Instances kept alive by heartbeats, each with its virtual connection and the time of its last
+/// heartbeat.
 pub(super) type Beating = BTreeMap<(ServiceName, String), (ConnectionId, Instant)>;
 
 impl Http {
@@ -78,7 +82,7 @@ fn instance(parameters: &Parameters) -> Result<Instance, Failure> {
     let wrong = |what: &str| {
         Failure::new(
             Code::BadParameter,
-            format!("{what}: {:?}", parameters.get(what)),
+            format!("invalid parameter {what}: {:?}", parameters.get(what)),
         )
     };
     let is = |names: [&str; 2], or: bool| match parameters.any(names) {
@@ -164,7 +168,8 @@ impl Http {
             .await;
         let mut info = info.unwrap_or_default();
         info.hosts.retain(|host| host.healthy || !healthy_only);
-        // Here the name has the group before it, and nobody is told of changes.
+        // Over HTTP, the name is prefixed with the group. The cache time is shorter, because these
+        // clients get no pushes.
         info.name = super::full_name(&asked);
         info.cache_millis = CACHE_MS;
         for host in &mut info.hosts {
@@ -179,7 +184,7 @@ impl Http {
 }
 
 impl Shared {
-    /// An instance is alive.
+    /// Registers or refreshes an instance that is kept alive by heartbeats.
     fn beats(self: &Rc<Self>, name: &Writable<Name>, instance: Instance) -> Result<(), Failure> {
         let key = (name.to_service(), names::id(&instance));
         let known = self.nacos.borrow().beating.get(&key).copied();
@@ -215,7 +220,8 @@ impl Shared {
         Ok(())
     }
 
-    /// An instance says that it ends, or nothing any more.
+    /// Removes a heartbeat instance. `said_so` is true for a deregistration and false for a
+    /// timeout.
     fn silent(&self, service: &ServiceName, id: &str, said_so: bool) {
         let beating = self
             .nacos
@@ -297,8 +303,11 @@ async fn register_enveloped(
     )
 }
 
-/// With `heartBeat=true` the request carries no weight or metadata and must not overwrite them.
-/// Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/controllers/v3/InstanceOpenApiController.java
+/// Registers an instance, or only renews it if `heartBeat=true`. A heartbeat carries no weight or
+/// metadata and must not overwrite them.
+///
+/// Source:
+/// alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/controllers/v3/InstanceOpenApiController.java
 async fn register_or_renew(
     State(http): State<Http>,
     caller: Extension<Principal>,
@@ -351,7 +360,7 @@ async fn list_enveloped(
     enveloped(http.info(&caller, &uri).await)
 }
 
-/// One instance of a service.
+/// Returns the instance of a service that has the given IP address and port.
 async fn find(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) -> Response {
     let parameters = Parameters::new(uri.query(), &[]);
     let (ip, port) = (parameters.get("ip"), parameters.get("port"));
@@ -365,11 +374,15 @@ async fn find(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) 
         hosts.filter(|host| host["ip"] == ip && number.is_some_and(|port| host["port"] == port));
     match found.next() {
         Some(host) => Json(host).into_response(),
-        None => (StatusCode::NOT_FOUND, format!("no instance {ip}:{port}")).into_response(),
+        None => (
+            StatusCode::NOT_FOUND,
+            format!("instance {ip}:{port} does not exist"),
+        )
+            .into_response(),
     }
 }
 
-/// A client says that its instance is alive; one that is not known any more is registered again, from what the client says of it.
+/// Handles a heartbeat. An unknown instance is registered again if the heartbeat describes it.
 async fn beat(
     State(http): State<Http>,
     caller: Extension<Principal>,
@@ -405,7 +418,12 @@ fn described_instance(parameters: &Parameters) -> Result<Instance, Failure> {
         cluster: Option<String>,
     }
     let text = parameters.get("beat");
-    let invalid = |error| Failure::new(Code::BadParameter, format!("beat: {error}"));
+    let invalid = |error| {
+        Failure::new(
+            Code::BadParameter,
+            format!("invalid parameter beat: {error}"),
+        )
+    };
     let mut instance: Instance = serde_json::from_str(text).map_err(invalid)?;
     let Beat { cluster } = serde_json::from_str(text).map_err(invalid)?;
     if instance.cluster_name.is_empty() {

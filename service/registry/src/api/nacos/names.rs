@@ -1,4 +1,4 @@
-//! The same services and instances in the words of both registries.
+//! Mapping of service names and instances between Nacos and SOFARegistry.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,19 @@ use crate::state::ServiceName;
 
 const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
 const DEFAULT_CLUSTER: &str = "DEFAULT";
-/// The group of SOFARPC's services at SOFARegistry.
+/// Group of SOFARPC services in SOFARegistry.
 const SOFA: &str = "SOFA";
-/// The only version that SOFARPC gives its services there; at Nacos it leaves it out.
+/// Version suffix of SOFARPC service names in SOFARegistry. SOFARPC always uses this version, and
+/// omits it in Nacos.
 const SOFA_VERSION: &str = ":1.0";
-/// Where SOFARPC looks for providers at Nacos.
+/// Nacos cluster in which SOFARPC looks up providers.
 const SOFA_CLUSTER: &str = "default-cluster";
-/// The namespace that SOFARPC takes at Nacos unless it is told another one.
+/// Nacos namespace that SOFARPC uses by default.
 const SOFA_NAMESPACE: &str = "sofa-rpc";
-/// The usual weight of a provider. SOFARPC multiplies a provider's own one with the instance's.
+/// Default weight of a SOFARPC provider. SOFARPC multiplies the provider's weight by the Nacos
+/// instance's weight.
 const SOFA_WEIGHT: f64 = 100.0;
-/// What has a meaning in an instance's parameters.
+/// Characters that must be percent-encoded in an instance's parameters.
 const MEANING: &AsciiSet = &CONTROLS
     .add(b'%')
     .add(b'&')
@@ -28,22 +30,22 @@ const MEANING: &AsciiSet = &CONTROLS
     .add(b'?')
     .add(b'#')
     .add(b'+');
-/// Parameters that only Nacos has a word for.
+/// Parameter that stores an instance's Nacos weight. The `nacos.*` parameters hold fields that
+/// SOFARegistry lacks.
 const WEIGHT: &str = "nacos.weight";
 const CLUSTER: &str = "nacos.cluster";
 const DISABLED: &str = "nacos.disabled";
 const UNHEALTHY: &str = "nacos.unhealthy";
 
-/// A service as a client of Nacos names it.
+/// A service name in Nacos terms.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
-    /// Its namespace; empty for everybody's.
+    /// Namespace, or empty for the public namespace.
     pub namespace: String,
-    /// The same as the client writes it, which is how it finds the service among its own.
+    /// Namespace as the client spells it. Pushes must use this spelling, because the client looks
+    /// up its subscriptions by it.
     pub asked_namespace: String,
-    /// Its group.
     pub group: String,
-    /// The service.
     pub service: String,
 }
 
@@ -57,7 +59,7 @@ fn group(text: &str) -> &str {
 
 impl Resource for Name {
     fn scope(&self) -> Scope<'_> {
-        // SOFARegistry has its own name for `public`.
+        // SOFARegistry calls the public namespace `DEFAULT_INSTANCE_ID`.
         let is_public = self.namespace == "DEFAULT_INSTANCE_ID";
         Scope::Group {
             namespace: if is_public { "" } else { &self.namespace },
@@ -88,7 +90,8 @@ impl Name {
         Ok(name)
     }
 
-    /// What a client says; the group may stand in the service's name, `group@@service`.
+    /// Builds a name from a client's parameters. The service name may include the group, as
+    /// `group@@service`.
     pub fn new(asked_namespace: &str, asked_group: &str, service: &str) -> Self {
         let (asked_group, service) = service.split_once("@@").unwrap_or((asked_group, service));
         Self {
@@ -99,7 +102,8 @@ impl Name {
         }
     }
 
-    /// `interface[:id]:PROTOCOL`, as SOFARPC names its services at Nacos: interface and id, and the protocol.
+    /// Splits a SOFARPC service name of the form `interface[:id]:PROTOCOL` into `interface[:id]`
+    /// and the protocol. Returns `None` for other services.
     fn sofa(&self) -> Option<(&str, &str)> {
         let (interface, protocol) = self.service.rsplit_once(':')?;
         let is_protocol = !protocol.is_empty()
@@ -113,7 +117,7 @@ impl Name {
         (is_sofa && is_open && self.group == DEFAULT_GROUP).then_some((interface, protocol))
     }
 
-    /// The same at SOFARegistry.
+    /// Converts the name to its SOFARegistry form.
     pub fn to_service(&self) -> ServiceName {
         match self.sofa() {
             Some((interface, protocol)) => {
@@ -128,7 +132,7 @@ impl Name {
         }
     }
 
-    /// The name of a service of SOFARegistry.
+    /// Converts a SOFARegistry service name to its Nacos form.
     pub fn of(service: &ServiceName) -> Self {
         let sofa = service
             .data_id
@@ -148,7 +152,7 @@ impl Name {
         Self::new(namespace, group, &name)
     }
 
-    /// An instance as SOFARegistry keeps it: `ip:port?name=value&...`.
+    /// Encodes a Nacos instance as SOFARegistry data: `ip:port?name=value&...`.
     pub fn write(&self, instance: &Instance) -> String {
         let mut parameters: Vec<(&str, Option<String>)> = instance
             .metadata
@@ -202,7 +206,8 @@ impl Name {
         }
     }
 
-    /// What [`Name::write`] wrote, or a provider of SOFARPC's; none if it is no address.
+    /// Decodes the output of [`Name::write`] or a SOFARPC provider URL. Returns `None` if `text` is
+    /// not an address.
     pub fn read(&self, text: &str) -> Option<Instance> {
         let (address, parameters) = text.split_once('?').unwrap_or((text, ""));
         let address = address.split_once("://").map_or(address, |(_, rest)| rest);
@@ -222,8 +227,10 @@ impl Name {
         let weight = metadata.remove(parameter).flatten();
         let weight: Option<f64> = weight.and_then(|text| text.parse().ok());
         if let Some((interface, protocol)) = self.sofa() {
-            // SOFARegistry's names say it, so that providers do not; SOFARPC looks for it here
-            // (sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/registry/utils/RegistryUtils.java, `matchProviderInfos`).
+            // In SOFARegistry these values are part of the service name, so provider URLs omit
+            // them. SOFARPC expects them in the Nacos metadata
+            // (sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/registry/utils/RegistryUtils.java,
+            // `matchProviderInfos`).
             let (interface, id) = interface.split_once(':').unwrap_or((interface, ""));
             let protocol = match protocol {
                 "DEFAULT" => "bolt".to_owned(),
@@ -253,7 +260,8 @@ impl Name {
     }
 }
 
-/// An instance's registration: one that comes back over another connection is the same.
+/// Returns an instance's registration ID. It does not depend on the connection, so it is stable
+/// across reconnects.
 pub(super) fn id(instance: &Instance) -> String {
     let Instance {
         ip,
@@ -314,7 +322,7 @@ mod tests {
             let name = Name::new("", "g", "orders");
             let instance = Instance { ip: "::1".into(), port, weight, metadata, enabled, cluster_name: "east".into(), service_name: "g@@orders".into(), ..Instance::default() };
             let mut should = instance.clone();
-            // A name without letters and without a value is none.
+            // An empty name without a value cannot be encoded.
             if should.metadata.get("") == Some(&None) {
                 should.metadata.remove("");
             }

@@ -1,4 +1,5 @@
-//! Instances that outlive their client: they are settings, which go through the log, and every node publishes them.
+//! Persistent Nacos instances, which outlive their client. They are stored as replicated settings,
+//! and every node publishes them.
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use super::{DEFAULT_CELL, Http, Shared, services};
 use crate::settings::Change;
 use crate::state::{Publication, RegistId, ServiceName, Setting};
 
-/// The group of these settings; the service and the instance are the rest of their name.
+/// Group of the settings that store persistent instances. The rest of the setting's name identifies
+/// the service and the instance.
 const GROUP: &str = "nacos.persistent";
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sets a setting of ours, or removes it. The same again does no harm.
+/// Sets or removes a Nacos setting. The change is idempotent, so it is safe to retry.
 pub(super) async fn set(
     http: &Http,
     setting: ServiceName,
@@ -39,7 +41,7 @@ pub(super) async fn set(
 }
 
 impl Http {
-    /// Keeps an instance, or forgets it.
+    /// Stores a persistent instance, or removes it if `stays` is false.
     pub(super) async fn keep(
         &self,
         name: &Writable<Name>,
@@ -56,12 +58,12 @@ impl Http {
 }
 
 impl Shared {
-    /// Whether a setting is an instance, or a service that was made by hand.
+    /// Returns whether a setting describes a persistent instance or an explicitly created service.
     pub(in crate::api) fn is_kept_instance(&self, name: &ServiceName) -> bool {
         name.group == GROUP || name.group == services::GROUP
     }
 
-    /// It is kept from now on, or no more.
+    /// Publishes or unpublishes a persistent instance after its setting has changed.
     pub(in crate::api) fn kept(&self, name: &ServiceName, setting: &Setting) {
         if name.group == services::GROUP {
             return self.described(name, setting);
@@ -89,7 +91,7 @@ impl Shared {
         };
         if let Err(error) = self.act(|registry, now| registry.publish(connection, publication, now))
         {
-            tracing::warn!(%error, service = name.data_id, "an instance that is to be kept is not published");
+            tracing::warn!(%error, service = name.data_id, "cannot publish a persistent Nacos instance");
         }
     }
 }

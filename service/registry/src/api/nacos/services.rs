@@ -1,6 +1,8 @@
-//! Services as their operators know them. One that was made by hand is there without instances, and has words of its own: these are
-//! settings, which go through the log.
-//! Source: alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/{controllers/ServiceController,controllers/v2/ServiceControllerV2,
+//! Nacos service management. An explicitly created service exists without instances and has its own
+//! metadata, which is stored as a replicated setting.
+//!
+//! Source:
+//! alibaba/nacos:naming/src/main/java/com/alibaba/nacos/naming/{controllers/ServiceController,controllers/v2/ServiceControllerV2,
 //! core/ServiceOperatorV2Impl}.java
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,18 +24,19 @@ use super::names::Name;
 use super::{Http, Shared, full_name, http, persistent};
 use crate::state::{ServiceName, Setting};
 
-/// The group of these settings; the service is the rest of their name.
+/// Group of the settings that store service metadata. The rest of the setting's name identifies the
+/// service.
 pub(super) const GROUP: &str = "nacos.service";
-/// How long the answer to a change waits for this node to know it.
+/// Maximum time that a response waits for this node to apply the change.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(5);
 const NAME_BYTES_MAX: usize = 512;
 const PAGE_MAX: usize = 500;
 
-/// Services that were made by hand.
+/// Metadata of the explicitly created services.
 pub(super) type Described = BTreeMap<ServiceName, About>;
 
-/// What is said of a service.
+/// Metadata of a Nacos service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct About {
@@ -42,7 +45,9 @@ pub(super) struct About {
     ephemeral: bool,
 }
 
-/// Why a service is not shown or changed: the original's number, its words for it, and which service it is about.
+/// Error of a service request: the Nacos error code, its standard message, and details about the
+/// service.
+///
 /// Source: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/model/v2/ErrorCode.java
 struct Refused {
     number: u32,
@@ -96,7 +101,8 @@ fn is_first(uri: &Uri) -> bool {
     uri.path().starts_with("/nacos/v1/")
 }
 
-/// The first version says alone what the others have in an envelope.
+/// Builds the response for the API version in `uri`. Version 1 returns the bare value, and later
+/// versions wrap it in an envelope.
 fn answer(uri: &Uri, answer: Result<Value, Refused>) -> Response {
     match (is_first(uri), answer) {
         (true, Ok(Value::String(text))) => text.into_response(),
@@ -113,7 +119,7 @@ fn answer(uri: &Uri, answer: Result<Value, Refused>) -> Response {
     }
 }
 
-/// JSON, or `name=value` separated by commas.
+/// Parses metadata given as JSON or as comma-separated `name=value` pairs.
 fn metadata(text: &str) -> Option<BTreeMap<String, String>> {
     if let Ok(metadata) = serde_json::from_str(text) {
         return Some(metadata);
@@ -132,12 +138,16 @@ fn about(parameters: &Parameters) -> Result<About, Refused> {
         text => text.parse().ok().filter(|number: &f64| number.is_finite()),
     };
     let wrong = |what: &str| {
-        let why = format!("{what}: {:?}", parameters.get(what));
+        let why = format!("invalid parameter {what}: {:?}", parameters.get(what));
         Refused::from(Failure::new(Code::BadParameter, why))
     };
     let selector = parameters.get("selector");
-    diwan_limits::check_json(selector.as_bytes())
-        .map_err(|error| Failure::new(Code::BadParameter, format!("selector: {error}")))?;
+    diwan_limits::check_json(selector.as_bytes()).map_err(|error| {
+        Failure::new(
+            Code::BadParameter,
+            format!("invalid parameter selector: {error}"),
+        )
+    })?;
     let selector: Value = match selector {
         "" => json!({ "type": "none" }),
         text => serde_json::from_str(text).map_err(|_| wrong("selector"))?,
@@ -170,7 +180,10 @@ async fn service(
         let name = name.readable(&caller)?;
         let is_usual = |it: char| !it.is_control() && !it.is_whitespace();
         if name.service.len() > NAME_BYTES_MAX || !name.service.chars().all(is_usual) {
-            let why = format!("a service's name has up to {NAME_BYTES_MAX} bytes, without spaces");
+            let why = format!(
+                "invalid service name: use at most {NAME_BYTES_MAX} bytes without whitespace or \
+                 control characters"
+            );
             return Err(Refused::new(21000, "service name error", why));
         }
         let asked = name.clone();
@@ -260,7 +273,7 @@ async fn list(State(http): State<Http>, caller: Extension<Principal>, uri: Uri) 
 }
 
 impl Http {
-    /// Says something of a service, or that there is none.
+    /// Stores a service's metadata, or deletes it if `about` is `None`.
     async fn describe(&self, name: &Writable<Name>, about: Option<About>) -> Result<(), Failure> {
         let service = name.to_service();
         let setting = ServiceName {
@@ -270,7 +283,8 @@ impl Http {
         };
         let value = about.as_ref().map(|about| json!(about).to_string());
         persistent::set(self, setting, value).await?;
-        // Whoever made it asks for it next.
+        // Wait until this node has applied the change, because the caller may read the service
+        // next.
         let until = Instant::now() + SUBMIT_TIMEOUT;
         while Instant::now() < until {
             let (service, about) = (service.clone(), about.clone());
@@ -287,7 +301,8 @@ impl Http {
 }
 
 impl Shared {
-    /// What is said of a service, and the clusters in which it has instances. None if there is no such service.
+    /// Returns a service's metadata and the clusters in which it has instances, or `None` if the
+    /// service does not exist.
     fn service(&self, name: &Readable<Name>) -> Option<(About, BTreeSet<String>)> {
         let hosts = self.nacos_info(name, "").hosts.into_iter();
         let clusters: BTreeSet<String> = hosts.map(|host| host.cluster_name).collect();
@@ -305,7 +320,7 @@ impl Shared {
         }
     }
 
-    /// A service is made by hand, or another thing is said of it, or nothing any more.
+    /// Updates or removes a service's metadata after its setting has changed.
     pub(super) fn described(&self, name: &ServiceName, setting: &Setting) {
         let service = ServiceName::parse(&name.data_id);
         let described = &mut self.nacos.borrow_mut().described;
@@ -313,7 +328,7 @@ impl Shared {
             Some(Ok(about)) => drop(described.insert(service, about)),
             None => drop(described.remove(&service)),
             Some(Err(error)) => {
-                tracing::warn!(%error, service = name.data_id, "what is said of a service cannot be read");
+                tracing::warn!(%error, service = name.data_id, "cannot parse the stored metadata of a Nacos service");
             }
         }
     }
