@@ -99,7 +99,7 @@ mod tests {
         for (content, mode, says) in [
             ("0123456789abcdef\n", 0o644, "(mode 644)"),
             ("0123456789abcde\n\n", 0o600, "this one has 15"),
-            (&"x".repeat(5000), 0o600, "more than 4096 bytes"),
+            (&"x".repeat(5000), 0o600, "exceeds the limit of 4096 bytes"),
         ] {
             let error = read(content, mode).unwrap_err();
             assert!(error.contains(says), "{error}");

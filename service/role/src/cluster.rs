@@ -53,9 +53,9 @@ pub trait RetainedEntries: Send + Sync {
     /// Requests a snapshot, after which unreferenced entries are deleted.
     fn shorten(&self);
 
-    /// Returns the last deleted entry, followed by the index of each later snapshot.
+    /// Returns the index of the last deleted entry, followed by the index of each later snapshot.
     fn truncation_points(&self) -> Task<'static, Vec<u64>>;
 
-    /// Returns the disk space of a range of entries.
+    /// Returns the disk space of a range of entries, in bytes.
     fn disk_bytes(&self, range: Range<u64>) -> u64;
 }

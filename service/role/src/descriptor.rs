@@ -16,7 +16,7 @@ type ReadSettings = fn(&str) -> Result<Box<dyn Role>, ConfigError>;
 pub struct RoleDescriptor {
     /// The name of the role's settings table. Its admin routes are under `/NAME/v1/`.
     pub name: &'static str,
-    /// Completes the sentence "this node is ...".
+    /// Description of the role for messages. It completes the sentence "this node is ...".
     pub title: &'static str,
     /// The command-line option that turns the role off, and the option's help.
     pub off: (&'static str, &'static str),
@@ -39,10 +39,10 @@ pub struct RoleDescriptor {
     pub is_audited: fn(bool, &str) -> bool,
     /// All logs that the role can have.
     pub logs: &'static [&'static str],
-    /// The role reads its data from log entries, which an external log store does not keep.
+    /// Whether the role reads its data from log entries, which an external log store does not keep.
     pub keeps_entries: bool,
-    /// The role is newer than the first release. A node is ready without its logs, because the
-    /// other members of a cluster that is being upgraded do not have them.
+    /// Whether the role was added after the first release. If so, a node is ready without the
+    /// role's logs, because the other members of a cluster that is being upgraded do not have them.
     pub came_later: bool,
     /// Encodes the command that marks a log as possibly incomplete, after a restore or
     /// `reset-peers`. The argument is the wall time in milliseconds. A role needs this if it must

@@ -15,9 +15,9 @@ pub type NacosPush = Arc<dyn Fn(Payload) -> bool + Send + Sync>;
 /// This node's registry. Both fields stay empty if that role is off.
 #[derive(Default)]
 pub struct LocalRegistry {
-    /// The Bolt address. It is set before any role starts.
+    /// Bolt listen address of the registry. It is set before any role starts.
     pub address: OnceLock<SocketAddr>,
-    /// It is set when the registry has started.
+    /// The running registry. It is set when the registry has started.
     pub service: OnceLock<Arc<dyn RegistryService>>,
 }
 

@@ -18,7 +18,7 @@ use crate::{Cluster, Listeners, LocalRegistry, LogSpec, OwnTraces, Prepared, Rol
 /// Interval at which a role checks the members of its logs.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node before its logs are open.
+/// Access to a node's data directory and archives, for preparing roles before the logs are open.
 pub struct Storage {
     pub data: PathBuf,
     pub retention: Retention,
@@ -32,7 +32,7 @@ impl Storage {
     pub fn archive(&self, log: &str) -> Result<Archive, RoleError> {
         let path = self.data.join("archive").join(format!("{log}.redb"));
         let archive = Archive::new(path, self.retention);
-        let archive = archive.map_err(RoleError::io("an archive's thread"))?;
+        let archive = archive.map_err(RoleError::io("cannot start an archive's thread"))?;
         let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
         all.push((log.to_owned(), archive.clone()));
         Ok(archive)
@@ -104,7 +104,7 @@ pub struct Node {
     /// The host part of `name`.
     pub host: String,
     pub data: PathBuf,
-    /// The size of a segment of the write-ahead log.
+    /// Size of a segment of the write-ahead log, in bytes.
     pub segment_bytes: u32,
     pub cluster: Arc<dyn Cluster>,
     pub ports: Arc<dyn Listeners>,
@@ -120,14 +120,15 @@ impl Node {
     /// Opens an archive. This must wait until the node has locked its data directory.
     pub fn open_archive(&self, archive: Option<&Archive>) -> Result<(), RoleError> {
         let opened = archive.map_or(Ok(()), Archive::open);
-        opened.map_err(|error| RoleError::io("an archive")(io::Error::other(error)))
+        opened.map_err(|error| RoleError::io("cannot open an archive")(io::Error::other(error)))
     }
 
     /// Waits until this node is a member of `log`.
     pub async fn until_member(&self, log: &'static str) {
         if self.cluster.members(log).await.is_empty() {
             tracing::info!(
-                "waiting until this node is a member of the group `{log}`: `diwan raft add-peer --group {log}`"
+                "waiting for this node to join Raft group `{log}`; add it with `diwan raft \
+                 add-peer --group {log}`"
             );
         }
         while self.cluster.members(log).await.is_empty() {
@@ -159,13 +160,14 @@ impl Node {
             .map(drop)
     }
 
-    /// Returns the address that the clients of `role` are sent to.
+    /// Returns the address that is advertised to the clients of `role`.
     pub fn advertised(&self, role: &str, listen: SocketAddr, advertise: Option<&str>) -> String {
         advertised(role, listen, advertise, &self.host)
     }
 }
 
-/// A port that listens on all addresses, as in a container, is advertised with the node's host.
+/// Computes the advertised address. A port that listens on all addresses, as in a container, is
+/// advertised with the node's host name.
 fn advertised(role: &str, listen: SocketAddr, advertise: Option<&str>, host: &str) -> String {
     match advertise {
         Some(advertise) => advertise.to_owned(),
@@ -173,7 +175,8 @@ fn advertised(role: &str, listen: SocketAddr, advertise: Option<&str>, host: &st
             let ip: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
             if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
                 tracing::warn!(
-                    "{role}.listen is {listen}, but its clients are sent to {host}, where only this machine finds it: set {role}.advertise"
+                    "{role}.listen is {listen}, but its clients are sent to {host}, which is \
+                     reachable only from this host: set {role}.advertise"
                 );
             }
             match ip {

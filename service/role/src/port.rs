@@ -32,8 +32,8 @@ pub struct PortKind {
     /// The settings that turn authentication on. Each inner list needs one setting that is set.
     /// The outer list is empty if some of the port's requests never need a credential.
     pub authentication: &'static [&'static [&'static str]],
-    /// `--host` moves the port off loopback only if one of these keys of its table is set. The list
-    /// is empty if the port always moves.
+    /// Keys of the port's table, one of which must be set for `--host` to move the port off
+    /// loopback. The list is empty if the port always moves.
     pub leaves_loopback_with: &'static [&'static str],
 }
 

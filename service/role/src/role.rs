@@ -29,7 +29,7 @@ pub trait Role: fmt::Debug + Send {
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError>;
 }
 
-/// A role cannot start.
+/// Error from starting a role.
 #[derive(Debug, thiserror::Error)]
 pub enum RoleError {
     #[error(transparent)]

@@ -32,7 +32,7 @@ pub fn users(name: &str, path: Option<&Path>) -> Result<PasswordFile, ConfigErro
     let users = lines.map(|line| {
         let parts = line.split_once(char::is_whitespace);
         let (user, password) =
-            parts.ok_or_else(|| wrong("a line without a password".to_owned()))?;
+            parts.ok_or_else(|| wrong("a line has a user name but no password".to_owned()))?;
         Ok((user.to_owned(), password.trim().to_owned()))
     });
     let users = PasswordFile(users.collect::<Result<_, _>>()?);
@@ -58,7 +58,9 @@ pub fn secret(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Config
     let mut file = file.take(bytes_max + 1);
     file.read_to_end(&mut secret).map_err(io)?;
     if secret.len() as u64 > bytes_max {
-        return Err(wrong(format!("more than {bytes_max} bytes")));
+        return Err(wrong(format!(
+            "the file exceeds the limit of {bytes_max} bytes"
+        )));
     }
     Ok(secret)
 }

@@ -5,7 +5,7 @@ use toml::Table;
 #[doc(hidden)]
 pub use toml;
 
-/// The settings are invalid. The message names the key.
+/// Error for invalid settings. The message names the key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
@@ -16,14 +16,15 @@ pub struct Keys {
     pub names: &'static [&'static str],
     /// The help text of each key in `names`.
     pub help: &'static [&'static str],
-    /// Released names that are still accepted, each with the key's current name.
+    /// Old key names from earlier releases that are still accepted, each with the key's current
+    /// name.
     pub aliases: &'static [(&'static str, &'static str)],
     /// Returns the keys that have a default, with that default.
     pub defaults: fn() -> Table,
 }
 
 impl Keys {
-    /// Returns the current and the released names.
+    /// Returns the current key names and their aliases from earlier releases.
     pub fn accepted(self) -> impl Iterator<Item = &'static str> {
         let aliases = self.aliases.iter().map(|(old, _)| old);
         self.names.iter().chain(aliases).copied()
@@ -36,8 +37,9 @@ impl Keys {
     }
 }
 
-/// Declares a table as a struct with the constant `KEYS`. Each key has a type and a default. Its doc
-/// comment is the help that `--print-config` shows. `key | "old"` also accepts a released name.
+/// Declares a settings table as a struct with the constant `KEYS`. Each key has a type and a
+/// default. Its doc comment is the help that `--print-config` shows. `key | "old"` also accepts the
+/// key's name from an earlier release.
 #[macro_export]
 macro_rules! section {
     ($name:ident { $($(#[doc = $help:literal])* $key:ident $(| $alias:literal)?: $type:ty = $default:expr,)* }) => {
