@@ -405,7 +405,7 @@ fn any_node_of_a_cluster_knows_all_traces() {
         assert!(began.elapsed() < WAIT_TIMEOUT, "{found} {note}");
     };
     assert!(
-        note.contains(&format!("not all nodes answer: {}", ids[1])),
+        note.contains(&format!("some nodes did not respond: {}", ids[1])),
         "{note}"
     );
 }

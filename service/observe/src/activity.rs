@@ -1,5 +1,8 @@
-//! What services did in the last minute: how much was asked of them, how much of it failed, how long it took. Programs that keep a part of
-//! their spans tell of all their calls; of others the spans are counted. Prometheus reads the same, with traces that are kept.
+//! Call statistics per service for the last minute: number of calls, errors and latency.
+//!
+//! Applications that use Diwan's tracing library export only some spans, so they report totals for
+//! all their calls separately. For other applications the received spans are counted. The same
+//! numbers are exported to Prometheus, with stored traces as exemplars.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -13,16 +16,16 @@ use serde::{Deserialize, Serialize};
 use crate::oddities;
 use crate::store::{Call, TraceId};
 
-/// What is counted together, and how long it is told of.
+/// Length of one counting window. Statistics cover the last `WINDOWS` windows.
 const WINDOW: Duration = Duration::from_secs(5);
 const WINDOWS: u64 = 12;
-/// Services beyond which others are counted together.
+/// Maximum number of services that are counted separately. Further services are counted as `other`.
 const SERVICES_MAX: usize = 1_000;
 const OTHER: &str = "other";
-/// Who tells of all its calls.
+/// Value of `telemetry.sdk.name` for Diwan's tracing library, which reports its own call totals.
 const OWN_LIBRARY: &str = "diwan";
 
-/// Calls of a service within some time.
+/// Call statistics of a service for one window.
 #[derive(Clone, Debug, Default)]
 struct Calls {
     window: u64,
@@ -31,7 +34,7 @@ struct Calls {
     times: Times,
 }
 
-/// A service that has done something since the node's start.
+/// Recent windows and cumulative metrics of one service.
 #[derive(Debug)]
 struct Service {
     windows: VecDeque<Calls>,
@@ -46,10 +49,14 @@ impl Service {
             windows: VecDeque::new(),
             took: meter.timer(
                 "diwan.service.calls",
-                "Calls of services that send traces",
+                "Calls handled by services that send traces",
                 &labels,
             ),
-            errors: meter.counter("diwan.service.errors", "Those of them that failed", &labels),
+            errors: meter.counter(
+                "diwan.service.errors",
+                "Failed calls of services that send traces",
+                &labels,
+            ),
         }
     }
 
@@ -59,23 +66,23 @@ impl Service {
     }
 }
 
-/// What a service did in the last minute.
+/// Call statistics of a service for the last minute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceActivity {
-    /// Its name.
+    /// Service name.
     pub service: String,
-    /// Calls that it answered, and work that it began by itself.
+    /// Number of requests that the service handled, plus root spans that it started.
     pub calls: u64,
-    /// How many of them failed.
+    /// Number of failed calls.
     pub errors: u64,
-    /// Seconds in which that was.
+    /// Length of the measured period, in seconds.
     pub seconds: f64,
-    /// How long they took: steps of [`Times`].
+    /// Latency histogram, as pairs of a [`Times`] bucket and its count.
     pub times: Vec<(usize, u32)>,
 }
 
 impl ServiceActivity {
-    /// Within which time this share of the calls ended, in microseconds.
+    /// Returns the latency at quantile `share` (0 to 1), in microseconds.
     pub fn within_us(&self, share: f64) -> Option<u64> {
         let mut times = Times::default();
         times.add_steps(self.times.iter().copied());
@@ -83,18 +90,18 @@ impl ServiceActivity {
     }
 }
 
-/// What the spans of one sender in a request say.
+/// Statistics of the spans of one resource in an export request.
 #[derive(Default)]
 pub(crate) struct Sent {
     service: String,
-    /// It tells of all its calls, and of the traces that it keeps.
+    /// Whether the sender is Diwan's library, which reports call totals and kept traces itself.
     is_own: bool,
     calls: u64,
     errors: u64,
     times: Vec<(usize, u32)>,
-    /// Nanoseconds of the longest call, and its trace.
+    /// Duration in nanoseconds and trace ID of the slowest call.
     slowest: Option<(u64, TraceId)>,
-    /// Traces with a failure of which other programs know nothing yet.
+    /// Traces with a failed span that other applications have not yet been told to keep.
     pub(crate) failed: Vec<TraceId>,
 }
 
@@ -136,7 +143,7 @@ impl Sent {
     }
 }
 
-/// Counts what services do.
+/// Collector of call statistics per service.
 #[derive(Debug)]
 pub struct Activity {
     began: Instant,
@@ -157,7 +164,7 @@ impl Activity {
         (self.began.elapsed().as_millis() / WINDOW.as_millis()) as u64
     }
 
-    /// Adds calls of a service.
+    /// Adds calls, errors and latencies to the current window of `service`.
     pub fn add(
         &self,
         service: &str,
@@ -193,7 +200,8 @@ impl Activity {
         }
     }
 
-    /// Counts what libraries send that tell of nothing else, once it is kept.
+    /// Counts the calls in stored spans of third-party libraries, and records the slowest trace of
+    /// any sender as an exemplar.
     pub(crate) fn count(&self, sent: &Sent) {
         if !sent.is_own {
             self.add(
@@ -211,10 +219,10 @@ impl Activity {
         }
     }
 
-    /// Services that did something, by name.
+    /// Returns the statistics of the services that were active in the last minute, sorted by name.
     pub fn last_minute(&self) -> Vec<ServiceActivity> {
         let window = self.window();
-        // The newest window has just begun.
+        // The newest window is incomplete, so the measured period is shorter than a minute.
         let forgotten = WINDOW * (window + 1).saturating_sub(WINDOWS) as u32;
         let seconds = (self.began.elapsed() - forgotten).as_secs_f64().max(1.0);
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
@@ -241,7 +249,7 @@ impl Activity {
     }
 }
 
-/// The service of a name, or that which stands for all others.
+/// Returns the entry for `name`, or the shared `other` entry if the table is full.
 fn entry<'s>(
     services: &'s mut BTreeMap<String, Service>,
     name: &str,
@@ -260,12 +268,12 @@ fn entry<'s>(
         .or_insert_with(|| Service::new(name))
 }
 
-/// Whether a span is what a service was asked for, or began by itself.
+/// Returns whether a span counts as a call: a server, consumer or root span.
 fn is_asked(span: &Call<'_>) -> bool {
     matches!(span.kind, kind::SERVER | kind::CONSUMER) || span.is_root
 }
 
-/// Adds up what several nodes say.
+/// Sums the statistics reported by several nodes.
 pub(crate) fn merge(
     own: Vec<ServiceActivity>,
     others: Vec<Vec<ServiceActivity>>,

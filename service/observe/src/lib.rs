@@ -1,10 +1,17 @@
-//! Traces of services in any language. [`api`] takes spans from OpenTelemetry's and Zipkin's libraries and shows them to Jaeger's clients;
-//! [`store`] keeps them on this node's disk; [`trace`] makes one picture of what several programs said of a call.
+//! Trace storage and queries for services in any language.
 //!
-//! # Why it is so
-//! - Spans are in no replicated log: there are too many, and each is worth little. What was answered is on this node's disk.
-//! - What waits together is written and synced together, as one block with columns and a dictionary. In memory there is a summary of each.
-//! - An id that a client's and a server's span share is split when a trace is read: only then both are there.
+//! Start with [`api`], which receives spans from OpenTelemetry and Zipkin libraries and serves them
+//! to Jaeger clients. [`store`] keeps the spans on this node's disk. [`trace`] assembles the spans
+//! from several applications into one tree.
+//!
+//! # Design
+//!
+//! - Spans are not written to a replicated log, because they are numerous and each has little
+//!   value. An acknowledged span is on the disk of the node that received it.
+//! - Queued spans are written and synced together, as a columnar block with a dictionary. A summary
+//!   of each block is kept in memory.
+//! - A span ID that a client span and a server span share is split when the trace is read, because
+//!   only then are both spans available.
 
 pub mod activity;
 pub mod api;
@@ -17,13 +24,13 @@ use std::sync::Arc;
 
 use diwan_otlp::{InstrumentationScope, Resource, Span};
 
-/// A span with who sent it.
+/// A span together with its resource and instrumentation scope.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Whose it is.
+    /// Resource (service instance) that sent the span.
     pub resource: Arc<Resource>,
-    /// The library that made it.
+    /// Instrumentation library that created the span.
     pub scope: Arc<InstrumentationScope>,
-    /// What it says.
+    /// Span data.
     pub span: Span,
 }

@@ -1,14 +1,15 @@
-//! Spans that are kept although something is wrong with them. Times are looked at when spans come, the rest each time that their trace is read.
+//! Counters of anomalous spans, which are stored anyway. Timestamps are checked on ingestion. The
+//! other anomalies are counted each time the trace is read.
 
 use diwan_metrics::{Counter, Labels, Named};
 
-/// Clocks of machines differ by less.
+/// Maximum tolerated clock skew between hosts, in nanoseconds.
 pub(crate) const CLOCKS_DIFFER_NS: u64 = 60_000_000_000;
-/// No call takes a month.
+/// Duration above which a span is considered anomalous: 30 days, in nanoseconds.
 pub(crate) const LONG_NS: u64 = 30 * 86_400_000_000_000;
 
 const fn counter(why: Labels<'static>) -> Named<Counter> {
-    let help = "Spans that are kept although something is wrong with them";
+    let help = "Anomalous spans that were stored anyway, by kind of anomaly";
     Named::labelled("diwan_observe_odd_spans", help, why)
 }
 

@@ -1,4 +1,4 @@
-//! One trace out of what several programs said.
+//! Assembles the spans from several applications into one trace tree.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -8,19 +8,22 @@ use diwan_otlp::{Value, kind, to_hex};
 use crate::store::ATTRIBUTES_MAX;
 use crate::{Entry, oddities};
 
-/// A span in its place.
+/// A span and its position in the trace tree.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// What it says. Its id and its parent's may be others than were sent.
+    /// The span. Its ID and parent ID may differ from those that were sent.
     pub entry: Entry,
-    /// How many are above it.
+    /// Number of ancestors.
     pub depth: u32,
-    /// It says that it has a parent, which is not here, or below it.
+    /// Whether the span's parent is missing or is one of its own descendants.
     pub is_orphan: bool,
 }
 
-/// Puts spans into the order of a waterfall: each behind its parent, and siblings by their begin. What was sent twice is there once;
-/// a client's and a server's span that share an id become two; a circle begins with its oldest span.
+/// Sorts spans in waterfall order: each span follows its parent, and siblings are ordered by start
+/// time.
+///
+/// Duplicates are merged. A client span and a server span that share an ID get distinct IDs. A
+/// cycle is broken at its oldest span.
 pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
     date_undated(&mut entries);
     entries.sort_by(|a, b| {
@@ -55,7 +58,7 @@ pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
     let mut entries: Vec<Option<Entry>> = entries.into_iter().map(Some).collect();
     let mut nodes = Vec::with_capacity(entries.len());
     let mut walk = |root: usize, entries: &mut Vec<Option<Entry>>| {
-        // No recursion: a trace may be as deep as it has spans.
+        // Avoid recursion, because a trace may be as deep as it has spans.
         let mut waiting = vec![(root, 0)];
         while let Some((place, depth)) = waiting.pop() {
             let Some(mut entry) = entries[place].take() else {
@@ -63,7 +66,7 @@ pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
             };
             let is_orphan = depth == 0 && !entry.span.parent_span_id.is_empty();
             if is_orphan && parents[place].is_some() {
-                // Who draws it would go round and round.
+                // Break the cycle, or a viewer would loop forever.
                 entry.span.parent_span_id.clear();
                 oddities::CIRCLE.add(1);
             } else if is_orphan {
@@ -83,14 +86,15 @@ pub fn arrange(mut entries: Vec<Entry>) -> Vec<Node> {
         }
     };
     let roots = (0..parents.len()).filter(|place| parents[*place].is_none());
-    // What no root leads to is in a circle, or below one.
+    // Spans that no root reaches are in a cycle or below one.
     for place in roots.chain(0..parents.len()) {
         walk(place, &mut entries);
     }
     nodes
 }
 
-/// Zipkin's libraries may send a span without a time: a late part of another one, or a server's that shares its client's id.
+/// Infers missing start times. Zipkin libraries may omit the time of a late part of a span, or of a
+/// server span that shares its client's ID.
 fn date_undated(entries: &mut [Entry]) {
     let is_dated = |entry: &Entry| entry.span.start_time_unix_nano > 0;
     if entries.iter().all(is_dated) {
@@ -116,12 +120,12 @@ fn date_undated(entries: &mut [Entry]) {
     }
 }
 
-/// One of each span, with all that its copies and parts say.
+/// Merges duplicates and partial reports of the same span.
 fn merge_copies(entries: Vec<Entry>) -> Vec<Entry> {
     let (mut places, mut merged) = (HashMap::new(), Vec::<Entry>::with_capacity(entries.len()));
     for entry in entries {
         let (span, service) = (&entry.span, entry.resource.service().to_owned());
-        // A call that was tried again may have two spans at its server.
+        // Include the start time in the key, because a retried call may have two server spans.
         let key = (
             span.span_id.clone(),
             span.kind,
@@ -158,8 +162,9 @@ fn merge_copies(entries: Vec<Entry>) -> Vec<Entry> {
     merged
 }
 
-/// SOFATracer and Zipkin give a call one id, at its client and at its server. The server's span gets another one, the client's becomes its
-/// parent, and what the server did becomes its child.
+/// Splits span IDs that a client and a server share, as in SOFATracer and Zipkin. The server span
+/// gets a new ID and becomes a child of the client span. The server's own child spans are moved
+/// under it.
 fn split_shared(entries: &mut [Entry]) {
     let clients = entries
         .iter()
@@ -172,7 +177,7 @@ fn split_shared(entries: &mut [Entry]) {
         if entry.span.kind == kind::SERVER && clients.contains(&entry.span.span_id) {
             let shared = entry.span.span_id.clone();
             let number = attempts.entry(shared.clone()).or_default();
-            // The same each time that the trace is read.
+            // Derive the new ID from the old one, so that it is stable across reads.
             let id = shared.as_ref().try_into().map_or(0, u64::from_be_bytes);
             let own = (!id).wrapping_sub(*number).to_be_bytes();
             let own = Bytes::copy_from_slice(&own);
@@ -188,7 +193,8 @@ fn split_shared(entries: &mut [Entry]) {
         let Some((own, server)) = servers.get(&entry.span.parent_span_id) else {
             continue;
         };
-        // The client may have spans below its call, too, such as a wait for a connection; so may a proxy between both.
+        // Move only the server's spans. The client may have its own children, such as a wait for a
+        // connection, and so may a proxy.
         let is_servers = entry.resource.service() == server || entry.span.kind == kind::SERVER;
         if !own_ids.contains(&entry.span.span_id) && is_servers {
             entry.span.parent_span_id = own.clone();
@@ -196,34 +202,34 @@ fn split_shared(entries: &mut [Entry]) {
     }
 }
 
-/// A trace in one line.
+/// Summary of a trace, for lists of search results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// The service that began it, as far as is known.
+    /// Service of the root span, or of the first span if the root is missing.
     pub service: String,
-    /// What that did.
+    /// Name of the root span.
     pub operation: String,
-    /// The first begin, since 1970.
+    /// Earliest start time, in nanoseconds since the Unix epoch.
     pub start_ns: u64,
-    /// The last end.
+    /// Latest end time, in nanoseconds since the Unix epoch.
     pub end_ns: u64,
-    /// Spans, those that failed, and those whose parent is not here.
+    /// Number of spans.
     pub spans: u32,
-    /// See there.
+    /// Number of failed spans.
     pub errors: u32,
-    /// See there.
+    /// Number of spans whose parent is missing.
     pub orphans: u32,
-    /// Spans and errors of each service.
+    /// Number of spans and of errors, by service.
     pub services: BTreeMap<String, (u32, u32)>,
 }
 
-/// Sums up what [`arrange`] has put in order.
+/// Summarizes a trace that [`arrange`] has sorted.
 pub fn summarize(nodes: &[Node]) -> Summary {
     let mut summary = Summary {
         start_ns: u64::MAX,
         ..Summary::default()
     };
-    // A real root counts more than a span whose parent has not come.
+    // Prefer a real root to a span whose parent is missing.
     let root = nodes
         .iter()
         .find(|node| node.depth == 0 && !node.is_orphan)
@@ -252,7 +258,7 @@ pub fn summarize(nodes: &[Node]) -> Summary {
     summary
 }
 
-/// What a span is to its call, in a word.
+/// Returns the lower-case name of an OTLP span kind.
 pub fn kind_name(kind: i32) -> &'static str {
     match kind {
         kind::SERVER => "server",
@@ -263,7 +269,7 @@ pub fn kind_name(kind: i32) -> &'static str {
     }
 }
 
-/// A value as people read it.
+/// Formats an attribute value for display.
 pub fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -275,7 +281,7 @@ pub fn text(value: &Value) -> String {
     }
 }
 
-/// A value as plain JSON.
+/// Converts an attribute value to plain JSON.
 pub fn json(value: &Value) -> serde_json::Value {
     let any = |any: &diwan_otlp::AnyValue| any.value.as_ref().map_or(serde_json::Value::Null, json);
     match value {
@@ -330,7 +336,7 @@ mod tests {
         }
     }
 
-    /// Depth and name, one a line.
+    /// Renders the arranged trace as span names, each prefixed with one dot per level.
     fn drawn(entries: Vec<Entry>) -> String {
         let lines = arrange(entries).into_iter().map(|node| {
             let mark = if node.is_orphan { "?" } else { "" };
@@ -352,9 +358,9 @@ mod tests {
             entry("bank", kind::CLIENT, 3, 2, 3),
             entry("shop", kind::INTERNAL, 4, 2, 4),
             entry("mesh", kind::INTERNAL, 5, 2, 5),
-            // The call was tried again.
+            // A retry of the call.
             entry("bank", kind::SERVER, 2, 1, 9),
-            // It was sent again.
+            // A duplicate of an earlier span.
             entry("shop", kind::CLIENT, 2, 1, 1),
         ];
         assert_eq!(

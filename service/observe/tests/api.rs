@@ -42,7 +42,7 @@ pub async fn ask(
     (status, serde_json::from_slice(&body).unwrap_or(Value::Null))
 }
 
-/// A call of Zipkin's, which has one id at both ends, and what its server did, by OTLP.
+/// A Zipkin call with a shared span ID and the server's OTLP child span form one trace.
 #[tokio::test]
 async fn programs_of_two_kinds_make_one_trace() {
     let (observe, _directory) = open();
@@ -120,7 +120,8 @@ async fn programs_of_two_kinds_make_one_trace() {
         ),
         (&json!("shop"), &json!(3), &json!(1))
     );
-    // The same by an expression: {"op":"and","args":[{"call":..service eq bank..},{"call":..amount gte 7..}]}
+    // Search with a filter expression: {"op":"and","args":[{"call":..service eq
+    // bank..},{"call":..amount gte 7..}]}
     let filter = |value: &str| {
         let compare = |op: &str, what: Value, value: &str| json!({ "call": { "op": op, "args": [what, { "scalar": { "value": value } }] } });
         let service = json!({ "field": { "name": "service", "level": "resource" } });
@@ -177,7 +178,7 @@ async fn programs_of_two_kinds_make_one_trace() {
     );
 }
 
-/// Every page shows it whole, however deep and wide it is.
+/// Every API returns a very deep and wide trace in full.
 #[tokio::test]
 async fn a_trace_of_100_000_spans_is_shown() {
     const SPANS: u64 = 100_000;
@@ -186,7 +187,7 @@ async fn a_trace_of_100_000_spans_is_shown() {
     let id = |number: u64| diwan_otlp::Span {
         trace_id: vec![7; 16].into(),
         span_id: number.to_be_bytes().to_vec().into(),
-        // Ten below each.
+        // Each span has ten children.
         parent_span_id: match number {
             1 => Vec::new().into(),
             number => ((number + 8) / 10).to_be_bytes().to_vec().into(),
@@ -202,7 +203,7 @@ async fn a_trace_of_100_000_spans_is_shown() {
     }
     let trace = "07".repeat(16);
     let (jaeger, operator) = (observe.jaeger(), observe.operator());
-    // The operator is told the first one's name beside them.
+    // The admin API also returns the name of the root span in the summary.
     for (router, path, names) in [
         (&jaeger, "/api/traces/", SPANS),
         (&jaeger, "/api/v3/traces/", SPANS),
@@ -212,13 +213,13 @@ async fn a_trace_of_100_000_spans_is_shown() {
         assert_eq!(response.status(), StatusCode::OK);
         let body = axum::body::to_bytes(response.into_body(), 1 << 30).await;
         let body = body.unwrap();
-        // It is large: looking for its spans' name is quicker than to read it.
+        // The response is large, so count the span names instead of parsing it.
         let text = std::str::from_utf8(&body).unwrap();
         assert_eq!(text.matches("\"step\"").count(), names as usize, "{path}");
     }
 }
 
-/// What the Java client sends, and how Prometheus reads it.
+/// Metrics from the SOFALookout Java client appear in the Prometheus output.
 #[tokio::test]
 async fn metrics_of_lookout_are_shown_again() {
     let (observe, _directory) = open();
@@ -248,7 +249,8 @@ async fn metrics_of_lookout_are_shown_again() {
     );
 }
 
-/// A program asks which traces others keep, as it does twice a second.
+/// An application polls for kept traces and receives those in which a third-party library reported
+/// a failure.
 #[tokio::test]
 async fn a_failure_that_a_foreign_library_saw_is_kept_by_all_and_the_future_hides_nothing() {
     let (observe, _directory) = open();

@@ -1,4 +1,5 @@
-//! Nodes of a cluster, and programs that speak to them, in one process: what dies and what is lost on the way is up to a seed.
+//! Randomized tests with cluster nodes and applications in one process. A seed determines the
+//! crashes and message losses.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -22,10 +23,10 @@ use crate::api::{ask, send};
 use crate::store::{of, span};
 
 const SECOND: u64 = 1_000_000_000;
-/// How long programs wait for word of a trace.
+/// Time for which applications buffer spans while they wait for a sampling decision.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// The nodes that live, by number.
+/// Running nodes, by number.
 type Living = Arc<Mutex<HashMap<usize, Observe>>>;
 
 fn start(directory: &Path, number: usize, living: &Living) -> Observe {
@@ -95,7 +96,7 @@ async fn any_node_answers_for_all() {
     let answer = send(&nodes[0].operator(), "GET", "/observe/v1/traces", "").await;
     let why = answer.headers()[STALE].to_str().unwrap();
     assert!(
-        why.ends_with("not all nodes answer: 1: connection refused"),
+        why.ends_with("some nodes did not respond: 1: connection refused"),
         "{why}"
     );
     let one = "/api/traces/01010101010101010101010101010101";
@@ -112,7 +113,7 @@ async fn a_trace_is_asked_of_the_programs_of_other_nodes() {
     let living = Living::default();
     let [near, far] = [0, 1].map(|number| start(directory.path(), number, &living));
     let (id, operator) = ("01".repeat(16), near.operator());
-    // It sends its span once it hears that the trace is wanted.
+    // The application sends its span once it learns that the trace was requested.
     let program = async || {
         let (_, answer) = ask(
             &far.otlp(),
@@ -155,7 +156,7 @@ async fn a_node_that_hangs_is_waited_for_once() {
         others: watch::channel(vec!["1".to_owned()]).1,
         caller: caller_fn(hangs),
     });
-    for (ms, why) in [(3_000, "no answer"), (500, "still no answer")] {
+    for (ms, why) in [(3_000, "no answer"), (500, "still not responding")] {
         let began = tokio::time::Instant::now();
         let answer = send(&node.operator(), "GET", "/observe/v1/status", "").await;
         let told = answer.headers()[STALE].to_str().unwrap();
@@ -175,7 +176,7 @@ impl Random {
         self.0 % bound
     }
 
-    /// Once in so many times.
+    /// Returns true with a probability of 1 in `times`.
     fn once_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
@@ -187,14 +188,14 @@ struct Program {
     ended: u64,
 }
 
-/// What was handed to a node's store since the node began, and what its stores have answered in all their lives.
+/// Spans given to a node since its last start, and spans that it acknowledged across all restarts.
 #[derive(Clone, Copy, Default)]
 struct Handed {
     spans: u64,
     answered: u64,
 }
 
-/// Gives a node spans, some of which make no sense now and then.
+/// Sends spans to a node, occasionally adding invalid ones.
 async fn hand(
     node: &Observe,
     mut spans: Vec<ResourceSpans>,
@@ -241,7 +242,7 @@ impl Program {
         self.keeper.ended(ended, now);
     }
 
-    /// What the exporter does twice a second, over a link that may lose a request or its answer.
+    /// Simulates one exporter cycle, over a link that may lose the request or the response.
     async fn turn(
         &mut self,
         living: &Living,
@@ -277,14 +278,14 @@ impl Program {
     }
 }
 
-/// A trace that went through programs, each with how many spans it has of it.
+/// A generated trace, with the number of its spans in each application.
 struct Made {
     id: [u8; 16],
     has_failed: bool,
     spans: HashMap<usize, usize>,
 }
 
-/// A call from program to program, and on.
+/// Generates a chain of calls through several applications.
 fn call(programs: &mut [Program], random: &mut Random, now: u64) -> Made {
     let root = Arc::new(SpanContext::root(now));
     let fails_at = random.once_in(20).then(|| random.below(3));
@@ -331,7 +332,7 @@ async fn world(seed: u64) {
             made.retain(|trace| !trace.spans.contains_key(&died));
         }
         if is_wild && random.once_in(10) {
-            // Killed: nothing is closed, and what it knew of programs is gone.
+            // Simulate a crash: nothing is closed, and the node's in-memory state is lost.
             let died = random.below(2) as usize;
             living.lock().unwrap().remove(&died);
         }
@@ -363,7 +364,8 @@ async fn world(seed: u64) {
         );
     }
     for (number, node) in living.lock().unwrap().iter() {
-        // What came in was stored, or is counted as dropped; what was answered is there, whoever was killed.
+        // Every received span is stored or counted as dropped. Acknowledged spans survive every
+        // crash.
         let counters = node.store().counters();
         let count = |counter: &AtomicU64| counter.load(Relaxed);
         let dropped = count(&counters.invalid) + count(&counters.busy) + count(&counters.disk);
@@ -380,7 +382,7 @@ async fn world(seed: u64) {
             let mut found = node.store().load(&[trace.id]);
             found.remove(&trace.id).unwrap_or_default()
         });
-        // An answer that was lost brings spans twice.
+        // A lost response makes the application send spans twice.
         let mut spans: Vec<_> = spans
             .map(|entry| {
                 let program = entry.resource.service().to_owned();
@@ -406,7 +408,7 @@ async fn every_trace_with_an_error_is_kept_whole() {
     }
 }
 
-/// For a reader of protocol buffers a request of the keeper is one of OTLP's.
+/// The keeper's export requests decode as standard OTLP protobuf.
 #[test]
 fn batches_are_otlp() {
     let mut program = Program::new(0);

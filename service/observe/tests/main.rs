@@ -1,4 +1,4 @@
-//! The store on a real disk, and what clients of other languages say to it.
+//! Integration tests of the span store on a real disk and of its network APIs.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod api;

@@ -55,7 +55,7 @@ async fn what_was_answered_is_there_after_a_restart_and_found() {
             .unwrap();
         store.add(of("bank", vec![failed])).await.unwrap();
     }
-    // As after a crash: nothing is closed, and the last block is half written.
+    // Simulate a crash: nothing is closed, and the last block is half written.
     let file = fs::read_dir(directory.path())
         .unwrap()
         .next()
@@ -153,7 +153,7 @@ async fn a_damaged_place_costs_what_is_there_only() {
         .unwrap()
         .path();
     let whole = fs::read(&file).unwrap();
-    // In the second block's header, its summary, and its columns.
+    // Corrupt the second block's header, its summary and its columns in turn.
     for (at, left) in [
         (ends[0] + 5, vec![5, 4, 3, 1]),
         (ends[0] + 30, vec![5, 4, 3, 2, 1]),
@@ -181,7 +181,7 @@ async fn damage_makes_no_span_younger() {
     let file = fs::read_dir(directory.path()).unwrap().next().unwrap();
     let file = file.unwrap().path();
     let mut bytes = fs::read(&file).unwrap();
-    // In the summary, which has the time.
+    // Corrupt the summary, which holds the receive time.
     bytes[30] ^= 0x10;
     fs::write(&file, bytes).unwrap();
     let written = fs::File::open(&file).unwrap();
@@ -207,7 +207,7 @@ async fn the_oldest_go_when_there_are_too_many() {
             .await
             .unwrap();
     }
-    // It removes them after it has answered.
+    // The writer deletes old segments after it acknowledges a write, so write once more.
     store.add(of("shop", vec![span(201, 1, 0)])).await.unwrap();
     let size = store.size();
     assert!(size.bytes <= 5_000 && size.spans < 100, "{size:?}");
@@ -261,7 +261,7 @@ async fn bad_spans_are_refused_and_the_others_kept() {
         .await
         .unwrap();
     assert_eq!(refusals.spans, 3);
-    assert!(refusals.why.contains("trace id"), "{}", refusals.why);
+    assert!(refusals.why.contains("trace ID"), "{}", refusals.why);
     let kept = &store.load(&[[1; 16]])[&[1; 16]];
     assert_eq!(kept.len(), 1);
     let span = &kept[0].span;
@@ -273,7 +273,7 @@ async fn bad_spans_are_refused_and_the_others_kept() {
 #[tokio::test]
 async fn small_blocks_become_large_ones_in_which_all_is_found() {
     let directory = tempfile::tempdir().unwrap();
-    // Eight segments: each is full after some hundred bytes.
+    // A segment is full at one eighth of the size limit.
     let retention = Retention {
         bytes_max: 80_000,
         ..KEEP
@@ -304,7 +304,7 @@ async fn small_blocks_become_large_ones_in_which_all_is_found() {
     }
 }
 
-/// Nothing more can be written: whoever sends hears when to come back, and what is there is found.
+/// While the disk rejects writes, clients get a retry delay and queries still work.
 #[tokio::test]
 async fn while_the_disk_refuses_questions_go_on() {
     let directory = tempfile::tempdir().unwrap();
@@ -329,7 +329,8 @@ async fn while_the_disk_refuses_questions_go_on() {
     assert_eq!(found[0]["service"], "shop");
 }
 
-/// From the future, a year long, without a parent that ever came: each is found, and takes part in its trace.
+/// Spans from the future, year-long spans and spans without a parent are found and appear in their
+/// traces.
 #[tokio::test]
 async fn odd_times_are_shown_as_they_came() {
     let directory = tempfile::tempdir().unwrap();

@@ -24,15 +24,15 @@ use crate::oddities::CLOCKS_DIFFER_NS;
 use crate::store::{Query, TraceId};
 use crate::trace::{Node, json as plain, kind_name, summarize};
 
-/// A program that still has spans of a trace sends them within this.
+/// Time within which an application exports its buffered spans of a requested trace.
 const PROGRAMS_SEND: Duration = Duration::from_secs(3);
-/// Other nodes have heard within this that a trace is asked for.
+/// Time within which other nodes learn that a trace was requested.
 const NODES_LEARN: Duration = Duration::from_millis(1_200);
 const PAUSE: Duration = Duration::from_millis(200);
-/// So long programs usually hold spans that nobody keeps.
+/// Typical time for which applications buffer the spans of unsampled traces, in nanoseconds.
 const PROGRAMS_HOLD_NS: u64 = 10_000_000_000;
 
-/// A call is slow that takes longer than this, if nobody says what is slow.
+/// Default threshold for a slow call, in nanoseconds.
 const SLOW_NS: u64 = 1_000_000_000;
 
 impl Observe {
@@ -129,7 +129,7 @@ async fn services(observe: Observe, call: Call) -> Result<Response, ApiError> {
 /// Parses the parameters of a [`diwan_admin::observe::TraceQuery`] and the limit.
 fn query(pairs: &[(String, String)]) -> Result<Query, String> {
     let (mut query, now) = (Query::default(), unix_ns());
-    // Spans from the future would stand before all others until their time has come.
+    // Exclude spans with future timestamps, which would otherwise always be listed first.
     query.start.max = now + CLOCKS_DIFFER_NS;
     for (key, value) in pairs {
         match key.as_str() {
@@ -142,14 +142,21 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
             "until" => query.start.max = now.saturating_sub(duration_ns(value)?),
             "came" => query.came_within_ms = Some(duration_ns(value)? / 1_000_000),
             "after" => {
-                query.start.min = value.parse().map_err(|error| format!("after: {error}"))?
+                query.start.min = value
+                    .parse()
+                    .map_err(|error| format!("invalid parameter `after`: {error}"))?
             }
             "where" => query.conditions.push(value.parse()?),
             "offset" | "count" => {}
-            "limit" => query.limit = value.parse().map_err(|error| format!("limit: {error}"))?,
+            "limit" => {
+                query.limit = value
+                    .parse()
+                    .map_err(|error| format!("invalid parameter `limit`: {error}"))?
+            }
             _ => {
                 return Err(format!(
-                    "{key} is not known: service, operation, error, slow, since, until, came, after, where, limit, offset and count are"
+                    "unknown parameter {key}: expected service, operation, error, slow, \
+                     since, until, came, after, where, limit, offset or count"
                 ));
             }
         }
@@ -179,7 +186,8 @@ async fn find(observe: Observe, call: Call) -> Result<Response, ApiError> {
 }
 
 impl Observe {
-    /// A trace that somebody names. All or some of it may still be in programs, which are asked for it.
+    /// Loads a trace by ID. If applications may still buffer some of its spans, requests those
+    /// spans and waits for them.
     pub(super) async fn asked_for(&self, id: TraceId) -> (Vec<(TraceId, Vec<Node>)>, AnswerGaps) {
         let ((traces, away), (status, _)) = tokio::join!(self.load(vec![id]), self.status());
         let holding = status.nodes_whose_programs_hold;
@@ -204,7 +212,7 @@ impl Observe {
         while asked.elapsed() < PROGRAMS_SEND {
             tokio::time::sleep(PAUSE).await;
             if !traces.is_empty() || !self.load(vec![id]).await.0.is_empty() {
-                // Others have sent theirs by then, too.
+                // Give the other applications time to export their spans as well.
                 tokio::time::sleep(PAUSE * 3).await;
                 break;
             }
@@ -254,11 +262,11 @@ fn describe_span(node: &Node) -> Span {
 }
 
 async fn trace(observe: Observe, call: Call) -> Result<Response, ApiError> {
-    let invalid = || ApiError::invalid("a trace's id has up to 32 hexadecimal digits");
+    let invalid = || ApiError::invalid("invalid trace ID: expected up to 32 hexadecimal digits");
     let id = from_hex::<16>(call.path("id")).ok_or_else(invalid)?;
     let (traces, gaps) = observe.asked_for(id).await;
     let Some((id, nodes)) = traces.first() else {
-        let error = ApiError::not_found("there is no such trace here");
+        let error = ApiError::not_found("trace not found");
         return Ok(gaps.mark(error.into_response()));
     };
     let summary = describe(id, nodes);

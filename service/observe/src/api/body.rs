@@ -1,4 +1,4 @@
-//! Bodies of requests, which may be compressed.
+//! Decompression of request bodies.
 
 use std::io::Read as _;
 
@@ -9,14 +9,14 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 /// Maximum size of a request, before and after decompression.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// What was sent, by the header that says how it is compressed.
+/// Decompresses a body according to its `Content-Encoding` header.
 pub(super) fn plain(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
     let encoding = headers.get(header::CONTENT_ENCODING);
     let encoding = encoding.and_then(|name| name.to_str().ok()).unwrap_or("");
     decompress(encoding, body)
 }
 
-/// No more than [`BYTES_MAX`], whatever it claims to become.
+/// Decompresses `body`. Fails if the result would exceed [`BYTES_MAX`].
 pub(super) fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, String> {
     let mut plain = Vec::new();
     let limit = BYTES_MAX as u64 + 1;
@@ -26,12 +26,16 @@ pub(super) fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, String> {
             .take(limit)
             .read_to_end(&mut plain),
         "deflate" => ZlibDecoder::new(&*body).take(limit).read_to_end(&mut plain),
-        other => return Err(format!("content encoding {other:?} is not known: gzip is")),
+        other => {
+            return Err(format!(
+                "unsupported content encoding {other:?}: use gzip or deflate"
+            ));
+        }
     };
-    read.map_err(|error| format!("malformed {encoding}: {error}"))?;
+    read.map_err(|error| format!("malformed {encoding} body: {error}"))?;
     if plain.len() > BYTES_MAX {
         Err(format!(
-            "more than {BYTES_MAX} bytes when decompressed: send smaller batches"
+            "the decompressed body exceeds {BYTES_MAX} bytes: send smaller batches"
         ))
     } else {
         Ok(plain.into())

@@ -1,4 +1,4 @@
-//! What the fuzz target runs.
+//! Entry point and seeds for the fuzz target.
 
 use super::body::BYTES_MAX;
 use super::jaeger_filter;
@@ -8,7 +8,7 @@ use super::nodes;
 use super::snappy::decompress;
 use crate::store::{Links, Query, fuzz_batches, read_entries};
 
-/// Reads what SOFALookout's clients, programs and other nodes say.
+/// Feeds `data` to the parsers for input from SOFALookout clients, applications and other nodes.
 pub fn fuzz_edge(data: &[u8]) {
     let metrics = Metrics::default();
     let plain = decompress(data, BYTES_MAX.min(1 << 20));
@@ -27,7 +27,7 @@ pub fn fuzz_edge(data: &[u8]) {
     }
 }
 
-/// What to begin with.
+/// Returns the seed corpus for the fuzz target.
 pub fn edge_seeds() -> Vec<Vec<u8>> {
     let seeds: [&[u8]; 7] = [
         br#"{"op":"and","args":[{"call":{"op":"gt","args":[{"field":{"name":"duration","level":"span"}},{"scalar":{"value":"2s"}}]}},{"call":{"op":"eq","args":[{"attr":{"key":"a"}},{"scalar":{"value":"b"}}]}}]}"#,

@@ -1,5 +1,7 @@
-//! OTLP over gRPC. Messages are unpacked here: what they may become when decompressed has to be bounded.
-//! Source: open-telemetry/opentelemetry-proto:opentelemetry/proto/collector/trace/v1/trace_service.proto
+//! OTLP over gRPC. Messages are decoded here so that their decompressed size can be limited.
+//!
+//! Source:
+//! open-telemetry/opentelemetry-proto:opentelemetry/proto/collector/trace/v1/trace_service.proto
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -26,7 +28,8 @@ impl Observe {
         Router::new()
             .route(EXPORT, post(export))
             .fallback(async || {
-                Status::unimplemented("this node takes traces only").into_http::<Body>()
+                Status::unimplemented("this node accepts only the OTLP trace service")
+                    .into_http::<Body>()
             })
             .with_state(self.clone())
     }
@@ -45,7 +48,7 @@ async fn export(State(observe): State<Observe>, request: Request) -> Response {
             )
         }
         Ok(Some(message)) => (Ok(message.bytes), Some(message.reservation)),
-        Ok(None) => (Err("a request without a message".to_owned()), None),
+        Ok(None) => (Err("the gRPC request contains no message".to_owned()), None),
         Err(error @ BodyError::Incomplete(_)) => (Err(error.to_string()), None),
         Err(error) => {
             let code = i32::from(error.grpc_status()).into();
@@ -73,7 +76,7 @@ fn answer(message: &[u8]) -> Response {
         .into_response()
 }
 
-/// A response of headers only.
+/// Returns a gRPC error response, which consists of headers only.
 fn refusal(refused: &Refused) -> Response {
     let status = refused.status();
     let details = status.encode_to_vec().into();

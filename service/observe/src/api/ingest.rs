@@ -1,5 +1,7 @@
-//! Spans over HTTP.
-//! Sources: open-telemetry/opentelemetry-proto:docs/specification.md; openzipkin/zipkin-api:zipkin2-api.yaml
+//! Span ingestion over HTTP, in the OTLP and Zipkin formats.
+//!
+//! Sources: open-telemetry/opentelemetry-proto:docs/specification.md;
+//! openzipkin/zipkin-api:zipkin2-api.yaml
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
@@ -20,12 +22,12 @@ use crate::store::{Batch, Rejections};
 const PROTOBUF: &str = "application/x-protobuf";
 
 impl Observe {
-    /// OTLP over HTTP.
+    /// Returns the routes of OTLP over HTTP.
     pub fn otlp(&self) -> Router {
         let unknown = async || {
             (
                 StatusCode::NOT_FOUND,
-                "this node takes traces: /v1/traces\n",
+                "not found: this node accepts only traces, at /v1/traces\n",
             )
         };
         Router::new()
@@ -36,7 +38,7 @@ impl Observe {
             .with_state(self.clone())
     }
 
-    /// Zipkin's collector.
+    /// Returns the routes of the Zipkin collector API.
     pub fn zipkin(&self) -> Router {
         Router::new()
             .route("/api/v2/spans", post(zipkin))
@@ -46,7 +48,7 @@ impl Observe {
     }
 }
 
-/// One that is too long is refused like others that cannot be read, and counted.
+/// Request body. An oversized body reaches the handler, which rejects and counts it as malformed.
 type Body = Result<Bytes, BytesRejection>;
 
 fn sent(headers: &HeaderMap, body: Body) -> Result<Bytes, String> {
@@ -60,7 +62,7 @@ fn is_protobuf(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.starts_with(PROTOBUF) || kind.starts_with("application/protobuf"))
 }
 
-/// What is answered where some spans were not taken.
+/// Returns the export response. It reports a partial success if some spans were rejected.
 pub(super) fn response(refusals: Rejections) -> ExportTraceServiceResponse {
     let partial_success = (refusals.spans > 0).then_some(ExportTracePartialSuccess {
         rejected_spans: refusals.spans as i64,
@@ -69,7 +71,9 @@ pub(super) fn response(refusals: Rejections) -> ExportTraceServiceResponse {
     ExportTraceServiceResponse { partial_success }
 }
 
-/// What a refusal has as its body. Source: googleapis/googleapis:google/rpc/{status,error_details}.proto
+/// Body of an error response (`google.rpc.Status`).
+///
+/// Source: googleapis/googleapis:google/rpc/{status,error_details}.proto
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct RpcStatus {
     #[prost(int32, tag = "1")]
@@ -88,15 +92,15 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// When a sender is to come back.
+/// Time that a client should wait before it retries, in seconds.
 const RETRY_SECONDS: u8 = 2;
 
 impl Refused {
-    /// In gRPC's words.
+    /// Converts the error to a gRPC status.
     pub(super) fn status(&self) -> RpcStatus {
         let retry = Any {
             type_url: "type.googleapis.com/google.rpc.RetryInfo".to_owned(),
-            // The seconds of the duration in its first field.
+            // Encoded `RetryInfo`: field 1 is a duration, whose field 1 is the seconds.
             value: vec![0x0a, 2, 0x08, RETRY_SECONDS],
         };
         let (code, details) = match self {
@@ -110,7 +114,7 @@ impl Refused {
         }
     }
 
-    /// In HTTP's words, with this body.
+    /// Converts the error to an HTTP response with the given body.
     fn response(&self, body: impl IntoResponse) -> Response {
         let retry = [(header::RETRY_AFTER, RETRY_SECONDS.to_string())];
         match self {

@@ -1,5 +1,8 @@
-//! Jaeger's HTTP API, as Grafana, Kiali and its own page know it.
-//! Sources: jaegertracing/jaeger:cmd/jaeger/internal/extension/jaegerquery/internal/{http_handler,query_parser}.go, internal/uimodel/model.go
+//! Jaeger's HTTP query API, as used by Grafana, Kiali and the Jaeger UI.
+//!
+//! Sources:
+//! jaegertracing/jaeger:cmd/jaeger/internal/extension/jaegerquery/internal/{http_handler,query_parser}.go,
+//! internal/uimodel/model.go
 
 use std::collections::HashMap;
 
@@ -18,13 +21,13 @@ use super::times::duration_ns;
 use crate::store::{Comparison, Condition, Field, Filter, Query, Range, Test, TraceId};
 use crate::trace::{Node, json as plain, kind_name, text};
 
-/// What is looked through if nothing is said.
+/// Default time range of a search, in nanoseconds.
 const LOOKBACK_NS: u64 = 2 * 86_400 * 1_000_000_000;
 const LIMIT: usize = 100;
 pub(super) const LIMIT_MAX: usize = 1_500;
 
 impl Observe {
-    /// Jaeger's API, of both generations.
+    /// Returns the routes of Jaeger's query API, including API v3.
     pub fn jaeger(&self) -> Router {
         Router::new()
             .route("/api/services", get(services))
@@ -37,7 +40,7 @@ impl Observe {
             .fallback(async || {
                 refusal(
                     StatusCode::NOT_FOUND,
-                    "there is no such page: this is Jaeger's API, /api/services",
+                    "not found: this port serves the Jaeger query API, for example /api/services",
                 )
             })
             .with_state(self.clone())
@@ -94,7 +97,7 @@ async fn operations(State(observe): State<Observe>, Parameters(pairs): Pairs) ->
     success(shown.collect(), &away)
 }
 
-/// What `/api/traces` asks for.
+/// Parses the query parameters of `/api/traces`.
 fn query(pairs: &[(String, String)]) -> Result<Query, String> {
     let number = |key: &str| match first(pairs, key) {
         None => Ok(None),
@@ -150,7 +153,7 @@ fn query(pairs: &[(String, String)]) -> Result<Query, String> {
     Ok(query)
 }
 
-/// Zero is what clients send who name none.
+/// Returns the effective result limit. Clients send 0 to request the default.
 pub(super) fn limit(wanted: usize) -> usize {
     match wanted {
         0 => LIMIT,
@@ -158,7 +161,8 @@ pub(super) fn limit(wanted: usize) -> usize {
     }
 }
 
-/// Tags that a span has to have: attributes, or what [`tags`] and its logs show beside them.
+/// Adds tag conditions to `query`. A tag matches an attribute, or a value that [`tags`] or the
+/// span's logs show as a tag.
 pub(super) fn wanted(query: &mut Query, tags: impl IntoIterator<Item = (String, String)>) {
     for (key, value) in tags {
         let is = |word: &str| Test::Is(Comparison::Equal, word.to_owned());
@@ -179,7 +183,8 @@ pub(super) fn wanted(query: &mut Query, tags: impl IntoIterator<Item = (String, 
                 Some(Filter::Any(kinds.into()))
             }
             ("span.kind", kind) => Some(Filter::Field(Field::Kind, is(kind))),
-            // Not any name: no summary knows events, so that every block would have to be read for every tag.
+            // Search events only for these keys. Block summaries do not cover events, so searching
+            // them for every tag would read every block.
             (key, value) if key == "event" || key.starts_with("exception.") => {
                 Some(Filter::Event(key.to_owned(), is(value)))
             }
@@ -222,7 +227,7 @@ async fn find(State(observe): State<Observe>, Parameters(pairs): Pairs) -> Respo
     show_all(&traces, &away)
 }
 
-const NO_ID: &str = "a trace's id has up to 32 hexadecimal digits";
+const NO_ID: &str = "invalid trace ID: expected up to 32 hexadecimal digits";
 
 fn show_all(traces: &[(TraceId, Vec<Node>)], away: &AnswerGaps) -> Response {
     let traces = traces.iter().map(|(id, nodes)| show(id, nodes, away));
@@ -253,7 +258,7 @@ async fn dependencies(State(observe): State<Observe>, Parameters(pairs): Pairs) 
         _ => {
             return refusal(
                 StatusCode::BAD_REQUEST,
-                "endTs and lookback are milliseconds",
+                "parameters 'endTs' and 'lookback' must be numbers of milliseconds",
             );
         }
     };
@@ -268,7 +273,7 @@ async fn dependencies(State(observe): State<Observe>, Parameters(pairs): Pairs) 
     success(links.collect(), &away)
 }
 
-/// A trace in Jaeger's words.
+/// Converts a trace to Jaeger's JSON model.
 fn show(id: &TraceId, nodes: &[Node], away: &AnswerGaps) -> Json_ {
     let trace = to_hex(id);
     let (mut places, mut processes) = (HashMap::new(), serde_json::Map::new());
@@ -314,7 +319,7 @@ fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
     });
     let warnings = node
         .is_orphan
-        .then_some(["its parent is not here, or below it"]);
+        .then_some(["the parent span is missing, or the parent references form a cycle"]);
     json!({
         "traceID": trace,
         "spanID": to_hex(&span.span_id),
@@ -330,7 +335,7 @@ fn show_span(trace: &str, node: &Node, process: &str) -> Json_ {
     })
 }
 
-/// Its attributes, and as tags what else OTLP says.
+/// Returns the span's attributes and its other OTLP fields as Jaeger tags.
 fn tags(node: &Node, span: &Span) -> Vec<Json_> {
     let mut tags: Vec<Json_> = span.attributes.iter().map(tag).collect();
     let mut add = |one: KeyValue| tags.push(tag(&one));

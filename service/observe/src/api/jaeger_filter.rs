@@ -1,6 +1,9 @@
-//! `query.filter` of Jaeger's newer API: an expression over spans, of the operators that Jaeger's own storages know. What they refuse is refused here.
+//! Parser for `query.filter` of Jaeger's API v3, an expression over spans. It supports the same
+//! operators as Jaeger's own storage backends and rejects what they reject.
+//!
 //! Sources: jaegertracing/jaeger-idl:query/expression/v1/{expression,fields,validate}.go;
-//! jaegertracing/jaeger:internal/proto/expression/v1/convert.go, internal/storage/v2/elasticsearch/tracestore/core/filter.go
+//! jaegertracing/jaeger:internal/proto/expression/v1/convert.go,
+//! internal/storage/v2/elasticsearch/tracestore/core/filter.go
 
 use std::fmt::Display;
 
@@ -9,7 +12,8 @@ use serde::Deserialize;
 use super::times::{duration_ns, timestamp_ns};
 use crate::store::{Comparison, Condition, Field, Filter, Level, Query, Range, Test, Type};
 
-/// How deep calls may nest (`validate.go`), and how many there may be: each is asked of each span.
+/// Maximum nesting depth of calls (as in `validate.go`). The number of comparisons is also limited,
+/// because each is evaluated for every span.
 const DEPTH_MAX: usize = 20;
 const TESTS_MAX: usize = 200;
 
@@ -29,7 +33,7 @@ enum Expression {
     Scalar(Scalar),
     Call(Call),
     List(List),
-    /// Events or links: nobody looks at them here.
+    /// Reference to events or links, which is not supported.
     Nested(serde::de::IgnoredAny),
 }
 
@@ -75,7 +79,8 @@ fn unsupported(why: impl Display) -> String {
     format!("this storage backend cannot serve this query filter: {why}")
 }
 
-/// Adds what a filter says to a query that says nothing of the kind yet.
+/// Parses `filter` and adds its conditions to `query`, which must not have conditions of its own
+/// yet.
 pub(super) fn read(filter: &str, query: &mut Query) -> Result<(), String> {
     let filter: Call = serde_json::from_str(filter)
         .map_err(|error| format!("malformed parameter query.filter: {error}"))?;
@@ -84,7 +89,8 @@ pub(super) fn read(filter: &str, query: &mut Query) -> Result<(), String> {
     Ok(())
 }
 
-/// What a query has a place for is found by the store's index.
+/// Adds `filter` to `query`. Uses the dedicated query fields where possible, because the store's
+/// index covers them.
 fn add(filter: Filter, query: &mut Query) {
     let narrow = |range: &mut Range, by: Range| {
         (range.min, range.max) = (range.min.max(by.min), range.max.min(by.max));
@@ -154,7 +160,7 @@ fn predicate(call: Call, depth: usize, left: &mut usize) -> Result<Filter, Strin
     }
     let mut take = |count: usize| {
         *left = left.checked_sub(count).ok_or_else(|| {
-            unsupported(format_args!("it answers {TESTS_MAX} comparisons at most"))
+            unsupported(format_args!("it supports at most {TESTS_MAX} comparisons"))
         })?;
         Ok::<(), String>(())
     };
@@ -236,7 +242,7 @@ fn comparison(op: &str) -> Option<Comparison> {
     })
 }
 
-/// For the constant on the left.
+/// Returns the comparison with its operands swapped, for a constant on the left.
 fn turned(comparison: Comparison) -> Comparison {
     match comparison {
         Comparison::Less => Comparison::Greater,
@@ -247,7 +253,7 @@ fn turned(comparison: Comparison) -> Comparison {
     }
 }
 
-/// What is compared.
+/// Property of a span that a comparison refers to.
 enum Reference {
     Attribute(String, Level),
     Field(Field),
@@ -293,7 +299,7 @@ fn reference(of: Expression, op: &str) -> Result<Reference, String> {
 }
 
 impl Reference {
-    /// What each span has exists.
+    /// Returns a filter for spans that have this property. Built-in fields always exist.
     fn exists(&self) -> Result<Filter, String> {
         Ok(match self {
             Self::Attribute(key, level) => Filter::Attribute(key.clone(), *level, Test::Exists),
@@ -305,11 +311,13 @@ impl Reference {
         match self {
             Self::Attribute(key, level) => Ok(Filter::Attribute(key.clone(), *level, test)),
             Self::Field(field) => Ok(Filter::Field(*field, test)),
-            Self::Duration | Self::Start => Err(invalid("a pattern matches text, and no time")),
+            Self::Duration | Self::Start => Err(invalid(
+                "a regular expression cannot be applied to a duration or a timestamp",
+            )),
         }
     }
 
-    /// What a span does not have differs from nothing.
+    /// Negates `same`. A span that lacks the property does not match.
     fn is_something_else(&self, same: Filter) -> Result<Filter, String> {
         Ok(Filter::All(vec![
             self.exists()?,
@@ -346,8 +354,10 @@ impl Reference {
                 Comparison::Equal if field.words().contains(&value.as_str()) => {
                     self.text(Test::Is(comparison, value))
                 }
-                Comparison::Equal => Err(wrong(format!("it is none of {:?}", field.words()))),
-                _ => Err(invalid("kinds and statuses have no order")),
+                Comparison::Equal => Err(wrong(format!("expected one of {:?}", field.words()))),
+                _ => Err(invalid(
+                    "span kinds and statuses can be compared only for equality",
+                )),
             },
             (Self::Attribute(..), Some(kind)) => self.text(Test::IsTyped(comparison, value, kind)),
             _ => self.text(Test::Is(comparison, value)),
@@ -427,7 +437,7 @@ mod tests {
             ),
             ("[".repeat(100_000), "malformed parameter query.filter"),
             ((0..20).fold(exists.into(), nested), "more than 20 deep"),
-            (compared("in", amount, &many), "200 comparisons at most"),
+            (compared("in", amount, &many), "at most 200 comparisons"),
             (
                 r#"{"op":"like"}"#.into(),
                 "unknown filter operator \"like\"",
@@ -446,7 +456,7 @@ mod tests {
             ),
             (
                 compared("regex", duration, r#""scalar":{"value":"2"}"#),
-                "matches text",
+                "cannot be applied to a duration",
             ),
             (
                 compared("regex", amount, r#""scalar":{"value":"("}"#),
@@ -462,11 +472,11 @@ mod tests {
             ),
             (
                 compared("gt", kind, r#""scalar":{"value":"server"}"#),
-                "have no order",
+                "only for equality",
             ),
             (
                 compared("eq", kind, r#""scalar":{"value":"waiter"}"#),
-                "none of",
+                "expected one of",
             ),
             (
                 compared("in", amount, r#""list":{}"#),
@@ -496,7 +506,8 @@ mod tests {
         }
     }
 
-    /// A span each: 1 to 4, of which the last two are another service's.
+    /// Returns a store with traces 1 to 4 of one span each. Traces 3 and 4 belong to a second
+    /// service.
     async fn store(directory: &std::path::Path) -> Store {
         let retention = Retention {
             keep: Duration::from_secs(60),
@@ -563,7 +574,7 @@ mod tests {
         for (filter, wanted) in [
             (five.clone(), &[1, 2][..]),
             (all("not", std::slice::from_ref(&five)), &[3, 4]),
-            // It has to have one that is another.
+            // `ne` matches only spans that have the attribute, with a different value.
             (compared("ne", amount, &scalar("5")), &[4]),
             (
                 all(
@@ -600,7 +611,7 @@ mod tests {
             (compared("gt", name, &scalar("call 2")), &[3, 4]),
         ] {
             let query = read(&filter).unwrap();
-            // As it goes to another node.
+            // Serialize the query, as when it is sent to another node.
             let query = serde_json::from_slice(&serde_json::to_vec(&query).unwrap()).unwrap();
             let mut found: Vec<u8> = store.find(&query).iter().map(|(id, _)| id[0]).collect();
             found.sort_unstable();

@@ -1,4 +1,5 @@
-//! Jaeger's newer API, whose traces are OTLP.
+//! Jaeger's query API v3, which returns traces in the OTLP format.
+//!
 //! Source: jaegertracing/jaeger:cmd/jaeger/internal/extension/jaegerquery/internal/apiv3
 
 use std::collections::HashMap;
@@ -34,7 +35,7 @@ fn refusal(status: StatusCode, why: &str) -> Response {
     (status, Json(json!({ "error": error }))).into_response()
 }
 
-/// By its name, or by the one that it had before: `query.start_time_min`.
+/// Returns the parameter `key`, or its older snake-case form such as `query.start_time_min`.
 fn first<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a str> {
     let mut older = String::new();
     for char in key.chars() {
@@ -135,7 +136,7 @@ async fn found(
     Ok(observe.found(query).await)
 }
 
-/// Spans as they are, each service's together.
+/// Returns the traces as an OTLP response, with spans grouped by resource and scope.
 fn show((traces, away): (Vec<(TraceId, Vec<Node>)>, AnswerGaps)) -> Response {
     if traces.is_empty() {
         return away.mark(refusal(StatusCode::NOT_FOUND, "No traces found"));
@@ -177,7 +178,7 @@ async fn trace(State(observe): State<Observe>, Path(id): Path<String>) -> Respon
         Some(id) => show(observe.asked_for(id).await),
         None => refusal(
             StatusCode::BAD_REQUEST,
-            "malformed parameter trace_id: it has up to 32 hexadecimal digits",
+            "malformed parameter trace_id: expected up to 32 hexadecimal digits",
         ),
     }
 }

@@ -1,5 +1,8 @@
-//! Which traces programs keep. Each tells of its own, in which it saw a failure, and learns of the others', of which it still has parts.
-//! With it comes what the program did, and what became of the spans that it did not keep.
+//! Exchange of the IDs of kept traces, for tail sampling.
+//!
+//! Each application reports the traces that it keeps because it saw a failure. It receives the IDs
+//! that other applications keep, so that it can export its buffered spans of those traces. The
+//! request also carries the application's call totals and its counts of sent and dropped spans.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,13 +17,15 @@ use serde::{Deserialize, Serialize};
 use super::Observe;
 use crate::store::TraceId;
 
-/// Programs ask twice a second; what is older than this many others is not told any more.
+/// Maximum number of remembered trace IDs. Applications poll twice a second and miss IDs that were
+/// evicted before then.
 const KEPT_MAX: usize = 100_000;
-/// Applications beyond which others are counted together.
+/// Maximum number of applications that are counted separately. Further ones are counted as `other`.
 const APPLICATIONS_MAX: usize = 1_000;
-/// A program that asked within this time still may have spans that are asked for.
+/// An application that polled within this time is assumed to be running and may still have buffered
+/// spans.
 const PROGRAM_ASKS: Duration = Duration::from_secs(2);
-/// Seconds within which programs repeat to a node that has begun again what they keep.
+/// Number of seconds within which applications resend their kept traces to a restarted node.
 const ROUNDS_UNTIL_TOLD: u32 = 20;
 
 #[derive(Debug)]
@@ -28,26 +33,27 @@ pub(super) struct KeptTraces(Mutex<Traces>);
 
 #[derive(Debug, Default)]
 struct Traces {
-    /// Which process numbers them: one that has begun again has forgotten the others.
+    /// Identifies this run of the node. Sequence numbers are valid only within one epoch.
     epoch: u64,
-    /// Each with whether a program said it here; the others are known from other nodes.
+    /// Kept trace IDs. The flag is true if the ID was reported to this node, and false if it came
+    /// from another node.
     ids: VecDeque<(TraceId, bool)>,
-    /// How many there were: the number of the newest.
+    /// Sequence number of the newest ID.
     last: u64,
-    /// When a program was here last.
+    /// Time of the last poll by any application.
     asked: Option<Instant>,
-    /// When one was here last that holds spans.
+    /// Time of the last poll by an application that had buffered spans.
     held: Option<Instant>,
-    /// What other nodes know may be missing.
+    /// Whether IDs from other nodes may be missing.
     is_partial: bool,
-    /// Programs may not have repeated yet what they told the process before this one.
+    /// Seconds left until applications have resent the IDs that they reported before the restart.
     rounds_until_told: u32,
     applications: BTreeMap<String, SpanCounts>,
-    /// The number of each program's last report.
+    /// Sequence number of the last report from each application process.
     reports: HashMap<u64, u64>,
 }
 
-/// What became of an application's spans, as its programs say.
+/// Numbers of sent and dropped spans, as reported by an application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct SpanCounts {
     pub(super) sent: u64,
@@ -58,30 +64,30 @@ pub(super) struct SpanCounts {
 pub(super) struct KeptRequest {
     #[serde(default)]
     kept: Vec<String>,
-    /// The last one that it knows.
+    /// Sequence number of the last ID that the application has received.
     #[serde(default)]
     after: u64,
-    /// Of the process that said so.
+    /// Epoch to which `after` belongs.
     #[serde(default)]
     epoch: u64,
-    /// It has spans of which nobody knows yet whether they are kept.
+    /// Whether the application buffers spans that still await a sampling decision.
     #[serde(default)]
     holds_spans: bool,
     report: Option<Report>,
 }
 
-/// What a program did since it last said so.
+/// Statistics of an application process since its previous report.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Report {
     application: String,
-    /// The program, and its number for this report.
+    /// Process ID and sequence number of the report, used to detect duplicates.
     id: Option<(u64, u64)>,
     calls: u64,
     errors: u64,
     times: Vec<(usize, u32)>,
     sent: u64,
-    /// Spans by the reason why they are nowhere.
+    /// Number of dropped spans, by reason.
     dropped: BTreeMap<String, u64>,
 }
 
@@ -90,7 +96,7 @@ pub(super) struct KeptResponse {
     kept: Vec<String>,
     pub(super) last: u64,
     pub(super) epoch: u64,
-    /// Some may be missing: spans have to wait.
+    /// Whether IDs may be missing. If so, the application must keep its spans buffered.
     pub(super) is_partial: bool,
 }
 
@@ -130,12 +136,12 @@ impl KeptTraces {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What became of spans, by application.
+    /// Returns the numbers of sent and dropped spans, by application.
     pub(super) fn fates(&self) -> BTreeMap<String, SpanCounts> {
         self.lock().applications.clone()
     }
 
-    /// Whether there are programs that may have spans which nobody has sent.
+    /// Returns whether an application polled recently and may therefore have unexported spans.
     pub(super) fn has_programs(&self) -> bool {
         let asked = self.lock().asked;
         asked.is_some_and(|asked| asked.elapsed() < PROGRAM_ASKS)
@@ -147,7 +153,7 @@ impl KeptTraces {
         };
         let reports = &mut self.lock().reports;
         if reports.len() >= KEPT_MAX {
-            // Most of them have ended.
+            // Most of the recorded processes have exited by now.
             reports.clear();
         }
         let last = reports.entry(program).or_default();
@@ -174,45 +180,46 @@ impl KeptTraces {
         }
     }
 
-    /// Whether a program that speaks to this node holds spans of which it does not know yet whether they are kept.
+    /// Returns whether an application that polls this node buffers spans that await a sampling
+    /// decision.
     pub(super) fn is_held(&self) -> bool {
         let held = self.lock().held;
         held.is_some_and(|held| held.elapsed() < PROGRAM_ASKS)
     }
 
-    /// Whether programs have been told that this trace is kept.
+    /// Returns whether the trace has been announced to applications as kept.
     pub(super) fn is_kept(&self, id: &TraceId) -> bool {
         self.lock().ids.iter().any(|(known, _)| known == id)
     }
 
-    /// These traces are wanted: programs that still have spans of them send them.
+    /// Marks traces as kept, so that applications export their buffered spans of them.
     pub(super) fn ask_for(&self, ids: impl IntoIterator<Item = TraceId>) {
         self.lock().add(ids, true);
     }
 
-    /// This process has just begun, and does not know what was said before.
+    /// Marks the list as incomplete after startup, because earlier reports were lost.
     pub(super) fn begin(&self) {
         let mut traces = self.lock();
         (traces.is_partial, traces.rounds_until_told) = (true, ROUNDS_UNTIL_TOLD);
     }
 
-    /// A second has passed.
+    /// Advances the startup countdown by one second.
     pub(super) fn next_round(&self) {
         let mut traces = self.lock();
         traces.rounds_until_told = traces.rounds_until_told.saturating_sub(1);
     }
 
-    /// Whether it is known now what programs of all nodes keep.
+    /// Sets whether IDs reported to other nodes may be missing.
     pub(super) fn set_partial(&self, is_partial: bool) {
         self.lock().is_partial = is_partial;
     }
 
-    /// Programs of another node keep these.
+    /// Adds IDs that were reported to another node.
     pub(super) fn learn(&self, ids: impl IntoIterator<Item = TraceId>) {
         self.lock().add(ids, false);
     }
 
-    /// What programs have said here since `after`, for another node.
+    /// Returns the IDs reported directly to this node since `after`, for another node.
     pub(super) fn said_here(&self, after: u64, epoch: u64) -> KeptResponse {
         self.lock().since(after, epoch, true)
     }
@@ -233,7 +240,7 @@ impl KeptTraces {
 
 impl Traces {
     fn since(&self, after: u64, epoch: u64, only_of_programs: bool) -> KeptResponse {
-        // Before a restart there were others.
+        // A sequence number from another epoch is meaningless, so return all IDs.
         let after = if epoch == self.epoch {
             after.min(self.last)
         } else {
@@ -246,7 +253,7 @@ impl Traces {
             kept: ids.map(|(id, _)| to_hex(id)).collect(),
             last: self.last,
             epoch: self.epoch,
-            // Other nodes only want to know what was said here.
+            // Other nodes request only local IDs, so missing remote IDs do not affect them.
             is_partial: self.rounds_until_told > 0 || self.is_partial && !only_of_programs,
         }
     }
@@ -300,7 +307,7 @@ mod tests {
         assert_eq!(ask(&["03", "no id"], 0, own_epoch), ("01 02".into(), 3));
         assert_eq!(ask(&[], 2, own_epoch), ("03".into(), 3));
         assert_eq!(ask(&[], 3, own_epoch), (String::new(), 3));
-        // It knows what another process said.
+        // The client's position belongs to another epoch.
         assert_eq!(ask(&[], 2, 7), ("01 02 03".into(), 3));
         kept.learn([[4; 16]]);
         assert_eq!(ask(&[], 3, own_epoch), ("04".into(), 4));

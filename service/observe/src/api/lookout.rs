@@ -1,6 +1,10 @@
-//! Metrics of SOFALookout's clients, shown again as Prometheus reads them. A client tells the newest numbers of each of its steps; what it
-//! counts is added up here.
-//! Source: sofastack/sofa-lookout:client/lookout-client/lookout-reg-server/.../LookoutMeasurement.java, .../poller/AddressService.java
+//! Receives metrics from SOFALookout clients and exposes them in the Prometheus format.
+//!
+//! A client reports its values once per step (reporting interval). Counters are accumulated here.
+//!
+//! Source:
+//! sofastack/sofa-lookout:client/lookout-client/lookout-reg-server/.../LookoutMeasurement.java,
+//! .../poller/AddressService.java
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,20 +24,21 @@ use super::body::{BYTES_MAX, plain};
 use super::snappy::decompress;
 use super::{Observe, Protocol};
 
-/// Beyond so many series no new ones are shown.
+/// Maximum number of series. New series beyond it are dropped.
 const SERIES_MAX: usize = 50_000;
-/// The same of one name, so that labels that explode leave room for other names.
+/// Maximum number of series per metric name, so that one high-cardinality metric cannot displace
+/// the others.
 const SERIES_OF_NAME_MAX: usize = 5_000;
 /// Maximum size of a series' name and labels. Every series has its own copy of the labels.
 const SERIES_BYTES_MAX: usize = 4 << 10;
-/// What has not come for so long is not shown any more.
+/// Time without updates after which a series is removed.
 const KEPT: Duration = Duration::from_secs(600);
-/// Minutes after which a client without a name may ask again.
+/// Minutes that a client without an application name must wait before it retries.
 const WAIT_MINUTES: &str = "5";
-/// Tags that say how a metric came, not what it is.
+/// Tags that describe how a metric was reported. They are not exported as labels.
 const OF_THE_WAY: [&str; 2] = ["_type_", "priority"];
 
-/// The newest numbers of all clients.
+/// Latest metric values from all clients.
 #[derive(Debug, Default)]
 pub(super) struct Metrics(Mutex<Families>);
 
@@ -54,16 +59,16 @@ struct Family {
 #[derive(Debug)]
 struct Sample {
     value: f64,
-    /// The step that it is of, as its client names it.
+    /// Timestamp of the reporting step, as sent by the client.
     step: String,
     came: Instant,
 }
 
 impl Observe {
-    /// Lookout's gateway, and `/metrics` for Prometheus.
+    /// Returns the routes of the SOFALookout gateway, and `/metrics` for Prometheus.
     pub fn lookout(&self) -> Router {
         Router::new()
-            // Clients ask first whether somebody is there.
+            // Clients send a GET request first, as a health check.
             .route("/datas", get(async || StatusCode::OK).post(datas))
             .route("/metrics", get(metrics))
             .layer(DefaultBodyLimit::max(BYTES_MAX))
@@ -74,7 +79,7 @@ impl Observe {
 async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) -> Response {
     if headers.get("app").is_none_or(|app| app.is_empty()) {
         let wait = [("wait-minutes", WAIT_MINUTES)];
-        return (StatusCode::FORBIDDEN, wait, "a header App is missing\n").into_response();
+        return (StatusCode::FORBIDDEN, wait, "the App header is required\n").into_response();
     }
     let place = Protocol::Lookout as usize;
     observe.received.requests[place].fetch_add(1, Relaxed);
@@ -93,13 +98,15 @@ async fn datas(State(observe): State<Observe>, headers: HeaderMap, body: Bytes) 
     }
 }
 
-/// Never as OpenMetrics: there are no exemplars, and a client's gauge `a` and counter `a_total` would be one family there.
+/// Serves the metrics in the Prometheus text format. OpenMetrics is not offered: there are no
+/// exemplars, and it would merge a client's gauge `a` and counter `a_total` into one family.
 async fn metrics(State(observe): State<Observe>) -> Response {
     let kind = [(header::CONTENT_TYPE, Format::Text.content_type())];
     (kind, observe.metrics.text()).into_response()
 }
 
-/// Name, whether it only grows, and value of what Lookout calls `field` of a metric.
+/// Maps a field of a SOFALookout metric to its Prometheus name, whether it is a counter, and its
+/// value.
 fn named(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
     let (before, last) = match field.rsplit_once('.') {
         Some((before, last)) => (format!("{metric}.{before}"), last),
@@ -118,7 +125,7 @@ fn named(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
     (before + suffix, is_counter, value)
 }
 
-/// As Prometheus takes it.
+/// Converts `name` to a valid Prometheus name.
 fn fit(name: &str) -> String {
     let fits = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let name: String = name
@@ -138,13 +145,14 @@ fn read_object(text: &str) -> Result<Map<String, Value>, String> {
 }
 
 impl Metrics {
-    /// Objects with a TAB between them. All are read before any counts.
+    /// Applies a body of tab-separated JSON objects. Nothing is applied if any object is invalid.
     pub(super) fn add(&self, body: &[u8]) -> Result<(), String> {
         let text = std::str::from_utf8(body).map_err(|error| error.to_string())?;
         let objects = || {
             let objects = text.split('\t').filter(|one| !one.trim().is_empty());
             objects.enumerate().map(|(index, one)| {
-                read_object(one).map_err(|error| format!("object {}: {error}", index + 1))
+                read_object(one)
+                    .map_err(|error| format!("invalid JSON object number {}: {error}", index + 1))
             })
         };
         // Objects are decoded twice, because keeping them all would take 70 times their size.
@@ -171,12 +179,15 @@ impl Metrics {
                 let labels = labels.map(|(key, value)| (key.as_str(), value.clone()));
                 (labels.collect(), sample.value)
             });
-            text.family((name, kind, "Of a client of SOFALookout"), series);
+            text.family(
+                (name, kind, "Metric reported by a SOFALookout client"),
+                series,
+            );
         }
         text.one(
             "diwan_observe_lookout_refused_total",
             "counter",
-            "Numbers that are not shown, because there are too many series or their labels are too long",
+            "SOFALookout samples dropped because there are too many series or their labels are too long",
             families.refused,
         );
         text.0
@@ -247,7 +258,7 @@ impl Families {
         if !family.is_counter {
             sample.value = value
         } else if sample.step != step || step.is_empty() {
-            // The same step again is the same numbers again.
+            // Add each step only once, because a repeated step carries the same values.
             sample.value += value.max(0.0)
         }
         step.clone_into(&mut sample.step);
@@ -278,7 +289,7 @@ impl Families {
 mod tests {
     use super::*;
 
-    /// As the Java client 1.6.1 has sent them.
+    /// Request body captured from the Java client 1.6.1.
     const DATAS: &str = concat!(
         r#"{"time":"2026-12-20T05:37:38+00:00","tags":{"app":"shop","_type_":"g","region":"north"},"shop.stock":{"value":42.0}}"#,
         "\t",
@@ -308,7 +319,7 @@ mod tests {
             assert!(text.lines().any(|one| one == line), "{line}: {text}");
         }
         let why = metrics.add(b"{}\t{\"a\":").unwrap_err();
-        assert!(why.starts_with("object 2: "), "{why}");
+        assert!(why.starts_with("invalid JSON object number 2: "), "{why}");
     }
 
     #[test]

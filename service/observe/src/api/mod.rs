@@ -1,4 +1,5 @@
-//! What others see: spans come in by OTLP and Zipkin, and are shown as Jaeger does.
+//! Network APIs: span ingestion over OTLP and Zipkin, Jaeger's query API, the SOFALookout gateway
+//! and the admin API.
 
 mod admin;
 mod body;
@@ -25,7 +26,7 @@ pub use nodes::{NODES_CLASS, Nodes, PeerPosition, STALE};
 use crate::activity::{Activity, Sent};
 use crate::store::{Batch, Rejections, Store, StoreError};
 
-/// How spans come.
+/// Ingestion protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// OTLP over gRPC.
@@ -34,12 +35,12 @@ pub enum Protocol {
     OtlpHttp,
     /// Zipkin v2.
     Zipkin,
-    /// SOFALookout, which has metrics.
+    /// SOFALookout, which carries metrics instead of spans.
     Lookout,
 }
 
 impl Protocol {
-    /// All there are, with their names.
+    /// All protocols, with their names in metrics and in the status.
     pub const ALL: [(Self, &str); 4] = [
         (Self::OtlpGrpc, "otlp_grpc"),
         (Self::OtlpHttp, "otlp_http"),
@@ -48,7 +49,7 @@ impl Protocol {
     ];
 }
 
-/// Requests by how they came, and those that made no sense.
+/// Counters of received and malformed requests, by protocol.
 #[derive(Debug, Default)]
 pub struct Received {
     requests: [AtomicU64; 4],
@@ -56,7 +57,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Requests, and those of them that could not be read.
+    /// Returns the number of all requests and the number of malformed requests for `protocol`.
     pub fn of(&self, protocol: Protocol) -> (u64, u64) {
         let place = protocol as usize;
         (
@@ -66,7 +67,7 @@ impl Received {
     }
 }
 
-/// The traces of a node, for everybody. Cheap to clone.
+/// Handle to the trace service of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Observe {
     store: Store,
@@ -74,14 +75,14 @@ pub struct Observe {
     kept: Arc<kept::KeptTraces>,
     activity: Arc<Activity>,
     metrics: Arc<lookout::Metrics>,
-    /// The others of its cluster.
+    /// Connection to the other nodes of the cluster.
     nodes: Option<Nodes>,
-    /// Those of them that did not answer the last question.
+    /// Names of the nodes that did not respond to the last request.
     silent: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Observe {
-    /// Shows what there is in a store, and adds to it.
+    /// Creates a service that reads from and writes to `store`.
     pub fn new(store: Store) -> Self {
         Self {
             store,
@@ -94,17 +95,17 @@ impl Observe {
         }
     }
 
-    /// What it keeps.
+    /// Returns the span store.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// What has come since the start.
+    /// Returns the request counters since startup.
     pub fn received(&self) -> &Received {
         &self.received
     }
 
-    /// Takes spans that were read, or counts that they were not.
+    /// Stores a decoded batch, or counts the request as malformed if decoding failed.
     async fn take(
         &self,
         protocol: Protocol,
@@ -131,7 +132,7 @@ impl Observe {
         }
     }
 
-    /// Asks the store where nobody waits for the thread.
+    /// Runs a store query on the blocking thread pool.
     async fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(&Store) -> T + Send + 'static,
@@ -143,7 +144,7 @@ impl Observe {
     }
 }
 
-/// Why a request was not carried out.
+/// Reason why an ingestion request was rejected.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
     #[error("{0}")]

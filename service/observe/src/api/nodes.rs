@@ -1,4 +1,5 @@
-//! Programs send their spans to any node of a cluster: who looks for them at one node is answered for all.
+//! Cluster-wide queries. Applications may send spans to any node, so the node that receives a query
+//! forwards it to all other nodes and merges the results.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -23,69 +24,72 @@ use crate::store::{
 };
 use crate::trace::{Node, arrange};
 
-/// The class under which nodes ask each other for traces.
+/// Message class of trace requests between nodes.
 pub const NODES_CLASS: &str = "diwan.observe";
-/// On an answer to which not every node has added what it has.
+/// Response header that explains why a result may be incomplete.
 pub const STALE: &str = "diwan-stale";
 
-/// How this node reaches the others.
+/// Connection to the other nodes of the cluster.
 #[derive(Clone)]
 pub struct Nodes {
-    /// The names of all others, as they change.
+    /// Current names of all other nodes.
     pub others: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
 }
 
-/// A node that did not answer the last question has to answer an easy one within this: one that hangs would hold up each step of each answer.
+/// Timeout of the cheap probe sent to a node that failed its last request. Without the probe, a
+/// hung node would delay every step of every query.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// So many seconds programs wait for word from a node that does not answer.
+/// Maximum number of seconds for which applications keep spans buffered because a node does not
+/// respond.
 const SILENT_ROUNDS_MAX: u32 = 60;
 
-/// What another node has said of the traces that its programs keep.
+/// Position up to which this node has read another node's list of kept traces.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PeerPosition {
-    /// The last one.
+    /// Sequence number of the last ID received.
     last: u64,
-    /// Which process said so.
+    /// Epoch of the other node to which `last` belongs.
     epoch: u64,
     silent_rounds: u32,
 }
 
-/// What nodes ask each other.
+/// Request from one node to another.
 #[derive(Serialize, Deserialize)]
 pub(super) enum PeerRequest {
-    /// The newest traces that have a span as wanted: ids, and when that began.
+    /// Requests the IDs and start times of the newest traces with a matching span.
     Find(Query),
-    /// The same with [`Query::filters`]: a node that does not know them must not leave them out.
+    /// Like `Find`, for a query with [`Query::filters`]. As a separate variant, it makes an older
+    /// node fail instead of ignoring the filters.
     Filter(Query),
-    /// Spans of these traces.
+    /// Requests the spans of these traces.
     Load(Vec<String>),
-    /// What services do.
+    /// Requests the list of services and their operations.
     Operations,
-    /// Who calls whom.
+    /// Requests the data for the service dependency graph.
     Links(Range),
-    /// What services did in the last minute.
+    /// Requests the call statistics of the last minute.
     Activity,
-    /// How the store does.
+    /// Requests the status of the node's store.
     Status,
-    /// Which traces programs keep, since the last one that is known, and whose word that was.
+    /// Requests the IDs of kept traces after the given sequence number and epoch.
     Kept(u64, u64),
 }
 
-/// What may be missing in an answer.
+/// Reasons why a query result may be incomplete.
 #[derive(Debug, Default)]
 pub(super) struct AnswerGaps {
-    /// The nodes that did not answer, and why.
+    /// Nodes that did not respond, each with its error.
     nodes: BTreeMap<String, String>,
-    /// There is more than is shown.
+    /// Whether the result was truncated.
     has_more: bool,
-    /// Spans that never came, by application and reason.
+    /// Descriptions of lost spans, by application and reason.
     lost: Vec<String>,
 }
 
 impl AnswerGaps {
-    /// Says so on an answer.
+    /// Adds a header that describes the gaps to `response`, if there are any.
     pub(super) fn mark(&self, mut response: Response) -> Response {
         if let Some(text) = self.text()
             && let Ok(value) = HeaderValue::from_str(&text)
@@ -95,12 +99,12 @@ impl AnswerGaps {
         response
     }
 
-    /// In a sentence, if there are any.
+    /// Returns a description of the gaps, or `None` if there are none.
     pub(super) fn text(&self) -> Option<String> {
         let mut said = Vec::new();
         if self.has_more {
             said.push(format!(
-                "there are more than {LOADED_MAX} spans: these are the first"
+                "the result is truncated to the first {LOADED_MAX} spans"
             ));
         }
         if !self.lost.is_empty() {
@@ -116,7 +120,7 @@ impl AnswerGaps {
             });
             let nodes = nodes.collect::<Vec<_>>().join("; ");
             said.push(format!(
-                "spans may be missing, for not all nodes answer: {nodes}"
+                "spans may be missing because some nodes did not respond: {nodes}"
             ));
         }
         let visible = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
@@ -129,7 +133,7 @@ impl AnswerGaps {
         self.lost.extend(other.lost);
     }
 
-    /// With the spans that programs and nodes have lost since the nodes' start.
+    /// Adds the counts of spans that applications and nodes have lost since the nodes started.
     pub(super) fn with_lost(mut self, status: &ObserveStatus) -> Self {
         let programs = status.programs.iter().flat_map(|(name, counts)| {
             ["overflow", "unsent"].map(|reason| {
@@ -140,11 +144,11 @@ impl AnswerGaps {
         let stores = ["busy", "disk"].map(|reason| {
             let count = status.dropped.get(reason).copied().unwrap_or(0);
             (
-                format!("refused by nodes unless sent again, {reason}"),
+                format!("rejected by nodes (unless resent), {reason}"),
                 count,
             )
         });
-        let damaged = [("damaged places on a disk,".to_owned(), status.damaged)];
+        let damaged = [("corrupt blocks on disk,".to_owned(), status.damaged)];
         let lost = programs.chain(stores).chain(damaged);
         let lost = lost.filter(|(_, count)| *count > 0);
         self.lost = lost
@@ -155,7 +159,7 @@ impl AnswerGaps {
 }
 
 impl Observe {
-    /// The same, which asks other nodes, too.
+    /// Enables cluster-wide queries through `nodes`.
     #[must_use]
     pub fn among(mut self, nodes: Nodes) -> Self {
         self.nodes = Some(nodes);
@@ -163,7 +167,7 @@ impl Observe {
         self
     }
 
-    /// What another node asks. None if the question makes no sense here.
+    /// Handles a request from another node. Returns `None` if the request cannot be decoded.
     pub async fn received_from_node(&self, content: &[u8]) -> Option<Bytes> {
         let question: PeerRequest = serde_json::from_slice(content).ok()?;
         let answer = match question {
@@ -193,7 +197,7 @@ impl Observe {
         answer.ok().map(Bytes::from)
     }
 
-    /// What the others say, all at the same time.
+    /// Sends a request to all other nodes concurrently and collects their responses.
     async fn others<T: Send + 'static>(
         &self,
         question: &PeerRequest,
@@ -216,7 +220,7 @@ impl Observe {
             asked.spawn(async move {
                 let answer = tokio::select! {
                     answer = called => answer.map_err(|error| error.to_string()),
-                    true = goes_unanswered(probe) => Err("still no answer".to_owned()),
+                    true = goes_unanswered(probe) => Err("still not responding".to_owned()),
                 };
                 (name, answer.and_then(|answer| read(&answer)))
             });
@@ -236,7 +240,8 @@ impl Observe {
         (answers, away)
     }
 
-    /// Programs of one trace may speak to different nodes: learns which traces those of the others keep. To be called once a second.
+    /// Fetches the IDs of kept traces from the other nodes. The applications in one trace may
+    /// report to different nodes. Call this once a second.
     pub async fn learn_from_others(&self, known: &mut HashMap<String, PeerPosition>) {
         self.kept.next_round();
         let Some(nodes) = self.nodes.as_ref().filter(|_| self.kept.has_programs()) else {
@@ -261,19 +266,20 @@ impl Observe {
                 let heard = PeerPosition {
                     last: answer.last,
                     epoch: answer.epoch,
-                    // One that has just begun does not know yet what its programs keep.
+                    // A node that has just restarted has an incomplete list, so it still counts as
+                    // unresponsive.
                     silent_rounds: if answer.is_partial { silent } else { 0 },
                 };
                 known.insert(name, heard);
             }
         }
-        // Who is silent for longer may never come back.
+        // Stop waiting for a node after the limit, because it may never return.
         let mut known = known.values();
         let is_partial = known.any(|heard| (1..SILENT_ROUNDS_MAX).contains(&heard.silent_rounds));
         self.kept.set_partial(is_partial);
     }
 
-    /// The newest traces with a span that is as wanted, newest first.
+    /// Returns the IDs of the newest traces with a matching span, newest first.
     pub(super) async fn find(&self, query: Query) -> (Vec<TraceId>, AnswerGaps) {
         let limit = query.limit;
         let question = if query.filters.is_empty() {
@@ -287,7 +293,7 @@ impl Observe {
         let mut found = own.unwrap_or_default();
         let others = others.into_iter().flatten();
         found.extend(others.filter_map(|(id, start)| Some((from_hex(&id)?, start))));
-        // A trace that several nodes have parts of is as new as its newest span.
+        // If several nodes hold parts of a trace, sort it by its newest span.
         found.sort_by_key(|(id, start)| (std::cmp::Reverse(*start), *id));
         let mut seen = BTreeSet::new();
         found.retain(|(id, _)| seen.insert(*id));
@@ -295,7 +301,7 @@ impl Observe {
         (found.into_iter().map(|(id, _)| id).collect(), away)
     }
 
-    /// These traces, in the order of their ids, beside what was lost of any.
+    /// Loads the traces in the order of `ids`, and reports any spans that the cluster has lost.
     pub(super) async fn traces(
         &self,
         ids: Vec<TraceId>,
@@ -304,7 +310,7 @@ impl Observe {
         (traces, away.with_lost(&status))
     }
 
-    /// These traces, in the order of their ids.
+    /// Loads the traces from all nodes, in the order of `ids`.
     pub(super) async fn load(&self, ids: Vec<TraceId>) -> (Vec<(TraceId, Vec<Node>)>, AnswerGaps) {
         if ids.is_empty() {
             return Default::default();
@@ -327,7 +333,7 @@ impl Observe {
         (traces, away)
     }
 
-    /// The same for what was found.
+    /// Finds the traces that match `query` and loads them.
     pub(super) async fn found(&self, query: Query) -> (Vec<(TraceId, Vec<Node>)>, AnswerGaps) {
         let (ids, mut away) = self.find(query).await;
         let (traces, more) = self.traces(ids).await;
@@ -335,7 +341,7 @@ impl Observe {
         (traces, away)
     }
 
-    /// All services and what they do.
+    /// Returns the operations of all services, from all nodes.
     pub(super) async fn operations(&self) -> (Vec<Operation>, AnswerGaps) {
         let (others, away) = self
             .others::<Vec<Operation>>(&PeerRequest::Operations, json)
@@ -357,7 +363,7 @@ impl Observe {
         (all, away)
     }
 
-    /// Their names.
+    /// Returns the names of all services.
     pub(super) async fn services(&self) -> (Vec<String>, AnswerGaps) {
         let (operations, away) = self.operations().await;
         let mut names: Vec<String> = operations.into_iter().map(|one| one.service).collect();
@@ -365,7 +371,7 @@ impl Observe {
         (names, away)
     }
 
-    /// Caller, called, calls.
+    /// Returns the service dependencies as (caller, callee, number of calls).
     pub(super) async fn dependencies(
         &self,
         range: Range,
@@ -379,14 +385,14 @@ impl Observe {
         (links.await.unwrap_or_default(), away)
     }
 
-    /// What services did in the last minute.
+    /// Returns the call statistics of the last minute, summed over all nodes.
     pub(super) async fn active(&self) -> (Vec<ServiceActivity>, AnswerGaps) {
         let (others, away) = self.others(&PeerRequest::Activity, json).await;
         let own = self.activity.last_minute();
         (crate::activity::merge(own, others), away)
     }
 
-    /// How the stores of all nodes do together.
+    /// Returns the store status, summed over all nodes.
     pub(super) async fn status(&self) -> (ObserveStatus, AnswerGaps) {
         let (others, away) = self
             .others::<ObserveStatus>(&PeerRequest::Status, json)

@@ -9,7 +9,7 @@ pub(super) fn decompress(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Stri
     let length = snap::raw::decompress_len(block).map_err(malformed)?;
     if length > bytes_max {
         return Err(format!(
-            "more than {bytes_max} bytes when decompressed: send smaller batches"
+            "the decompressed body exceeds {bytes_max} bytes: send smaller batches"
         ));
     }
     // The decoder allocates the declared length, so a short block must not declare a large one.

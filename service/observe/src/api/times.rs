@@ -1,6 +1,6 @@
-//! Times as clients write them.
+//! Parsers for durations and timestamps in query parameters.
 
-/// Nanoseconds of a duration as Go writes it: `1h30m`, `1.5s`, `250us`.
+/// Parses a duration in Go syntax (`1h30m`, `1.5s`, `250us`) to nanoseconds.
 pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
@@ -12,7 +12,8 @@ pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
         ("h", 3600e9),
         ("d", 86_400e9),
     ];
-    let wrong = || format!("{text:?} is no duration such as 1.5s, 20ms or 1h30m");
+    let wrong =
+        || format!("invalid duration {text:?}: expected a value such as 1.5s, 20ms or 1h30m");
     if text == "0" {
         return Ok(0);
     }
@@ -40,9 +41,11 @@ pub(super) fn duration_ns(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Nanoseconds since 1970 of a time by RFC 3339.
+/// Parses an RFC 3339 timestamp to nanoseconds since the Unix epoch.
 pub(super) fn timestamp_ns(text: &str) -> Result<u64, String> {
-    let time: jiff::Timestamp = text.parse().map_err(|error| format!("{text:?}: {error}"))?;
+    let time: jiff::Timestamp = text
+        .parse()
+        .map_err(|error| format!("invalid timestamp {text:?}: {error}"))?;
     Ok(u64::try_from(time.as_nanosecond().max(0)).unwrap_or(u64::MAX))
 }
 

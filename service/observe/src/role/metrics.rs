@@ -1,4 +1,4 @@
-//! The metrics of traces.
+//! Prometheus metrics of the trace store.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -13,13 +13,13 @@ pub(crate) fn read(observe: &Observe, readings: &Readings) {
         let labels = [("protocol", name)];
         readings.add(
             "diwan_observe_requests_total",
-            "Requests with spans",
+            "Ingestion requests received, by protocol",
             &labels,
             requests as f64,
         );
         readings.add(
             "diwan_observe_malformed_total",
-            "Requests that could not be read",
+            "Ingestion requests that could not be decoded, by protocol",
             &labels,
             malformed as f64,
         );
@@ -32,7 +32,7 @@ pub(crate) fn read(observe: &Observe, readings: &Readings) {
     ] {
         readings.add(
             "diwan_observe_spans_dropped_total",
-            "Spans that were refused, by reason",
+            "Spans that were rejected, by reason",
             &[("reason", reason)],
             count(counter) as f64,
         );
@@ -40,31 +40,35 @@ pub(crate) fn read(observe: &Observe, readings: &Readings) {
     let figures = [
         (
             "spans_stored_total",
-            "Spans written to the disk",
+            "Spans written to disk",
             count(&counters.stored),
         ),
         (
             "blocks_written_total",
-            "Blocks they were written in",
+            "Blocks of spans written to disk",
             count(&counters.blocks),
         ),
         (
             "shortened_total",
-            "Attributes, events and texts that were too many or too long",
+            "Span attributes, events and strings that were dropped or truncated because they exceeded a limit",
             count(&counters.shortened),
         ),
         (
             "segments_expired_total",
-            "Files removed for their age or size",
+            "Segment files deleted because of the age or size limit",
             count(&counters.expired),
         ),
         (
             "damaged_total",
-            "Damaged places in files",
+            "Corrupt blocks found in segment files",
             count(&counters.damaged),
         ),
-        ("spans", "Spans that are kept", size.spans),
-        ("bytes", "Bytes they take", size.bytes),
+        ("spans", "Spans currently stored", size.spans),
+        (
+            "bytes",
+            "Size of the stored spans on disk, in bytes",
+            size.bytes,
+        ),
     ];
     readings.add_all("diwan_observe_", figures);
 }

@@ -1,4 +1,5 @@
-//! The role that keeps traces: ports for those who send spans and those who look at them. It has no log: each node keeps what it is sent.
+//! The `observe` role: settings and ports for span ingestion and trace queries. The role has no
+//! replicated log. Each node stores the spans that it receives.
 
 mod access;
 mod metrics;
@@ -30,30 +31,30 @@ const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
-/// Another node adds what it has within this, or the answer says that it did not.
+/// Timeout of a query to another node. After it, the result is marked as incomplete.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often it is looked who the others are.
+/// Interval at which the list of cluster members is refreshed.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
-/// How often it is asked which traces programs of other nodes keep.
+/// Interval at which the IDs of kept traces are fetched from other nodes.
 const LEARN_EVERY: Duration = Duration::from_secs(1);
 
-/// Those that OpenTelemetry's, Zipkin's, Jaeger's and SOFALookout's clients look for.
+/// Default addresses. The ports are those that OpenTelemetry, Zipkin, Jaeger and SOFALookout
+/// clients use by default.
 const OTLP_GRPC: SocketAddr = local(4317);
 const OTLP_HTTP: SocketAddr = local(4318);
 const ZIPKIN: SocketAddr = local(9411);
 const JAEGER: SocketAddr = local(16686);
 const LOOKOUT: SocketAddr = local(7200);
 
-const ROUTES: &str = "\
-GET  /observe/v1/status           traces of all nodes, if this one keeps any: what came, what was dropped and why
-GET  /observe/v1/services         what services did in the last minute: calls, errors, how long they took
-GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: its spans in order
+const ROUTES: &str = "GET  /observe/v1/status           trace store status of all nodes: spans received, and spans dropped by reason
+GET  /observe/v1/services         calls, errors and latency of each service in the last minute
+GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: the spans of one trace
 ";
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a store of traces",
-    off: ("no-observe", "Take and show no traces"),
+    off: ("no-observe", "Disable the trace store"),
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
     ports: &[
@@ -88,23 +89,23 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
 }
 
 role_section! { observe: Config {
-    /// take and show traces
+    /// receive, store and serve traces
     enabled: bool = true,
-    /// OpenTelemetry's libraries, over gRPC
+    /// listen address for OTLP over gRPC (OpenTelemetry)
     otlp_grpc: SocketAddr = OTLP_GRPC,
-    /// OpenTelemetry's libraries, over HTTP
+    /// listen address for OTLP over HTTP (OpenTelemetry)
     otlp_http: SocketAddr = OTLP_HTTP,
-    /// Zipkin's libraries
+    /// listen address of the Zipkin collector API
     zipkin: SocketAddr = ZIPKIN,
-    /// Jaeger's pages and clients
+    /// listen address of the Jaeger query API
     jaeger: SocketAddr = JAEGER,
-    /// SOFALookout's clients, and Prometheus for their metrics
+    /// listen address for SOFALookout clients; Prometheus scrapes their metrics here
     lookout: SocketAddr = LOOKOUT,
-    /// older spans are deleted
+    /// retention time of spans, in hours
     keep_hours: u64 = 72,
     /// the oldest spans are deleted when the store exceeds this size
     bytes_max: u64 = 2 << 30,
-    /// reading traces and metrics needs a user of `diwan user`
+    /// require a login (see `diwan user`) to read traces and metrics
     login: bool = false,
     /// file with the bearer token that clients need to send spans and metrics
     write_token_file: Option<PathBuf> = None,
@@ -135,7 +136,7 @@ impl Config {
             keep: Duration::from_secs(self.keep_hours * 3_600),
             bytes_max: self.bytes_max,
         };
-        let what = format!("traces in {}", directory.display());
+        let what = format!("trace store in {}", directory.display());
         let opening = tokio::task::spawn_blocking(move || Store::open(directory, retention));
         let store = opening.await.map_err(io::Error::other).flatten();
         let observe = Observe::new(store.map_err(RoleError::io(what))?);
@@ -186,7 +187,7 @@ impl Config {
     }
 }
 
-/// Asks the other nodes, and answers them.
+/// Connects the service to the cluster, so that it queries other nodes and serves their requests.
 fn among_nodes(observe: Observe, node: &Node) -> Observe {
     let (tell, others) = watch::channel(Vec::new());
     let observe = observe.among(Nodes {
@@ -208,7 +209,7 @@ fn among_nodes(observe: Observe, node: &Node) -> Observe {
         Box::new(move |content, reply| {
             let received = received.clone();
             runtime.spawn(async move {
-                // Otherwise it is told that there was a failure.
+                // If `reply` is dropped without a response, the calling node receives an error.
                 if let Some(answer) = received.received_from_node(&content).await {
                     reply(answer);
                 }

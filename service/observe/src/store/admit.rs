@@ -1,4 +1,4 @@
-//! What is taken of what was sent.
+//! Validation and size limits for incoming spans.
 
 use diwan_otlp::{AnyValue, InstrumentationScope, KeyValue, Span, Value};
 use prost::Message as _;
@@ -6,31 +6,34 @@ use prost::Message as _;
 pub(crate) const ATTRIBUTES_MAX: usize = 256;
 const EVENTS_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 16 << 10;
-/// Of all attributes of a resource, scope, event or link. The first two stand in each block that has one of their spans.
+/// Maximum total size of the attributes of a resource, scope, event or link. Resources and scopes
+/// are repeated in every block that holds one of their spans.
 const ATTRIBUTES_BYTES_MAX: usize = 256 << 10;
-/// Lists in lists. In a block a value stands deeper than in its request, and has to be read there, too.
+/// Maximum nesting depth of attribute values. A value is nested more deeply in a block than in its
+/// request and must still be decodable there.
 const DEPTH_MAX: usize = 16;
 
-/// Spans that were not taken, and why.
+/// Spans of a request that were rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejections {
-    /// How many.
+    /// Number of rejected spans.
     pub spans: u64,
-    /// What is wrong with the first of them.
+    /// Reason why the first span was rejected.
     pub why: String,
 }
 
-/// Why a span with these ids is not taken.
+/// Returns the reason for rejecting a span with these IDs, or `None` if they are valid.
 pub(super) fn problem(trace: &[u8], span: &[u8]) -> Option<&'static str> {
     let is_id = |id: &[u8], length| id.len() == length && id.iter().any(|byte| *byte != 0);
     match () {
-        () if !is_id(trace, 16) => Some("its trace id is not 16 bytes, or zero"),
-        () if !is_id(span, 8) => Some("its span id is not 8 bytes, or zero"),
+        () if !is_id(trace, 16) => Some("the trace ID must be 16 bytes long and not all zeros"),
+        () if !is_id(span, 8) => Some("the span ID must be 8 bytes long and not all zeros"),
         () => None,
     }
 }
 
-/// Cuts off what is too long of a span, its attributes apart, and says how much that was.
+/// Truncates the parts of a span that exceed a limit, except its own attributes. Returns the number
+/// of dropped or truncated items.
 pub(super) fn bound(span: &mut Span) -> u64 {
     let events = span.events.len().saturating_sub(EVENTS_MAX);
     span.events.truncate(EVENTS_MAX);
@@ -56,7 +59,7 @@ pub(super) fn shorten_scope(scope: &mut InstrumentationScope) -> u64 {
     shorten_all(&mut scope.attributes) + cut(&mut scope.name) + cut(&mut scope.version)
 }
 
-/// How many attributes were left out or cut.
+/// Applies the limits to a list of attributes. Returns the number of dropped or truncated items.
 pub(super) fn shorten_all(attributes: &mut Vec<KeyValue>) -> u64 {
     let count = attributes.len();
     attributes.truncate(ATTRIBUTES_MAX);
@@ -70,7 +73,7 @@ pub(super) fn shorten_all(attributes: &mut Vec<KeyValue>) -> u64 {
     shortened + (count - attributes.len()) as u64
 }
 
-/// How many lists are in each other.
+/// Returns the nesting depth of a value.
 fn depth(value: &Value) -> usize {
     let deepest = match value {
         Value::Array(array) => array
@@ -90,7 +93,7 @@ fn depth(value: &Value) -> usize {
     1 + deepest.unwrap_or(0)
 }
 
-/// How many texts of it were cut.
+/// Truncates the key and value of an attribute. Returns how many of the two were too long.
 pub(super) fn shorten(one: &mut KeyValue) -> u64 {
     let length = one.value.as_ref().map_or(0, AnyValue::encoded_len);
     let value = match one.value.as_mut().and_then(|any| any.value.as_mut()) {

@@ -1,13 +1,14 @@
-//! Which attributes a block may have, without reading it: a filter after Bloom, with a byte for each pair of name and value.
+//! Bloom filter over the attributes of a block, so that a search can skip the block without reading
+//! it. The filter uses one byte per key-value pair.
 
 use diwan_otlp::{KeyValue, Value};
 
 use super::query::{Comparison, Condition};
 
-/// Bits of the filter that each pair sets.
+/// Number of filter bits set for each key-value pair.
 const BITS: u32 = 3;
 
-/// Numbers that are equal have one print, however they are written.
+/// Returns the hash of an attribute. Equal numbers hash equally, whatever their type or notation.
 fn print(key: &str, value: &Value) -> u64 {
     match value {
         Value::Int(int) => of_number(key, *int as f64),
@@ -18,12 +19,13 @@ fn print(key: &str, value: &Value) -> u64 {
 }
 
 fn of_number(key: &str, number: f64) -> u64 {
-    // Zero has two forms.
+    // Adding 0.0 normalizes negative zero.
     mixed(key, 0, &(number + 0.0).to_bits().to_le_bytes())
 }
 
 fn of_text(key: &str, text: &str) -> u64 {
-    // Most texts are seen to be no numbers by how they begin: `7`, `-1`, `.5`, `inf`, `NaN`.
+    // The first character rules out most non-numeric strings. Numbers start like `7`, `-1`, `.5`,
+    // `inf` or `NaN`.
     let may_be_number = text.starts_with(|first: char| {
         first.is_ascii_digit() || matches!(first, '+' | '-' | '.' | 'i' | 'I' | 'n' | 'N')
     });
@@ -33,7 +35,8 @@ fn of_text(key: &str, text: &str) -> u64 {
     }
 }
 
-/// FNV-1a, mixed once more: its lowest bits alone are poor.
+/// Returns an FNV-1a hash with a final mixing step, because the low bits of FNV-1a are poorly
+/// distributed.
 fn mixed(key: &str, kind: u8, value: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
@@ -42,7 +45,7 @@ fn mixed(key: &str, kind: u8, value: &[u8]) -> u64 {
     hash ^ hash >> 29
 }
 
-/// The bits of a print in a filter of so many bytes.
+/// Returns the byte indexes and bit masks of a hash in a filter of `bytes` bytes.
 fn places(print: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
     let (first, step) = (print as u32, (print >> 32) as u32 | 1);
     (0..BITS).map(move |bit| {
@@ -51,7 +54,7 @@ fn places(print: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
     })
 }
 
-/// A filter for these attributes.
+/// Builds a Bloom filter for the given attributes.
 pub(super) fn filter<'a>(attributes: impl Iterator<Item = (&'a str, &'a Value)>) -> Vec<u8> {
     let prints: Vec<u64> = attributes.map(|(key, value)| print(key, value)).collect();
     let mut filter = vec![0; prints.len()];
@@ -63,9 +66,9 @@ pub(super) fn filter<'a>(attributes: impl Iterator<Item = (&'a str, &'a Value)>)
     filter
 }
 
-/// Whether there may be an attribute as wanted. Only equality is known.
+/// Returns false if the filter rules out `condition`. Only equality conditions can be ruled out.
 pub(super) fn may_have(filter: &[u8], condition: &Condition) -> bool {
-    // Blocks of older programs have none.
+    // Blocks written by older versions have no filter.
     if condition.comparison != Comparison::Equal || filter.is_empty() {
         return true;
     }
@@ -73,7 +76,7 @@ pub(super) fn may_have(filter: &[u8], condition: &Condition) -> bool {
     places.all(|(byte, bit)| filter[byte] & bit != 0)
 }
 
-/// For those who have them as they are sent.
+/// Returns the key and value of an OTLP attribute, if it has a value.
 pub(super) fn pair(one: &KeyValue) -> Option<(&str, &Value)> {
     Some((&one.key, one.value()?))
 }

@@ -1,5 +1,7 @@
-//! The spans of a request, of which what several have in common stands once. Reading protocol buffers into it makes no text for each attribute
-//! of each span, which costs more than all else.
+//! Decoded spans of one request, with shared names and attributes stored once.
+//!
+//! The decoder avoids allocating a string for every attribute of every span, which would dominate
+//! the cost of ingestion.
 
 use std::collections::HashMap;
 
@@ -14,27 +16,26 @@ use prost::Message as _;
 use super::TraceId;
 use super::admit::{ATTRIBUTES_MAX, Rejections, bound, problem, shorten, shorten_all, truncated};
 
-/// A span's id.
 pub(super) type SpanId = [u8; 8];
 
-/// Spans that are taken, and what was wrong with others.
+/// The accepted spans of a request, and a summary of the rejected ones.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     pub(super) resources: Vec<Resource>,
-    /// Who sent spans, as a place among the resources, and by which library.
+    /// Origins of spans, as an index into `resources` and an instrumentation scope.
     pub(super) sources: Vec<(usize, InstrumentationScope)>,
     pub(super) names: Vec<String>,
     pub(super) pairs: Vec<KeyValue>,
     pub(super) spans: Vec<BatchSpan>,
-    /// Places among the pairs, of one span after the other.
+    /// Indexes into `pairs` for all spans, concatenated in span order.
     pub(super) attributes: Vec<u32>,
-    /// As they were sent.
+    /// Size of the encoded request, in bytes.
     pub(super) bytes: u64,
     pub(super) shortened: u64,
     pub(super) refusals: Rejections,
 }
 
-/// A span; what few have is in `rest`.
+/// A span in a batch. Rarely used fields are in `rest`.
 #[derive(Clone, Debug)]
 pub(super) struct BatchSpan {
     pub(super) trace: TraceId,
@@ -45,10 +46,10 @@ pub(super) struct BatchSpan {
     pub(super) kind: i32,
     pub(super) status: i32,
     pub(super) flags: u32,
-    /// Places in the batch.
+    /// Index into the batch's `sources`. Likewise, `name` is an index into its `names`.
     pub(super) source: u32,
     pub(super) name: u32,
-    /// How many of the batch's it has.
+    /// Number of entries in the batch's `attributes` that belong to this span.
     pub(super) attributes: u32,
     pub(super) rest: Option<Box<Span>>,
 }
@@ -59,7 +60,7 @@ impl BatchSpan {
     }
 }
 
-/// What activity is counted by.
+/// The fields of a span that call statistics need.
 pub(crate) struct Call<'b> {
     pub(crate) trace: &'b TraceId,
     pub(crate) kind: i32,
@@ -70,21 +71,23 @@ pub(crate) struct Call<'b> {
 }
 
 impl Batch {
-    /// Reads a request in protocol buffers.
+    /// Decodes an OTLP request in the protobuf encoding.
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// Returns an error if `request` is not a valid OTLP request.
     pub fn read(request: &Bytes) -> Result<Self, String> {
         if let Some(batch) = Reader::default().request(request) {
             return Ok(batch);
         }
-        // What is odd is read by the book, which also says what is wrong.
+        // Fall back to the general decoder for unusual input. It also produces the error message.
         let request = diwan_otlp::read_protobuf(request.clone());
         request
             .map(|request| Self::new(request.resource_spans))
             .map_err(|error| error.to_string())
     }
 
-    /// Makes one of spans that were read from something else.
+    /// Creates a batch from spans that are already decoded.
     pub fn new(resource_spans: Vec<ResourceSpans>) -> Self {
         let request = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
         let reader = Reader {
@@ -94,7 +97,7 @@ impl Batch {
         reader.request(&request).unwrap_or_default()
     }
 
-    /// Each sender with its spans.
+    /// Returns each resource with its spans.
     pub(crate) fn calls(&self) -> impl Iterator<Item = (&Resource, Vec<Call<'_>>)> {
         let mut rest = &self.spans[..];
         std::iter::from_fn(move || {
@@ -116,7 +119,7 @@ impl Batch {
     }
 }
 
-/// What stands where in a batch, by how it is written.
+/// Map from the encoded form of a value to its index in the batch.
 type Known<'b> = HashMap<&'b [u8], u32, RandomState>;
 
 #[derive(Default)]
@@ -125,11 +128,11 @@ struct Reader<'b> {
     budget: Budget,
     names: Known<'b>,
     pairs: Known<'b>,
-    /// How many texts of each pair were cut.
+    /// Number of truncated strings in each attribute pair.
     cut: Vec<u32>,
 }
 
-/// The one message of a field that may be there once, and those of one that may be there often.
+/// Splits a message into its optional field 1 and its repeated field 2.
 fn message_and_list<'b>(
     message: &'b [u8],
     budget: &mut Budget,
@@ -149,7 +152,8 @@ fn message_and_list<'b>(
     Some((one.unwrap_or_default(), list))
 }
 
-/// Field numbers are those of `diwan_otlp`'s messages. What it gives up is no mistake: only odd.
+/// Fast decoder. Field numbers are those of the messages in `diwan_otlp`. `None` means that the
+/// input needs the general decoder, not that it is invalid.
 impl<'b> Reader<'b> {
     fn request(mut self, request: &'b [u8]) -> Option<Batch> {
         self.batch.bytes = request.len() as u64;
@@ -222,7 +226,7 @@ impl<'b> Reader<'b> {
                     }
                 }
                 (16, Field::Fixed32(flags)) => span.flags = flags,
-                // The state of the trace, events, links, and what the sender left out.
+                // Trace state, events, links and the sender's counts of dropped items.
                 (3 | 11 | 13, Field::Bytes(_)) | (10 | 12 | 14, Field::Varint(_)) => {
                     has_rest = true;
                 }
@@ -236,7 +240,7 @@ impl<'b> Reader<'b> {
         if has_rest || left_out > 0 {
             self.budget.message(Shape::Span, bytes).ok()?;
             let mut whole = Span::decode(bytes).ok()?;
-            // They are in the batch.
+            // The attributes are already stored in the batch.
             whole.attributes.clear();
             self.batch.shortened += bound(&mut whole);
             whole.dropped_attributes_count =
@@ -249,7 +253,7 @@ impl<'b> Reader<'b> {
             None => {
                 span.trace = trace.try_into().unwrap_or_default();
                 span.id = id.try_into().unwrap_or_default();
-                // A parent of zeros is none.
+                // An all-zero parent ID means that there is no parent.
                 let parent = parent.try_into().ok();
                 span.parent = parent.filter(|parent| *parent != SpanId::default());
                 span.attributes = (self.batch.attributes.len() - first) as u32;
@@ -294,7 +298,7 @@ impl<'b> Reader<'b> {
     }
 }
 
-/// What of a span is in no column.
+/// Returns the fields of a span that have no column, or `None` if they are all empty.
 pub(super) fn rest_of(span: Span) -> Option<Box<Span>> {
     let rest = Span {
         trace_id: Bytes::new(),
@@ -312,7 +316,7 @@ pub(super) fn rest_of(span: Span) -> Option<Box<Span>> {
     (rest != Span::default()).then(|| Box::new(rest))
 }
 
-/// What is read in the quick way is what the book says.
+/// Checks that the fast decoder agrees with the general decoder on `data`.
 pub(crate) fn fuzz_batches(data: &[u8]) {
     let Some(batch) = Reader::default().request(data) else {
         return;
@@ -366,7 +370,7 @@ mod tests {
         assert_eq!(batch.attributes, [0, 2, 0, 3, 0, 4, 0, 5]);
         let events = batch.spans[3].rest.as_ref().map(|rest| rest.events.len());
         assert_eq!(events, Some(1));
-        // A message in two parts is one, and a field that nobody knows is passed over.
+        // A message split into two parts is merged, and an unknown field is skipped.
         let resource = Resource {
             attributes: vec![KeyValue::text("service.name", "shop")],
         };

@@ -1,4 +1,5 @@
-//! Spans as columns: what many have in common is written once, and times as differences.
+//! Columnar block format for spans. Shared values are stored once, and start times are
+//! delta-encoded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,17 +18,17 @@ use super::links::{Call, Links};
 use super::{Field, Filter, Query, Range, Test, TraceId, attributes};
 use crate::Entry;
 
-/// An attribute that spans have.
+/// A distinct attribute (key and value) in a block.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Pair {
-    /// Place among the texts.
+    /// Index of the key in `texts`.
     #[prost(uint32, tag = "1")]
     pub(super) key: u32,
     #[prost(message, optional, tag = "2")]
     pub(super) value: Option<AnyValue>,
 }
 
-/// What few spans have: events, links, a message.
+/// Rarely used fields of a span, such as events, links and the status message.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Rest {
     #[prost(uint32, tag = "1")]
@@ -36,7 +37,7 @@ pub(super) struct Rest {
     pub(super) span: Option<Span>,
 }
 
-/// A block. The columns that have no other comment have a value for each span.
+/// A block of spans. Unless documented otherwise, a column has one value per span.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Columns {
     #[prost(string, repeated, tag = "1")]
@@ -47,21 +48,22 @@ pub(super) struct Columns {
     pub(super) scopes: Vec<InstrumentationScope>,
     #[prost(message, repeated, tag = "4")]
     pub(super) pairs: Vec<Pair>,
-    /// 16 bytes for each trace.
+    /// Distinct trace IDs, 16 bytes each.
     #[prost(bytes = "vec", tag = "5")]
     pub(super) traces: Vec<u8>,
     #[prost(uint32, repeated, tag = "6")]
     pub(super) trace: Vec<u32>,
-    /// 8 bytes for each span.
+    /// Span IDs, 8 bytes each.
     #[prost(bytes = "vec", tag = "7")]
     pub(super) ids: Vec<u8>,
-    /// 0: none; n: the span at n - 1; -1: the next one of `parents`.
+    /// Parent of each span: 0 for none, n for the span at index n - 1, and -1 for the next entry of
+    /// `parents`.
     #[prost(sint32, repeated, tag = "8")]
     pub(super) parent: Vec<i32>,
-    /// 8 bytes for each parent that is not in this block.
+    /// IDs of parents that are not in this block, 8 bytes each.
     #[prost(bytes = "vec", tag = "9")]
     pub(super) parents: Vec<u8>,
-    /// Nanoseconds since the one before.
+    /// Start time as the difference from the previous span's, in nanoseconds.
     #[prost(sint64, repeated, tag = "10")]
     pub(super) start: Vec<i64>,
     #[prost(uint64, repeated, tag = "11")]
@@ -78,10 +80,10 @@ pub(super) struct Columns {
     pub(super) resource: Vec<u32>,
     #[prost(uint32, repeated, tag = "17")]
     pub(super) scope: Vec<u32>,
-    /// How many of `attribute` it has.
+    /// Number of entries in `attribute` that belong to each span.
     #[prost(uint32, repeated, tag = "18")]
     pub(super) attributes: Vec<u32>,
-    /// Places among the pairs, of one span after the other.
+    /// Indexes into `pairs` for all spans, concatenated in span order.
     #[prost(uint32, repeated, tag = "19")]
     pub(super) attribute: Vec<u32>,
     #[prost(message, repeated, tag = "20")]
@@ -89,7 +91,7 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// Compressed.
+    /// Encodes the block and compresses it with LZ4.
     pub(super) fn write(&self) -> Vec<u8> {
         lz4_flex::block::compress_prepend_size(&self.encode_to_vec())
     }
@@ -114,7 +116,7 @@ impl Columns {
         if lengths.iter().all(|length| *length == spans) {
             Ok(columns)
         } else {
-            Err("its columns are not of one length".to_owned())
+            Err("corrupt block: the columns differ in length".to_owned())
         }
     }
 
@@ -147,7 +149,7 @@ impl Columns {
         })
     }
 
-    /// The attributes of each span, as places among the pairs.
+    /// Returns the attributes of each span, as indexes into `pairs`.
     fn attributes(&self) -> impl Iterator<Item = &[u32]> {
         let mut rest = &self.attribute[..];
         self.attributes.iter().map(move |count| {
@@ -157,7 +159,7 @@ impl Columns {
         })
     }
 
-    /// Each span's parent; nothing for none.
+    /// Returns the parent ID of each span, which is empty for a root span.
     fn parents(&self) -> impl Iterator<Item = &[u8]> {
         let mut others = self.parents.chunks_exact(8);
         self.parent.iter().map(move |place| match *place {
@@ -175,7 +177,7 @@ impl Columns {
         })
     }
 
-    /// The spans of those traces that are wanted.
+    /// Returns the spans of the traces that `is_wanted` accepts.
     pub(super) fn entries(&self, is_wanted: impl Fn(&TraceId) -> bool) -> Vec<(TraceId, Entry)> {
         let traces: Vec<Option<TraceId>> = self
             .traces
@@ -247,7 +249,7 @@ impl Columns {
         entries
     }
 
-    /// Traces with a span that is as wanted, and when that began.
+    /// Returns the trace ID and start time of each span that matches `query`.
     pub(super) fn matching(&self, query: &Query) -> Vec<(TraceId, u64)> {
         let conditions = query.conditions.iter().cloned().map(Filter::from);
         let filters = conditions.chain(query.filters.iter().cloned());
@@ -283,7 +285,7 @@ impl Columns {
         matching
     }
 
-    /// Those of spans and of their services, each once.
+    /// Returns the distinct attributes of the block's spans and resources.
     fn all_attributes(&self) -> impl Iterator<Item = (&str, &Value)> {
         let pairs = self.pairs.iter().filter_map(|pair| {
             let value = pair.value.as_ref()?.value.as_ref()?;
@@ -293,7 +295,8 @@ impl Columns {
         pairs.chain(resources.filter_map(attributes::pair))
     }
 
-    /// How much of the block each span is, about: what several have is shared by them.
+    /// Estimates the bytes that each span takes in the block. The size of a shared value is divided
+    /// among its spans.
     fn weights(&self) -> Vec<f32> {
         const OWN_BYTES: f32 = 12.0;
         let mut uses = vec![0_u32; self.pairs.len()];
@@ -323,7 +326,8 @@ impl Columns {
     pub(super) fn summary(&self, received_ms: u64) -> Summary {
         let starts = || self.starts();
         let weights = self.weights();
-        // By their places first: there are many spans, and few names.
+        // Group by index first, which is cheaper than by string: there are many spans and few
+        // names.
         let mut by_place: HashMap<(u32, u32, i32), (u32, f32), RandomState> = HashMap::default();
         for (place, weight) in weights.iter().enumerate() {
             let key = (self.resource[place], self.name[place], self.kind[place]);
@@ -372,7 +376,7 @@ impl Columns {
         }
     }
 
-    /// Adds who has called whom, by the spans that were under way at some moment of that time.
+    /// Adds the spans that overlap `time` to the dependency data in `links`.
     pub(super) fn link(&self, time: Range, links: &mut Links) {
         for (place, (parent, start)) in self.parents().zip(self.starts()).enumerate() {
             if start > time.max || start.saturating_add(self.duration[place]) < time.min {
@@ -392,18 +396,19 @@ impl Columns {
     }
 }
 
-/// It is written first how long it becomes: no more than this compression can do.
+/// Decompresses a size-prefixed LZ4 block. Rejects a declared size that exceeds LZ4's maximum
+/// compression ratio.
 pub(super) fn decompressed(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let size = bytes
         .first_chunk()
         .map_or(0, |size| u32::from_le_bytes(*size) as usize);
     if size > bytes.len().saturating_mul(256) {
-        return Err("its length makes no sense".to_owned());
+        return Err("corrupt block: the declared uncompressed size is too large".to_owned());
     }
     lz4_flex::block::decompress_size_prepended(bytes).map_err(|error| error.to_string())
 }
 
-/// Spans as they go to another node: a block.
+/// Encodes spans as one block, for transfer to another node.
 pub fn write_entries(entries: Vec<Entry>) -> Vec<u8> {
     let mut builder = Builder::default();
     entries
@@ -412,14 +417,17 @@ pub fn write_entries(entries: Vec<Entry>) -> Vec<u8> {
     builder.finish().write()
 }
 
-/// The same spans, each with its trace.
+/// Decodes a block from another node into its spans, each with its trace ID.
+///
 /// # Errors
-/// It is no block.
+///
+/// Returns an error if `bytes` is not a valid block.
 pub fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, Entry)>, String> {
     Ok(Columns::read(bytes)?.entries(|_| true))
 }
 
-/// Reads a block of any bytes, compressed and not, and asks it everything.
+/// Fuzz entry point: decodes `data` as a compressed and as an uncompressed block, and runs every
+/// kind of query on it.
 pub fn fuzz_blocks(data: &[u8]) {
     let plain = lz4_flex::block::compress_prepend_size(data);
     for columns in [Columns::read(data), Columns::read(&plain)]
@@ -446,7 +454,7 @@ pub fn fuzz_blocks(data: &[u8]) {
     }
 }
 
-/// All of them in one.
+/// Builds one block from all the given spans.
 fn block_of(spans: Vec<diwan_otlp::ResourceSpans>) -> Columns {
     let (mut batch, mut builder) = (Batch::new(spans), Builder::default());
     let (spans, mut places) = (std::mem::take(&mut batch.spans), Places::of(&batch));
@@ -459,7 +467,7 @@ fn block_of(spans: Vec<diwan_otlp::ResourceSpans>) -> Columns {
     builder.finish()
 }
 
-/// What to begin with.
+/// Returns the seed corpus for the block fuzz target.
 pub fn block_seeds() -> Vec<Vec<u8>> {
     let seeds = diwan_otlp::fuzz::seeds().into_iter();
     let read = seeds.filter_map(|seed| diwan_otlp::read_json(&seed).ok());

@@ -1,4 +1,4 @@
-//! Makes columns of spans. What several have is looked up once.
+//! Builds columnar blocks from spans and deduplicates shared values.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -12,24 +12,25 @@ use super::batch::{Batch, BatchSpan, SpanId, rest_of};
 use super::block::{Columns, Pair, Rest};
 use crate::Entry;
 
-/// Makes a block of spans.
+/// Builder for one block of spans.
 #[derive(Default)]
 pub(super) struct Builder {
     columns: Columns,
     texts: Known<String>,
     resources: Known<Vec<u8>>,
     scopes: Known<Vec<u8>>,
-    /// The place of an attribute's name, and its value as it is written.
+    /// Known attributes, keyed by the index of the name followed by the encoded value.
     pairs: Known<Vec<u8>>,
     pair: Vec<u8>,
     traces: Known<TraceId>,
     places: HashMap<(u32, SpanId), i32, RandomState>,
-    /// Each span's parent, if it has one, by trace and id.
+    /// Parent of each span, if any, as trace index and span ID.
     parents: Vec<Option<(u32, SpanId)>>,
     last_start: u64,
 }
 
-/// Where in a block things of a batch stand; [`UNKNOWN`] if they are not there yet.
+/// Maps indexes in a batch to indexes in a block. [`UNKNOWN`] marks values that are not yet in the
+/// block.
 pub(super) struct Places {
     resources: Vec<u32>,
     scopes: Vec<u32>,
@@ -50,7 +51,7 @@ impl Places {
     }
 }
 
-/// A span whose texts the block has. Its attributes are there already.
+/// A span whose strings and attributes have already been added to the block.
 struct Row {
     trace: TraceId,
     id: SpanId,
@@ -66,10 +67,10 @@ struct Row {
     attributes: u32,
 }
 
-/// Where something is that may come again.
+/// Map from a value to its index in the block, for deduplication.
 type Known<K> = HashMap<K, u32, RandomState>;
 
-/// Where something is that was there before, or is now.
+/// Returns the index for `key`. Appends a new value to `all` if the key is unknown.
 fn place<K: Hash + Eq, T>(
     known: &mut Known<K>,
     all: &mut Vec<T>,
@@ -87,7 +88,7 @@ impl Builder {
         self.columns.duration.len()
     }
 
-    /// Adds a span of a batch. What others of it have, too, is looked up once.
+    /// Adds a span from `batch`. `places` caches the lookups of values that several spans share.
     pub(super) fn add_from(
         &mut self,
         batch: &Batch,
@@ -179,7 +180,7 @@ impl Builder {
         place(&mut self.texts, all, text.to_owned(), || text.to_owned())
     }
 
-    /// An attribute, by the place of its name, and its value as it is written.
+    /// Returns the index of an attribute in the block, and adds the attribute if it is new.
     fn pair(&mut self, KeyValue { key, value }: &KeyValue) -> u32 {
         let key = self.text(key);
         self.pair.clear();

@@ -1,4 +1,4 @@
-//! Questions about a span that are no conjunction of comparisons.
+//! Filter expressions over spans, for queries that are more than a conjunction of comparisons.
 
 use diwan_otlp::{KeyValue, Span, Value};
 use regex_lite::{Regex, RegexBuilder};
@@ -8,60 +8,61 @@ use super::attributes::may_have;
 use super::block::Columns;
 use super::{Comparison, Condition, Range};
 
-/// What a pattern may become: it takes so much time for each letter.
+/// Maximum size of a compiled regular expression. Matching time per character grows with this size.
 const PATTERN_BYTES_MAX: usize = 10 << 10;
 
-/// What is true of a span.
+/// A predicate on a span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Filter {
-    /// All of it.
+    /// Matches if all filters match.
     All(Vec<Filter>),
-    /// Some of it.
+    /// Matches if at least one filter matches.
     Any(Vec<Filter>),
-    /// It is not.
+    /// Matches if the filter does not match.
     Not(Box<Filter>),
-    /// When it began.
+    /// Matches if the span's start time is in the range.
     Start(Range),
-    /// How long it took.
+    /// Matches if the span's duration is in the range.
     Duration(Range),
-    /// It has an attribute of that name whose value is so.
+    /// Matches if an attribute with this key passes the test.
     Attribute(String, Level, Test),
-    /// One of its own words is so.
+    /// Matches if the built-in field passes the test.
     Field(Field, Test),
-    /// One of its events has an attribute of that name whose value is so; `event` is the event's name.
+    /// Matches if an event has an attribute with this key that passes the test. The key `event`
+    /// refers to the event's name.
     Event(String, Test),
 }
 
-/// Whose attribute it is.
+/// Level at which an attribute is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Level {
-    /// The span's, or its service's.
+    /// Span attributes and resource attributes.
     Any,
-    /// The span's.
+    /// Span attributes only.
     Span,
-    /// Its service's.
+    /// Resource attributes only.
     Resource,
 }
 
-/// What each span has.
+/// A built-in field that every span has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Field {
-    /// Whose it is.
+    /// Service name.
     Service,
-    /// What it is called.
+    /// Span name.
     Name,
-    /// `server`, `client`, ..
+    /// Span kind, such as `server` or `client`.
     Kind,
-    /// `unset`, `ok` or `error`.
+    /// Status code: `unset`, `ok` or `error`.
     Status,
-    /// What its status says.
+    /// Status message.
     Message,
-    /// The library that has made it.
+    /// Name of the instrumentation library.
     Scope,
 }
 
 impl Field {
-    /// All that it may be, if that is known.
+    /// Returns the possible values of the field, or an empty slice for a free-form field.
     pub fn words(self) -> &'static [&'static str] {
         match self {
             Self::Kind => &[
@@ -78,34 +79,34 @@ impl Field {
     }
 }
 
-/// What a value is.
+/// A test on the value of an attribute or field.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Test {
-    /// Anything.
+    /// Accepts any value.
     Exists,
-    /// How it compares with another one.
+    /// Compares the value with a constant.
     Is(Comparison, String),
-    /// The same, and of that type.
+    /// Compares the value with a constant, and requires the value to have the given type.
     IsTyped(Comparison, String, Type),
-    /// It has such a part.
+    /// Accepts a value that contains a match of the regular expression.
     Matches(Pattern),
 }
 
-/// Of which type an attribute is.
+/// Type of an attribute value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
-    /// A text.
+    /// A string.
     String,
-    /// A whole number.
+    /// An integer.
     Int,
-    /// Another number.
+    /// A floating-point number.
     Double,
-    /// Yes or no.
+    /// A boolean.
     Bool,
 }
 
-/// A regular expression. It takes time in proportion to the text that it looks at.
+/// A regular expression. Matching takes time linear in the length of the input.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pattern(Regex);
@@ -160,24 +161,25 @@ impl Test {
     }
 }
 
-/// A filter as a block of spans can answer it: each value was looked at once, however many spans have it.
+/// A filter prepared for one block. Each distinct value is tested once, however many spans share
+/// it.
 pub(super) enum Prepared {
     All(Vec<Self>),
     Any(Vec<Self>),
     Not(Box<Self>),
     Start(Range),
     Duration(Range),
-    /// Which pairs are so, and which resources.
+    /// Test results by attribute pair index and by resource index.
     Attribute(Vec<bool>, Vec<bool>),
-    /// Which of a column's values are so.
+    /// Test results by column value.
     Name(Vec<bool>),
     Kind(Vec<bool>),
     Status(Vec<bool>),
-    /// Which spans are so.
+    /// Test results by span index.
     Spans(Vec<bool>),
 }
 
-/// A span of a block, by the places of what it has.
+/// One span of a block, with its values given as dictionary indexes.
 pub(super) struct Row<'c> {
     pub(super) place: usize,
     pub(super) start: u64,
@@ -196,7 +198,8 @@ impl From<Condition> for Filter {
 }
 
 impl Filter {
-    /// False if no span of a block is so, by whether any has failed and by the filter of their attributes.
+    /// Returns false if a block cannot contain a match, given its error flag and its attribute
+    /// Bloom filter.
     pub(super) fn may_hold(&self, has_errors: bool, attributes: &[u8]) -> bool {
         match self {
             Self::Any(all) => all.iter().any(|one| one.may_hold(has_errors, attributes)),
@@ -279,7 +282,7 @@ fn has(attributes: &[KeyValue], key: &str, test: &Test) -> bool {
     named.any(|one| one.value().is_some_and(|value| test.accepts(value)))
 }
 
-/// By what few spans have, and has no column.
+/// Evaluates a predicate on the rarely used span fields, which have no column.
 fn by_rest(columns: &Columns, is_so: impl Fn(&Span) -> bool) -> Prepared {
     let mut spans = vec![false; columns.duration.len()];
     for rest in &columns.rest {

@@ -1,4 +1,4 @@
-//! What is known of each block without reading it.
+//! In-memory index of block summaries, used to select blocks without reading them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -13,12 +13,12 @@ use super::block::Columns;
 use super::segment::{self, Segment};
 use super::{Counters, Query, Size, TraceId, attributes};
 
-/// A trace's id, as a summary has it.
+/// Returns the 32-bit hash under which a summary records a trace ID.
 pub(super) fn fingerprint(id: &TraceId) -> u32 {
     crc32c::crc32c(id)
 }
 
-/// What a block says of itself.
+/// Summary of a block's contents, stored in front of the block.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Summary {
     #[prost(uint32, tag = "1")]
@@ -35,10 +35,10 @@ pub(super) struct Summary {
     pub(super) errors: u32,
     #[prost(message, repeated, tag = "7")]
     pub(super) operations: Vec<SummaryOperation>,
-    /// Sorted.
+    /// Sorted fingerprints of the trace IDs.
     #[prost(fixed32, repeated, tag = "8")]
     pub(super) traces: Vec<u32>,
-    /// A filter for attributes; none in blocks of older programs.
+    /// Bloom filter over the attributes. Empty in blocks written by older versions.
     #[prost(bytes = "vec", tag = "9")]
     pub(super) attributes: Vec<u8>,
 }
@@ -53,36 +53,37 @@ pub(super) struct SummaryOperation {
     pub(super) kind: i32,
     #[prost(uint32, tag = "4")]
     pub(super) spans: u32,
-    /// How much of the block's bytes it has; 0 in blocks of older programs.
+    /// Fraction of the block's bytes used by this operation. Zero in blocks written by older
+    /// versions.
     #[prost(float, tag = "5")]
     pub(super) share: f32,
 }
 
-/// What a service does.
+/// An operation of a service, with the size of its stored spans.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Operation {
-    /// Whose it is.
+    /// Service name.
     pub service: String,
-    /// The name of its spans.
+    /// Span name.
     pub name: String,
-    /// What they are to their calls, as OTLP numbers it.
+    /// Span kind, as its OTLP number.
     pub kind: i32,
-    /// How many there are.
+    /// Number of stored spans.
     pub spans: u64,
-    /// The room that they take on disk, about.
+    /// Estimated size on disk, in bytes.
     pub bytes: u64,
 }
 
-/// A block on disk.
+/// Location and summary of a block on disk.
 pub(super) struct BlockLocation {
     pub(super) segment: Arc<Segment>,
-    /// Of its columns.
+    /// Offset of the block's columns in the segment file.
     pub(super) offset: u64,
     pub(super) length: u32,
     pub(super) crc: u32,
-    /// Its operations are in `operations`.
+    /// Summary of the block. Its list of operations has been moved to `operations`.
     pub(super) summary: Summary,
-    /// Each by its number in the index, how many spans it has, and how many bytes.
+    /// Operations in the block, as (number in the index, span count, bytes).
     operations: Box<[(u32, u32, u32)]>,
     pub(super) is_damaged: AtomicBool,
 }
@@ -90,7 +91,7 @@ pub(super) struct BlockLocation {
 impl BlockLocation {
     pub(super) fn read(&self) -> Result<Columns, String> {
         if self.is_damaged.load(Relaxed) {
-            return Err("it is damaged".to_owned());
+            return Err("the block is corrupt".to_owned());
         }
         let mut bytes = vec![0; self.length as usize];
         let read = self.segment.file.read_exact_at(&mut bytes, self.offset);
@@ -98,20 +99,20 @@ impl BlockLocation {
         if crc32c::crc32c(&bytes) == self.crc {
             Columns::read(&bytes)
         } else {
-            Err("its checksum is another one".to_owned())
+            Err("corrupt block: checksum mismatch".to_owned())
         }
     }
 }
 
-/// All blocks, by the segments they are in.
+/// Index of all blocks, grouped by segment.
 #[derive(Default)]
 pub(super) struct Index {
     pub(super) segments: BTreeMap<u64, Vec<Arc<BlockLocation>>>,
-    /// That of the newest file, which may be unreadable.
+    /// Number of the newest segment file, even if that file is unreadable.
     pub(super) last_number: u64,
-    /// Service, operation and kind, by number.
+    /// Service, operation name and span kind, indexed by operation number.
     operations: Vec<(String, String, i32)>,
-    /// Numbers that no block has any more.
+    /// Operation numbers that no block refers to and that can be reused.
     unused: Vec<u32>,
     numbers: HashMap<(String, String, i32), u32>,
 }
@@ -125,12 +126,12 @@ impl Index {
                 Ok(opened) => opened,
                 Err(error) => {
                     counters.damaged.fetch_add(1, Relaxed);
-                    tracing::warn!(segment = %path.display(), %error, "cannot be read: its spans are left out, and the file stays");
+                    tracing::warn!(segment = %path.display(), %error, "cannot read a span segment: its spans are skipped and the file is kept");
                     continue;
                 }
             };
             if blocks.is_empty() {
-                // Nothing in it was answered, or nothing can be read.
+                // The segment holds no acknowledged span, or none of its blocks is readable.
                 std::fs::remove_file(&segment.path)?;
             }
             for block in blocks {
@@ -181,7 +182,8 @@ impl Index {
             .push(Arc::new(place));
     }
 
-    /// Lets go of names whose blocks are gone: programs that put ids into them never run out of new ones.
+    /// Frees operation names that no block refers to. Otherwise, applications that put IDs in span
+    /// names would grow the index without bound.
     pub(super) fn forget_operations(&mut self) {
         let mut is_used = vec![false; self.operations.len()];
         for (number, ..) in self.places().flat_map(|place| &place.operations) {
@@ -240,7 +242,7 @@ impl Index {
         operations
     }
 
-    /// Blocks in which a span may be as wanted.
+    /// Returns the blocks that may contain a span that matches `query`.
     pub(super) fn matching(&self, query: &Query) -> Vec<Arc<BlockLocation>> {
         let is_wanted: Vec<bool> = self
             .operations
@@ -279,7 +281,7 @@ impl Index {
         self.places().filter(fits).cloned().collect()
     }
 
-    /// Blocks that may have spans of these traces.
+    /// Returns the blocks that may contain spans of the traces with these fingerprints.
     pub(super) fn with_traces(&self, prints: &[u32]) -> Vec<Arc<BlockLocation>> {
         let has = |place: &&Arc<BlockLocation>| {
             let traces = &place.summary.traces;
@@ -292,7 +294,7 @@ impl Index {
 }
 
 impl BlockLocation {
-    /// Where the next one begins.
+    /// Returns the file offset at which the block ends.
     pub(super) fn end(&self) -> u64 {
         self.offset + u64::from(self.length)
     }

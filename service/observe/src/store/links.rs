@@ -1,4 +1,4 @@
-//! Who has called whom.
+//! Computes the service dependency graph from spans.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,22 +6,22 @@ use super::TraceId;
 
 pub(super) type SpanId = [u8; 8];
 
-/// A span, as far as it says who was called.
+/// The fields of a span that identify its caller and callee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Call {
     pub(super) trace: TraceId,
     pub(super) id: SpanId,
-    /// Zeros if there is none.
+    /// Parent span ID, or all zeros for a root span.
     pub(super) parent: SpanId,
     pub(super) is_server: bool,
-    /// Its place among the names.
+    /// Index of the service in `names`.
     pub(super) service: u32,
 }
 
-/// Bytes of a call on the way to another node.
+/// Size of one encoded `Call` in a message between nodes, in bytes.
 const CALL_BYTES: usize = 16 + 8 + 8 + 1 + 4;
 
-/// Spans of several blocks, or nodes, that have parts of the same traces.
+/// Dependency data collected from several blocks or nodes, which may hold parts of the same traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Links {
     names: Vec<String>,
@@ -29,7 +29,7 @@ pub struct Links {
     calls: Vec<Call>,
 }
 
-/// Takes a number off the beginning.
+/// Reads a little-endian `u32` from the front of `rest`.
 fn number(rest: &mut &[u8]) -> Option<u32> {
     let (number, more) = rest.split_first_chunk::<4>()?;
     *rest = more;
@@ -52,29 +52,30 @@ impl Links {
         self.calls.push(Call { service, ..call });
     }
 
-    /// Adds what another node knows.
+    /// Merges the data from another node.
     pub fn add(&mut self, other: Self) {
         for call in other.calls {
             self.span(&other.names[call.service as usize], call);
         }
     }
 
-    /// Parent, child, calls.
+    /// Returns the dependencies as (caller, callee, number of calls), sorted by name.
     pub fn count(&self) -> Vec<(String, String, u64)> {
-        // A client's and a server's span may have the same id.
+        // A client span and a server span may share an ID.
         let spans: HashMap<(TraceId, SpanId, bool), u32> = self
             .calls
             .iter()
             .map(|call| ((call.trace, call.id, call.is_server), call.service))
             .collect();
         let mut counts: HashMap<(u32, u32), u64> = HashMap::new();
-        // What was sent twice is one call.
+        // Count a span only once if it was sent twice.
         let mut seen = HashSet::new();
         let once = |call: &&Call| seen.insert((call.trace, call.id, call.is_server, call.service));
         for call in self.calls.iter().filter(once) {
             let of = |id, is_server| spans.get(&(call.trace, id, is_server));
             let client = call.is_server.then(|| of(call.id, false)).flatten();
-            // A proxy's span stands below the client's.
+            // If a client span and a server span share the parent ID, choose one: a proxy's span
+            // belongs under the client span.
             let (server, other) = (of(call.parent, true), of(call.parent, false));
             let is_servers = call.is_server || server == Some(&call.service);
             let caller = client
@@ -94,7 +95,8 @@ impl Links {
         named
     }
 
-    /// For another node: names, each with its length, and calls, compressed.
+    /// Encodes the data for another node: length-prefixed service names followed by the calls,
+    /// compressed with LZ4.
     pub fn write(&self) -> Vec<u8> {
         let mut bytes = (self.names.len() as u32).to_le_bytes().to_vec();
         for name in &self.names {
@@ -111,12 +113,14 @@ impl Links {
         lz4_flex::block::compress_prepend_size(&bytes)
     }
 
-    /// What another node has written.
+    /// Decodes the data sent by another node.
+    ///
     /// # Errors
-    /// It is nothing of the kind.
+    ///
+    /// Returns an error if `bytes` is truncated or malformed.
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
         let bytes = super::block::decompressed(bytes)?;
-        let damaged = || "links that end too early".to_owned();
+        let damaged = || "truncated dependency data".to_owned();
         let mut rest = &bytes[..];
         let mut links = Self::default();
         for _ in 0..number(&mut rest).ok_or_else(damaged)? {
@@ -133,7 +137,9 @@ impl Links {
             let id = |at: usize| call[at..at + 8].try_into().unwrap_or_default();
             let service = call[33..].try_into().map_or(0, u32::from_le_bytes);
             if service as usize >= links.names.len() {
-                return Err("a call of a service without a name".to_owned());
+                return Err(
+                    "invalid dependency data: a call refers to an unknown service".to_owned(),
+                );
             }
             links.calls.push(Call {
                 trace: call[..16].try_into().unwrap_or_default(),

@@ -1,4 +1,5 @@
-//! Spans on disk: segments of blocks, each with a summary by which it is found.
+//! On-disk span store. Segment files hold blocks of spans, and each block has a summary that
+//! searches use.
 
 mod admit;
 mod attributes;
@@ -36,87 +37,91 @@ pub(crate) use batch::{Call, fuzz_batches};
 use index::{Index, fingerprint};
 use writer::{Job, Writer};
 
-/// A trace's id.
+/// A 16-byte trace ID.
 pub type TraceId = [u8; 16];
 
-/// Spans that are read for one answer: a trace that never ends must not fill the memory.
+/// Maximum number of spans loaded for one response, so that an endless trace cannot exhaust memory.
 pub const LOADED_MAX: usize = 500_000;
-/// Bytes that wait at most, beyond which requests are refused.
+/// Maximum size of the write queue, in bytes. Further requests are rejected.
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
 
-/// What is kept.
+/// Retention limits of the store.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// Older spans go.
+    /// Age after which spans are deleted.
     pub keep: Duration,
-    /// So do the oldest ones when there are more bytes.
+    /// Maximum size of the store, in bytes. The oldest spans are deleted first.
     pub bytes_max: u64,
 }
 
-/// Why spans were not taken.
+/// Reason why the store did not accept a batch of spans.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// More waits than is good.
-    #[error("too many spans wait to be written: send them again later")]
+    /// The write queue is full.
+    #[error("the span write queue is full: retry later")]
     Busy,
-    /// They cannot be written.
-    #[error("spans cannot be written: {0}")]
+    /// Writing to disk failed.
+    #[error("cannot write spans to disk: {0}")]
     Disk(String),
-    /// The node stops.
-    #[error("this node is stopping")]
+    /// The node is shutting down.
+    #[error("this node is shutting down")]
     Stopped,
 }
 
-/// What has happened since the start.
+/// Store counters since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Spans that are on disk.
+    /// Number of spans written to disk.
     pub stored: AtomicU64,
-    /// Blocks they were written in.
+    /// Number of blocks written.
     pub blocks: AtomicU64,
-    /// Spans that were refused because too many waited.
+    /// Number of spans rejected because the write queue was full.
     pub busy: AtomicU64,
-    /// Spans that were refused because the disk failed or was full.
+    /// Number of spans rejected because the disk failed or was full.
     pub disk: AtomicU64,
-    /// Spans refused because they have no ids.
+    /// Number of spans rejected because of an invalid trace ID or span ID.
     pub invalid: AtomicU64,
-    /// Attributes, events and ends of texts that were left out.
+    /// Number of attributes, events and strings that were dropped or truncated.
     pub shortened: AtomicU64,
-    /// Segments that had to go, for their age or the room.
+    /// Number of segments deleted because of the age or size limit.
     pub expired: AtomicU64,
-    /// Damaged blocks, or segments behind a damaged place.
+    /// Number of corrupt blocks and block headers found.
     pub damaged: AtomicU64,
 }
 
 struct Shared {
     index: RwLock<Index>,
     counters: Counters,
-    /// Bytes that wait to be written.
+    /// Size of the write queue, in bytes.
     queued: AtomicU64,
 }
 
-/// The spans of a node. Cheap to clone.
+/// Handle to the span store of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
     shared: Arc<Shared>,
     jobs: Arc<Mutex<Option<mpsc::Sender<Job>>>>,
 }
 
-/// How much there is.
+/// Current size of the store.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Size {
-    /// Spans.
+    /// Number of spans.
     pub spans: u64,
-    /// Bytes on disk.
+    /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Files.
+    /// Number of segment files.
     pub segments: u64,
 }
 
 impl Store {
-    /// Opens the directory and begins to write behind what it has. It reads the summaries of all blocks.
+    /// Opens the store in `directory`, reads the summaries of all blocks and starts the writer
+    /// thread.
+    ///
     /// # Errors
-    /// The directory cannot be read or made, or there is no thread.
+    ///
+    /// Returns an error if the directory cannot be created or read, or if the thread cannot be
+    /// spawned.
     pub fn open(directory: PathBuf, retention: Retention) -> io::Result<Self> {
         std::fs::create_dir_all(&directory)?;
         let counters = Counters::default();
@@ -137,16 +142,21 @@ impl Store {
         })
     }
 
-    /// Adds spans; they are on disk when it returns. Those that make no sense are refused, and the others kept.
+    /// Stores spans and returns once they are on disk. Invalid spans are rejected, and the others
+    /// are stored.
+    ///
     /// # Errors
-    /// None of them was taken: the same may be sent again.
+    ///
+    /// Returns an error if no span was stored. The request can be retried.
     pub async fn add(&self, spans: Vec<ResourceSpans>) -> Result<Rejections, StoreError> {
         self.add_batch(Batch::new(spans)).await
     }
 
-    /// The same for spans as a request has them.
+    /// Stores a decoded batch and returns once it is on disk.
+    ///
     /// # Errors
-    /// As [`add`](Self::add).
+    ///
+    /// See [`add`](Self::add).
     pub async fn add_batch(&self, mut batch: Batch) -> Result<Rejections, StoreError> {
         let counters = &self.shared.counters;
         let refusals = std::mem::take(&mut batch.refusals);
@@ -182,7 +192,7 @@ impl Store {
         Ok(refusals)
     }
 
-    /// Takes no more spans; what waits is written.
+    /// Stops accepting spans. Spans that are already queued are still written.
     pub fn stop(&self) {
         self.jobs
             .lock()
@@ -190,17 +200,17 @@ impl Store {
             .take();
     }
 
-    /// What has happened since the start.
+    /// Returns the counters since startup.
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
 
-    /// How much there is.
+    /// Returns the current size of the store.
     pub fn size(&self) -> Size {
         self.index(Index::size)
     }
 
-    /// All services and what they do.
+    /// Returns the operations of all services.
     pub fn operations(&self) -> Vec<Operation> {
         self.index(Index::operations)
     }
@@ -216,21 +226,22 @@ impl Store {
     fn read(&self, place: &index::BlockLocation) -> Option<block::Columns> {
         let columns = place.read();
         if let Err(why) = &columns {
-            // Once a block: it is not asked for again.
+            // Report each corrupt block only once. It is not read again.
             if !place.is_damaged.swap(true, Relaxed) {
-                tracing::warn!(segment = %place.segment.path.display(), offset = place.offset, why, "a block of spans is lost");
+                tracing::warn!(segment = %place.segment.path.display(), offset = place.offset, why, "cannot read a block: its spans are lost");
                 self.shared.counters.damaged.fetch_add(1, Relaxed);
             }
         }
         columns.ok()
     }
 
-    /// The newest traces with a span that is as wanted, newest first, and when that began. It reads the disk: not for a thread that others wait for.
+    /// Returns the IDs and start times of the newest traces with a matching span, newest first.
+    /// Blocks on disk I/O.
     pub fn find(&self, query: &Query) -> Vec<(TraceId, u64)> {
         let mut places = self.index(|index| index.matching(query));
         places.sort_by_key(|place| std::cmp::Reverse(place.summary.start_max));
         let mut newest: HashMap<TraceId, u64> = HashMap::new();
-        // The start of the oldest trace that would still be in the answer.
+        // Start time of the oldest trace that is still within the limit.
         let mut oldest = 0;
         for place in places {
             if newest.len() >= query.limit && place.summary.start_max < oldest {
@@ -259,7 +270,7 @@ impl Store {
         found
     }
 
-    /// The spans of these traces as they were sent, [`LOADED_MAX`] at most. It reads the disk, too.
+    /// Returns the unmodified spans of these traces, at most [`LOADED_MAX`]. Blocks on disk I/O.
     pub fn load(&self, ids: &[TraceId]) -> HashMap<TraceId, Vec<Entry>> {
         self.load_up_to(ids, LOADED_MAX)
     }
@@ -283,7 +294,8 @@ impl Store {
         traces
     }
 
-    /// Who may have called whom, in spans that began in this time; of the newest million at most.
+    /// Returns the dependency data for the given time range. Reads at most the newest million
+    /// spans.
     pub fn links(&self, start: Range) -> Links {
         const SPANS_MAX: u64 = 1_000_000;
         let query = Query {
@@ -340,7 +352,7 @@ mod tests {
         }
         assert_eq!(store.load_up_to(&[trace], 95)[&trace].len(), 95);
         assert_eq!(store.load(&[trace])[&trace].len(), 200);
-        // It is one trace to those who look for some.
+        // A search returns the trace only once.
         assert_eq!(store.find(&Query::default()), [(trace, 19)]);
     }
 }

@@ -1,16 +1,16 @@
-//! What is looked for.
+//! Trace search queries and attribute conditions.
 
 use diwan_otlp::Value;
 use serde::{Deserialize, Serialize};
 
 use super::Filter;
 
-/// Nanoseconds, both ends included.
+/// An inclusive range of nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
-    /// The least.
+    /// Inclusive lower bound.
     pub min: u64,
-    /// The most.
+    /// Inclusive upper bound.
     pub max: u64,
 }
 
@@ -24,34 +24,34 @@ impl Default for Range {
 }
 
 impl Range {
-    /// Whether it is in there.
+    /// Returns whether `value` is in the range.
     pub fn contains(&self, value: u64) -> bool {
         (self.min..=self.max).contains(&value)
     }
 }
 
-/// A span that is as all of this says. By default every one is.
+/// Search criteria, all of which one span must meet. The default query matches every span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Query {
-    /// Whose span.
+    /// Service name.
     pub service: Option<String>,
-    /// Its name.
+    /// Span name.
     pub operation: Option<String>,
-    /// When it began, since 1970.
+    /// Range of the start time, in nanoseconds since the Unix epoch.
     pub start: Range,
-    /// It came to its node within so many milliseconds, about.
+    /// Approximate maximum time since the node received the span, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub came_within_ms: Option<u64>,
-    /// How long it took.
+    /// Range of the duration, in nanoseconds.
     pub duration: Range,
-    /// Whether it failed.
+    /// Required error status, or `None` for any.
     pub is_error: Option<bool>,
-    /// What its attributes are, or those of its service.
+    /// Conditions on span attributes or resource attributes.
     pub conditions: Vec<Condition>,
-    /// What else is true of it.
+    /// Additional filter expressions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<Filter>,
-    /// Traces at most.
+    /// Maximum number of traces to return.
     pub limit: usize,
 }
 
@@ -71,7 +71,7 @@ impl Default for Query {
     }
 }
 
-/// How a value is compared.
+/// Comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Comparison {
     /// `=`
@@ -88,14 +88,15 @@ pub enum Comparison {
     GreaterOrEqual,
 }
 
-/// What an attribute is.
+/// A comparison of an attribute with a constant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Its name.
+    /// Attribute key.
     pub key: String,
-    /// How it is compared.
+    /// Comparison operator.
     pub comparison: Comparison,
-    /// With what: as numbers if both are, but a text is equal to nothing but itself.
+    /// Constant to compare with. Two numbers are compared numerically, but a string attribute is
+    /// equal only to the identical string.
     pub value: String,
 }
 
@@ -112,7 +113,7 @@ const COMPARISONS: [(&str, Comparison); 7] = [
 impl std::str::FromStr for Condition {
     type Err = String;
 
-    /// Reads `amount > 1000`.
+    /// Parses a condition such as `amount > 1000`.
     fn from_str(text: &str) -> Result<Self, String> {
         let at = text.find(['=', '!', '<', '>']);
         let found = at.and_then(|at| {
@@ -122,7 +123,7 @@ impl std::str::FromStr for Condition {
             Some((text[..at].trim(), *comparison, rest[sign.len()..].trim()))
         });
         let is_more = |value: &str| {
-            // SQL, between quotes, is one value.
+            // A quoted string, such as an SQL statement, is a single value.
             let quoted = value
                 .strip_prefix(['"', '\''])
                 .and_then(|rest| rest.split_once(&value[..1]));
@@ -133,30 +134,33 @@ impl std::str::FromStr for Condition {
         };
         match found {
             Some((.., value)) if is_more(value) => Err(format!(
-                "{text:?} is more than one condition: give each by itself, and all have to hold"
+                "{text:?} contains more than one condition: pass each separately, and all must match"
             )),
             Some((.., value)) if value.starts_with(['=', '<', '>', '~']) => Err(format!(
-                "{text:?} compares by none of = != < <= > >=; a value that begins so needs quotes"
+                "invalid operator in {text:?}: use = != < <= > or >=, and quote a value that \
+                 starts with an operator character"
             )),
             Some((key, comparison, value)) if !key.is_empty() => Ok(Self {
                 key: key.to_owned(),
                 comparison,
                 value: value.trim_matches(['"', '\'']).to_owned(),
             }),
-            _ => Err(format!("{text:?} is no condition such as 'amount > 1000'")),
+            _ => Err(format!(
+                "invalid condition {text:?}: expected a comparison such as 'amount > 1000'"
+            )),
         }
     }
 }
 
 impl Comparison {
-    /// Whether a value compares so with another one.
+    /// Returns whether the comparison of `value` with `wanted` is true.
     pub(super) fn holds(self, value: &Value, wanted: &str) -> bool {
         use std::cmp::Ordering::{Equal, Greater, Less};
         let finite = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
         let number = match value {
             Value::Int(int) => Some(*int as f64),
             Value::Double(double) => Some(*double),
-            // Versions and ids only look like numbers: 1.1 is not 1.10.
+            // Versions and IDs only look like numbers: 1.1 is not equal to 1.10.
             Value::String(_) if matches!(self, Self::Equal | Self::Unequal) => None,
             Value::String(text) => finite(text),
             _ => None,
@@ -164,13 +168,13 @@ impl Comparison {
         let text = crate::trace::text(value);
         let order = match (number, finite(wanted)) {
             _ if text == wanted => Some(Equal),
-            // Ids have more digits than such a number keeps.
+            // Compare integers exactly, because IDs can have more digits than an `f64` preserves.
             (Some(number), Some(near)) => match (text.parse::<i128>(), wanted.parse::<i128>()) {
                 (Ok(whole), Ok(wanted)) => Some(whole.cmp(&wanted)),
                 _ => number.partial_cmp(&near),
             },
             (None, None) => Some(text.as_str().cmp(wanted)),
-            // A word is neither more nor less than a number.
+            // A non-numeric value and a number have no order.
             _ => None,
         };
         match self {

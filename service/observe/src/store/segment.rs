@@ -1,4 +1,5 @@
-//! Files of blocks, each of which is a header, a summary and columns. What a damaged header hides is looked for behind it.
+//! Segment files. A segment is a sequence of blocks, each made of a header, a summary and the
+//! columns. After a corrupt header, the reader scans forward for the next valid one.
 
 use std::fs::File;
 use std::io;
@@ -13,10 +14,11 @@ use super::Counters;
 use super::block::Columns;
 use super::index::Summary;
 
-/// Ends the name of a file that is to replace a segment.
+/// Extension of the temporary file that replaces a segment after a merge.
 pub(super) const MERGING: &str = "merging";
 const MAGIC: [u8; 4] = *b"DSP1";
-/// Magic, lengths of summary and columns, checksums of both, and one of all that.
+/// Size of a block header: the magic, the lengths of the summary and the columns, their checksums,
+/// and a checksum of the header.
 const HEADER_BYTES: usize = 24;
 
 pub(super) struct Segment {
@@ -25,7 +27,7 @@ pub(super) struct Segment {
     pub(super) file: File,
 }
 
-/// What a segment has.
+/// Summary and position of one block in a segment.
 pub(super) struct Block {
     pub(super) summary: Summary,
     pub(super) offset: u64,
@@ -37,13 +39,13 @@ pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:010}.spans"))
 }
 
-/// All segments, oldest first.
+/// Returns the number and path of each segment, oldest first.
 pub(super) fn list(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_some_and(|end| end == MERGING) {
-            // The node ended before it was whole.
+            // The node stopped before this merge finished.
             std::fs::remove_file(&path)?;
             continue;
         }
@@ -55,7 +57,7 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
-/// A block as it is written, behind `offset`.
+/// Encodes a block that will be written at `offset`.
 pub(super) fn write(columns: &Columns, received_ms: u64, offset: u64) -> (Vec<u8>, Block) {
     let summary = columns.summary(received_ms);
     let (head, body) = (summary.encode_to_vec(), columns.write());
@@ -81,7 +83,8 @@ pub(super) fn write(columns: &Columns, received_ms: u64, offset: u64) -> (Vec<u8
     (bytes, block)
 }
 
-/// Lengths of summary and columns, and their checksums.
+/// Parses a block header into the lengths and checksums of the summary and the columns. Returns
+/// `None` if it is corrupt.
 fn header(bytes: &[u8]) -> Option<[u32; 4]> {
     let bytes = bytes.get(..HEADER_BYTES)?;
     let number = |at: usize| {
@@ -95,7 +98,7 @@ fn header(bytes: &[u8]) -> Option<[u32; 4]> {
     is_whole.then(|| [4, 8, 12, 16].map(number))
 }
 
-/// Reads the summaries.
+/// Opens a segment and reads the summaries of its blocks.
 pub(super) fn open(
     number: u64,
     path: PathBuf,
@@ -103,7 +106,8 @@ pub(super) fn open(
 ) -> io::Result<(Arc<Segment>, Vec<Block>)> {
     let file = File::open(&path)?;
     let about = file.metadata()?;
-    // Stands in for a damaged summary's time: now would keep the segment, and all behind it, for another while at each start.
+    // The file's modification time replaces the time in a corrupt summary. Using the current time
+    // would extend the retention of this and all later segments at every restart.
     let (length, written_ms) = (about.len(), about.mtime().max(0) as u64 * 1_000);
     let (mut offset, mut blocks) = (0, Vec::new());
     while offset + (HEADER_BYTES as u64) < length {
@@ -111,7 +115,7 @@ pub(super) fn open(
         file.read_exact_at(&mut bytes, offset)?;
         let Some([head, body, head_crc, crc]) = header(&bytes) else {
             counters.damaged.fetch_add(1, Relaxed);
-            tracing::warn!(segment = %path.display(), offset, "damaged: spans are lost here");
+            tracing::warn!(segment = %path.display(), offset, "corrupt block header in a span segment: some spans are lost");
             match next(&file, offset + 1, length)? {
                 Some(next) => offset = next,
                 None => break,
@@ -120,8 +124,9 @@ pub(super) fn open(
         };
         let columns = offset + HEADER_BYTES as u64 + u64::from(head);
         if columns + u64::from(body) > length {
-            // It was being written when the node ended: nobody was told that it is here. Or the file was cut later.
-            tracing::warn!(segment = %path.display(), offset, "ends within a block of spans, which is left out");
+            // Either the node stopped while writing this block, which was then never acknowledged,
+            // or the file was truncated later.
+            tracing::warn!(segment = %path.display(), offset, "the span segment ends with an incomplete block, which is skipped");
             break;
         }
         let mut bytes = vec![0; head as usize];
@@ -149,7 +154,7 @@ pub(super) fn open(
     Ok((Arc::new(Segment { number, path, file }), blocks))
 }
 
-/// Where the next whole header is.
+/// Returns the offset of the next valid block header, starting the search at `from`.
 fn next(file: &File, from: u64, length: u64) -> io::Result<Option<u64>> {
     const CHUNK: u64 = 1 << 20;
     let mut at = from;

@@ -1,4 +1,4 @@
-//! The thread that writes: what has gathered while it synced becomes the next block.
+//! The writer thread. Batches that queue up during one sync are written together in the next.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,20 +17,21 @@ use super::builder::{Builder, Places};
 use super::segment::{self, MERGING, Segment};
 use super::{Retention, Shared, StoreError};
 
-/// Bytes of a segment, after which the next one begins.
+/// Segment size, in bytes, at which a new segment is started.
 const SEGMENT_BYTES: u64 = 32 << 20;
-/// Spans that are written at once.
+/// Number of spans at which no more batches are added to one write.
 const WRITE_SPANS: usize = 32_768;
-/// Spans of a block, about: it is read whole for each question that it may answer.
+/// Target number of spans per block. A query always reads a candidate block in full.
 const BLOCK_SPANS: usize = 4_096;
-/// As many blocks as a segment has at most: where little comes they are small.
+/// Maximum number of blocks per segment. Blocks are small when traffic is low.
 const BLOCKS_MAX: usize = 4_096;
-/// Blocks that have fewer spans on average are made into larger ones once their segment is full.
+/// If the blocks of a full segment have fewer spans than this on average, they are merged into
+/// larger ones.
 const SMALL_BLOCK_SPANS: u64 = 1_024;
-/// How often old segments are looked for while nothing comes.
+/// Interval of the retention check while no spans arrive.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Spans to be written.
+/// A batch to write, with the channel for its result.
 pub(super) struct Job {
     pub(super) batch: Batch,
     pub(super) done: oneshot::Sender<Result<(), StoreError>>,
@@ -41,7 +42,7 @@ pub(super) struct Writer {
     retention: Retention,
     shared: Arc<Shared>,
     next: u64,
-    /// The newest segment, and how long it is.
+    /// Segment that is being appended to, and its length in bytes.
     active: Option<(Arc<Segment>, u64)>,
 }
 
@@ -87,7 +88,7 @@ impl Writer {
         let blocks = blocks(all, spans);
         let count = blocks.len() as u64;
         let result = self.append(blocks).map_err(|error| {
-            tracing::warn!(%error, spans, "spans are refused: they cannot be written");
+            tracing::warn!(%error, spans, "cannot write spans to disk: rejecting them");
             StoreError::Disk(error.to_string())
         });
         if result.is_ok() {
@@ -117,7 +118,8 @@ impl Writer {
             .write_all_at(&bytes, offset)
             .and_then(|()| file.sync_data());
         if let Err(error) = written {
-            // Whatever of it is on the disk was not answered. What comes next begins another segment.
+            // Discard the partial write, which was never acknowledged. The next write starts a new
+            // segment.
             let _ = match offset {
                 0 => std::fs::remove_file(&segment.path),
                 _ => file.set_len(offset),
@@ -138,7 +140,7 @@ impl Writer {
             .get(&segment.number)
             .map_or(&[][..], Vec::as_slice);
         let began_ms = places.first().map_or(0, |first| first.summary.received_ms);
-        // It goes when its newest span is old, so where few come it has to end in time.
+        // A segment expires only with its newest span, so close it early if traffic is low.
         let is_young =
             Duration::from_millis(unix_ms().saturating_sub(began_ms)) < self.retention.keep / 8;
         let blocks = places.len();
@@ -147,13 +149,14 @@ impl Writer {
         if end < segment_bytes && blocks < BLOCKS_MAX && is_young {
             self.active = Some((segment, end));
         } else if let Err(error) = self.merge(&segment) {
-            tracing::warn!(segment = %segment.path.display(), %error, "small blocks of spans stay as they are");
+            tracing::warn!(segment = %segment.path.display(), %error, "cannot merge the small blocks of a span segment: keeping them unmerged");
             let _ = std::fs::remove_file(segment.path.with_extension(MERGING));
         }
         Ok(())
     }
 
-    /// Writes a full segment again in large blocks, which take less room and memory and are searched faster.
+    /// Rewrites a full segment with larger blocks, which use less disk space and memory and are
+    /// faster to search.
     fn merge(&self, segment: &Segment) -> io::Result<()> {
         let index = self
             .shared
@@ -199,7 +202,7 @@ impl Writer {
         file.sync_data()?;
         std::fs::rename(&path, &segment.path)?;
         File::open(&self.directory)?.sync_all()?;
-        // Whoever reads the old file has it open.
+        // Readers of the old file keep their open handle, so the rename does not affect them.
         let merged = Arc::new(Segment {
             number: segment.number,
             path: segment.path.clone(),
@@ -230,7 +233,8 @@ impl Writer {
         Ok(Arc::new(Segment { number, path, file }))
     }
 
-    /// Removes segments whose newest span is too old, and the oldest while there are too many bytes.
+    /// Deletes segments whose newest span has expired, and the oldest segments while the store
+    /// exceeds its size limit.
     fn expire(&mut self) {
         let oldest_ms = unix_ms().saturating_sub(self.retention.keep.as_millis() as u64);
         let mut index = self
@@ -264,13 +268,13 @@ impl Writer {
                 self.active = None;
             }
             if let Err(error) = std::fs::remove_file(&place.segment.path) {
-                tracing::warn!(segment = %place.segment.path.display(), %error, "an old segment of spans cannot be removed");
+                tracing::warn!(segment = %place.segment.path.display(), %error, "cannot delete an expired span segment");
             }
         }
     }
 }
 
-/// Spans as blocks, those of a trace in one.
+/// Distributes the spans of the batches over blocks. All spans of a trace go to the same block.
 fn blocks(all: Vec<Batch>, count: usize) -> Vec<Builder> {
     let mut blocks: Vec<Builder> = Vec::new();
     blocks.resize_with(count.div_ceil(BLOCK_SPANS).max(1), Builder::default);
