@@ -1,6 +1,11 @@
-//! Sagas a second on one thread: three service states, nothing stored, the machine and the input of the Seata harness's
-//! `saga-bench`. Every call is answered at once with its input. Prints one JSON line a round. The argument is seconds a round (3);
-//! with `0` a round is 1,024 sagas, for counting instructions. It allocates as `diwan` does.
+//! Measures sagas per second on one thread, without storage.
+//!
+//! The definition (three service states) and the input match `saga-bench` in the Seata harness.
+//! Every call immediately returns its input. The benchmark prints one JSON line per round and uses
+//! the same allocator as `diwan`.
+//!
+//! The argument is the length of a round in seconds (default 3). With `0`, a round is 1,024 sagas,
+//! which is useful for counting instructions.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -81,7 +86,7 @@ fn main() -> ExitCode {
             }
         }
         if ended != number || !sagas.is_empty() {
-            eprintln!("{number} started, {ended} ended");
+            eprintln!("not all sagas finished: {number} started, {ended} finished");
             return ExitCode::FAILURE;
         }
         let per_second = ended as f64 / start.elapsed().as_secs_f64();

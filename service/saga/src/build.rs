@@ -1,5 +1,7 @@
-//! Machines written in Rust. What comes out is Seata's JSON, which anybody's engine reads; what names a state takes the state,
-//! so that a name cannot lead nowhere.
+//! Builder for saga definitions in Rust.
+//!
+//! The result is JSON in Seata's state language, which Seata's engine can also load. Methods refer
+//! to states by handle instead of by name, so a transition cannot point to a missing state.
 //!
 //! ```
 //! use diwan_saga::build::{Machine, Recover, Status, Task};
@@ -37,11 +39,12 @@ use serde_json::{Map, Value, json};
 pub use crate::engine::Status;
 pub use crate::lang::Recover;
 
-/// A state of the machine that is being written.
+/// Handle to a state of the definition that is being built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State(String);
 
-/// A machine that is being written, from its end to its start.
+/// Builder for a saga definition. States are added from last to first, because a transition needs
+/// the handle of its target.
 #[derive(Clone, Debug)]
 pub struct Machine {
     attributes: Map<String, Value>,
@@ -49,7 +52,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// One without states.
+    /// Creates a definition without states.
     #[must_use]
     pub fn new(name: &str, version: &str) -> Self {
         let mut attributes = Map::new();
@@ -61,14 +64,15 @@ impl Machine {
         }
     }
 
-    /// For people.
+    /// Sets the human-readable description.
     #[must_use]
     pub fn comment(mut self, comment: &str) -> Self {
         self.attributes.insert("Comment".into(), comment.into());
         self
     }
 
-    /// What becomes of sagas that do not end well, in the form that Seata's engine loads, too.
+    /// Sets the recovery strategy for sagas that do not succeed, in a form that Seata's engine also
+    /// loads.
     #[must_use]
     pub fn recover(mut self, recover: Recover) -> Self {
         let strategy = match recover {
@@ -84,23 +88,23 @@ impl Machine {
         self
     }
 
-    /// Adds a state; one of the same name is replaced.
+    /// Adds a state, replacing any state of the same name.
     fn add(&mut self, name: &str, state: Value) -> State {
         self.states.insert(name.into(), state);
         State(name.into())
     }
 
-    /// Adds a task.
+    /// Adds a task state.
     pub fn task(&mut self, name: &str, task: Task) -> State {
         self.add(name, Value::Object(task.0))
     }
 
-    /// The end.
+    /// Adds a `Succeed` state, which ends the saga successfully.
     pub fn succeed(&mut self, name: &str) -> State {
         self.add(name, json!({"Type": "Succeed"}))
     }
 
-    /// The end of what failed.
+    /// Adds a `Fail` state, which ends the saga with an error code and a message.
     pub fn fail(&mut self, name: &str, code: &str, message: &str) -> State {
         self.add(
             name,
@@ -108,12 +112,14 @@ impl Machine {
         )
     }
 
-    /// Undoes what was done, and goes on.
+    /// Adds a `CompensationTrigger` state, which compensates the completed steps and then continues
+    /// at `next`.
     pub fn compensate(&mut self, name: &str, next: &State) -> State {
         self.add(name, json!({"Type": "CompensationTrigger", "Next": next.0}))
     }
 
-    /// Goes to the state of the first expression that holds, or else to the other one.
+    /// Adds a `Choice` state. It continues at the state of the first expression that is true, or
+    /// else at `otherwise`.
     pub fn choice(&mut self, name: &str, choices: &[(&str, &State)], otherwise: &State) -> State {
         let choices: Vec<Value> = choices
             .iter()
@@ -123,12 +129,13 @@ impl Machine {
         self.add(name, state)
     }
 
-    /// Where branches meet.
+    /// Adds a `Join` state, which waits for the branches of a fork and then continues at `next`.
     pub fn join(&mut self, name: &str, next: &State) -> State {
         self.add(name, json!({"Type": "Join", "Next": next.0}))
     }
 
-    /// Several branches at once, so many of them, until they meet.
+    /// Adds a `Fork` state, which runs at most `parallel` of its branches concurrently until they
+    /// reach a join.
     pub fn fork(&mut self, name: &str, branches: &[&State], parallel: u32) -> State {
         let branches: Vec<&str> = branches.iter().map(|branch| branch.0.as_str()).collect();
         self.add(
@@ -137,14 +144,15 @@ impl Machine {
         )
     }
 
-    /// A task that an earlier one leads back to: a cycle. `task` is given the state itself.
+    /// Adds a task that is part of a cycle. The closure receives the handle of the new state, so
+    /// that other states can lead back to it.
     pub fn again(&mut self, name: &str, task: impl FnOnce(&mut Self, &State) -> Task) -> State {
         let state = State(name.into());
         let task = task(self, &state);
         self.task(name, task)
     }
 
-    /// The whole machine, which starts there.
+    /// Sets the start state and returns the finished definition as JSON.
     #[must_use]
     pub fn start(mut self, state: &State) -> Value {
         self.attributes
@@ -154,7 +162,7 @@ impl Machine {
     }
 }
 
-/// A task that is being written.
+/// Builder for a task state.
 #[derive(Clone, Debug)]
 pub struct Task(Map<String, Value>);
 
@@ -184,7 +192,7 @@ impl Task {
         self
     }
 
-    /// Calls a participant.
+    /// Creates a task that calls `method` of the participant `service`.
     #[must_use]
     pub fn call(service: &str, method: &str) -> Self {
         Self::of("ServiceTask")
@@ -192,56 +200,58 @@ impl Task {
             .with("ServiceMethod", method)
     }
 
-    /// Runs another machine.
+    /// Creates a task that runs the saga definition `name` as a child saga.
     #[must_use]
     pub fn machine(name: &str) -> Self {
         Self::of("SubStateMachine").with("StateMachineName", name)
     }
 
-    /// Computes something, in groovy.
+    /// Creates a task that evaluates a Groovy script.
     #[must_use]
     pub fn script(content: &str) -> Self {
         Self::of("ScriptTask").with("ScriptContent", content)
     }
 
-    /// One more argument.
+    /// Appends an argument to the task's input.
     #[must_use]
     pub fn input(self, value: impl Into<Value>) -> Self {
         self.push("Input", value.into())
     }
 
-    /// A variable that takes something of the result.
+    /// Assigns `expression`, evaluated on the task's result, to a saga variable.
     #[must_use]
     pub fn output(self, variable: &str, expression: &str) -> Self {
         self.entry("Output", variable, expression.into())
     }
 
-    /// What a result means: `when` is an expression about it, or `$Exception{class}`. The first one that holds counts.
+    /// Adds a rule that maps an outcome to a status. `when` is an expression on the result, or
+    /// `$Exception{class}`. The first matching rule applies.
     #[must_use]
     pub fn status(self, when: &str, status: Status) -> Self {
         self.entry("Status", when, status.name().into())
     }
 
-    /// It changes something.
+    /// Marks the task as one that modifies data (`IsForUpdate`).
     #[must_use]
     pub fn changes(self) -> Self {
         self.with("IsForUpdate", true)
     }
 
-    /// What undoes it.
+    /// Sets the state that compensates this task.
     #[must_use]
     pub fn undone_by(self, state: &State) -> Self {
         self.with("CompensateState", state.0.as_str())
     }
 
-    /// Where exceptions of these classes lead.
+    /// Continues at `next` if the task throws an exception of one of these classes.
     #[must_use]
     pub fn catch(self, classes: &[&str], next: &State) -> Self {
         self.push("Catch", json!({"Exceptions": classes, "Next": next.0}))
     }
 
-    /// Calls that are made again: after exceptions of which classes, how often, after how many seconds, and by how much
-    /// longer each time.
+    /// Retries the call after an exception of one of `classes`, at most `attempts_max` times.
+    /// `interval_seconds` is the delay before the first retry, and `rate` is the backoff rate for
+    /// later retries.
     #[must_use]
     pub fn retry(
         self,
@@ -256,7 +266,8 @@ impl Task {
         self.push("Retry", retry)
     }
 
-    /// Once for each element of a collection, so many at once.
+    /// Runs the task once for each element of `collection`, with at most `parallel` calls in
+    /// flight.
     #[must_use]
     pub fn for_each(self, collection: &str, element: &str, parallel: u32) -> Self {
         let repeat =
@@ -264,13 +275,13 @@ impl Task {
         self.with("Loop", repeat)
     }
 
-    /// It takes money from an account.
+    /// Declares that the task debits `amount` from `account`.
     #[must_use]
     pub fn debits(self, account: &str, amount: &str) -> Self {
         self.money("debit", account, amount)
     }
 
-    /// It puts money on an account.
+    /// Declares that the task credits `amount` to `account`.
     #[must_use]
     pub fn credits(self, account: &str, amount: &str) -> Self {
         self.money("credit", account, amount)
@@ -283,7 +294,7 @@ impl Task {
         )
     }
 
-    /// Where it goes on.
+    /// Sets the state that follows this task.
     #[must_use]
     pub fn next(self, state: &State) -> Self {
         self.with("Next", state.0.as_str())

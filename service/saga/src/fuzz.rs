@@ -5,10 +5,11 @@ use serde_json::{Map, Value, json};
 use crate::engine::{Command, Config, Effect, Outcome, Sagas};
 use crate::expr::{Dialect, Expr, Root};
 
-/// Calls of one run; a machine may go round and round.
+/// Maximum number of calls in one run, because a definition may loop forever.
 const CALLS_MAX: usize = 200;
 
-/// Text as an expression in either dialect, and as a machine. What loads is run for a while: participants answer what they are given.
+/// Parses `data` as an expression in both dialects and as a saga definition. A valid definition is
+/// run for a bounded number of calls, which echo their input.
 pub fn fuzz_machines(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
@@ -55,7 +56,7 @@ fn run(text: &str) {
     let _ = sagas.apply(0, start, &mut effects);
     for now_ms in 0..CALLS_MAX as u64 {
         let Some(effect) = effects.pop() else {
-            // What waits for its time has it.
+            // Advance the time to the next timer.
             let Some(due_ms) = sagas.due_ms() else {
                 return;
             };
@@ -69,12 +70,12 @@ fn run(text: &str) {
             let _ = sagas.apply(now_ms, Command::Returned { call, outcome }, &mut effects);
         }
     }
-    // Whatever it has come to can be kept.
+    // Every reachable state must survive a snapshot and restore.
     let again = Sagas::restore(sagas.snapshot());
     assert!(again.is_ok(), "{:?}", again.err());
 }
 
-/// Machines and expressions to begin with.
+/// Returns the seed corpus of definitions and expressions.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let machines = [

@@ -1,11 +1,20 @@
-//! Sagas. [`lang`] reads Seata's state language, [`expr`] is its expressions, [`engine`] runs machines: commands in,
-//! replies and effects out. It reads no clock, draws nothing at random and opens no socket; what must survive is the
-//! sequence of its commands, and calls that are not answered yet are an outbox in its state. Before that, [`check`](mod@check)
-//! finds out whether a machine can lose money, [`draw`] shows it, and [`build`] writes it. [`host`] gives the engine a log and a world.
+//! A saga engine for definitions in Seata's state language.
 //!
-//! # Why it is so
-//! - Sagas are proposed from any node and their ends are seen on every one, because all replicas apply the same commands. Only calls
-//!   are the leader's.
+//! To embed sagas in an application, start with [`host`], which runs the engine on a replicated log
+//! and calls the participants.
+//!
+//! - [`lang`] loads saga definitions, which Seata calls state machines, and [`expr`] evaluates
+//!   their expressions.
+//! - [`engine`] executes definitions. It takes commands and returns replies and effects.
+//! - [`check`](mod@check) verifies that a definition cannot lose money, [`draw`] renders it, and
+//!   [`build`] creates one from Rust.
+//!
+//! # Design
+//!
+//! - The engine is deterministic: it uses no clock, randomness or I/O. Only its commands must be
+//!   persisted. Calls without an outcome are an outbox in its state.
+//! - All replicas apply the same commands, so any node can start a saga and observe its end. Only
+//!   the leader calls participants.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! Machines in seata-go's form: expressions in CEL.
+//! Tests for definitions in seata-go's format, with CEL expressions.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_saga::check::{Source, check};
@@ -73,21 +73,24 @@ fn what_cel_does_not_know_is_refused_or_an_error() {
         ("people.x", "property or field `x` cannot be found"),
         ("people['x']", "no such key"),
         ("elContext['x']", "no such key"),
-        ("list[3]", "index 3 is beyond a list of 3"),
-        ("text + 1", "+ with a text does not apply to a number"),
-        ("null < 1", "a comparison does not apply to null"),
-        ("'true' && yes", "a condition does not apply to a text"),
-        ("1 ? 2 : 3", "a condition does not apply to a number"),
+        ("list[3]", "index 3 is out of bounds for length 3"),
+        (
+            "text + 1",
+            "string concatenation cannot be applied to a number",
+        ),
+        ("null < 1", "a comparison cannot be applied to null"),
+        ("'true' && yes", "a condition cannot be applied to a string"),
+        ("1 ? 2 : 3", "a condition cannot be applied to a number"),
         ("a / 0", "division by zero"),
-        ("a in 'abc'", "in does not apply to a text"),
+        ("a in 'abc'", "in cannot be applied to a string"),
         ("missing || yes == false", "no such variable: missing"),
         (
             "list.exists(x, x > 1)",
-            "not read: at byte 21: no method `exists` with 2 arguments is known",
+            "not read: at byte 21: unknown method `exists` with 2 arguments",
         ),
         (
             "text.matches('a.*')",
-            "not read: at byte 19: no method `matches` with 1 arguments is known",
+            "not read: at byte 19: unknown method `matches` with 1 arguments",
         ),
         (
             "int(text)",
@@ -95,24 +98,30 @@ fn what_cel_does_not_know_is_refused_or_an_error() {
         ),
         (
             "has(people)",
-            "not read: at byte 11: `has` takes a member: `has(a.b)`",
+            "not read: at byte 11: `has` requires a field selection, such as `has(a.b)`",
         ),
-        ("people?.name", "not read: at byte 6: `?.` is not of CEL"),
+        (
+            "people?.name",
+            "not read: at byte 6: `?.` is not valid in CEL",
+        ),
         (
             "a and yes",
-            "not read: at byte 2: the expression should end here",
+            "not read: at byte 2: expected the end of the expression",
         ),
         (
             "'a''b'",
-            "not read: at byte 3: the expression should end here",
+            "not read: at byte 3: expected the end of the expression",
         ),
         (
             "'''a'''",
-            "not read: at byte 0: texts in three quotation marks are not supported",
+            "not read: at byte 0: triple-quoted strings are not supported",
         ),
-        ("'\\q'", "not read: at byte 0: this escape is not supported"),
-        ("1L", "not read: at byte 0: a number runs into a word"),
-        ("#this", "not read: at byte 1: `#` is not of CEL"),
+        ("'\\q'", "not read: at byte 0: unsupported escape sequence"),
+        ("1L", "not read: at byte 0: invalid suffix after a number"),
+        (
+            "#this",
+            "not read: at byte 1: in CEL, `#` is valid only in `#root`",
+        ),
     ] {
         assert_eq!(cel(text).unwrap_err(), why, "{text}");
     }
@@ -136,7 +145,7 @@ proptest! {
     }
 }
 
-/// An order in the form of seata-go's (`pkg/saga/statemachine/engine/config/testdata`).
+/// An order saga in seata-go's format (`pkg/saga/statemachine/engine/config/testdata`).
 fn order() -> Value {
     json!({
         "Name": "order", "Version": "1.0", "StartState": "Create", "trans_operation_timeout": 30000,
@@ -201,7 +210,7 @@ fn a_machine_of_seata_gos_form_runs() {
     world.start("order", params.clone()).unwrap();
     let undo = world.calls.last().unwrap();
     assert_eq!(undo, r#"0 cancel [{"order":"SUCCESS"}]"#);
-    // By its own rules: FAIL is failed, and what it throws is unknown.
+    // By the definition's rules, FAIL means failed and an exception means unknown.
     let mut world = World::with(&order(), |_| done(json!({"code": "FAIL"})));
     world.start("order", params.clone()).unwrap();
     assert!(world.calls.len() > 1);
@@ -235,7 +244,7 @@ fn a_machine_says_what_its_expressions_are_written_in() {
         warnings.collect::<Vec<_>>(),
         [
             "unknown key `trans_operation_timeout` is ignored",
-            "not a status (SU, FA, UN): this Status does not count",
+            "invalid status (expected SU, FA or UN): all Status rules of this state are ignored",
         ]
     );
     let said = |expression: Value, choice: &str| {
@@ -255,7 +264,7 @@ fn a_machine_says_what_its_expressions_are_written_in() {
             .unwrap_err()
             .contains("expected `cel` or `spring`")
     );
-    // One expression of a machine that is not in CEL may be.
+    // A single expression can select CEL in a definition that uses SpEL.
     let input = json!([
         "$CEL.size(list)",
         "$.[list].size()",
@@ -287,7 +296,7 @@ fn javascript_is_refused_with_the_reason() {
     );
 }
 
-/// The safe transfer of the check's own tests, in CEL.
+/// The checker's safe transfer definition, translated to CEL.
 #[test]
 fn what_is_checked_is_what_runs() {
     let transfer = |expression: &str, thrown: &str| {
@@ -317,7 +326,7 @@ fn what_is_checked_is_what_runs() {
     assert!(found(&transfer("return == true", "FA")).contains(&"status"));
 }
 
-/// `elContext[name]` with a text for the name.
+/// Quotes the name in each `elContext[name]`.
 fn quoted(text: &str) -> String {
     let mut parts = text.split("elContext[");
     let mut made = parts.next().unwrap().to_owned();

@@ -1,4 +1,5 @@
-//! What `check` finds, one rule at a time; and that it refuses none of Seata's machines for what is not an error by name.
+//! Tests for each rule of `check`, and that it rejects Seata's definitions only for fundamental
+//! errors.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::path::Path;
@@ -21,7 +22,7 @@ fn found(machines: &[&Value], strict: bool) -> Vec<Finding> {
     check(&sources, strict)
 }
 
-/// Severity, rule, state and path of each finding.
+/// Returns the severity, rule, state and path of each finding.
 fn told(machine: &Value, strict: bool) -> Vec<String> {
     let tell = |finding: &Finding| {
         let severity = if finding.severity == Severity::Error {
@@ -44,7 +45,7 @@ fn with(mut value: Value, attributes: Value) -> Value {
     value
 }
 
-/// Takes 10 from somebody; undone by `Refund`.
+/// A debit state that `Refund` compensates.
 fn debit(attributes: Value) -> Value {
     let money = json!({"effect": "debit", "account": "$.[from]", "amount": "$.[amount]"});
     let call = json!({"Input": ["$.[from]", "$.[amount]"], "CompensateState": "Refund", "Extensions": money, "Next": "B"});
@@ -86,7 +87,9 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
         (
             "without a pivot the time may be over when the credit is paid",
             transfer(json!({}), json!({})),
-            vec!["error credit-undone /B A > B is done, but does not answer > the time is over"],
+            vec![
+                "error credit-undone /B A > B is executed but does not respond > the saga times out",
+            ],
         ),
         (
             "and a Catch may lead to compensation",
@@ -96,7 +99,7 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
             "B": credit(json!({"CompensateState": "TakeBack", "Catch": [{"Exceptions": any, "Next": "Undo"}]})),
             "TakeBack": task("takeBack", json!({"Input": ["$.[to]", "$.[amount]"]})), "Undo": undo, "Failed": failed}),
             ),
-            vec!["error credit-undone /B A > B is done, but does not answer > Undo"],
+            vec!["error credit-undone /B A > B is executed but does not respond > Undo"],
         ),
         (
             "the credit comes first",
@@ -107,13 +110,13 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
             vec!["error credit-first /A", "error credit-first /B A"],
         ),
         (
-            "the debit is refused, and it goes on",
+            "the saga continues after a rejected debit",
             transfer(
                 pivot(),
                 json!({
             "A": debit(json!({"Status": {"#root == true": "SU", "#root == false": "FA", "$Exception{java.lang.Throwable}": "UN"}}))}),
             ),
-            vec!["error credit-first /B A answers false"],
+            vec!["error credit-first /B A returns false"],
         ),
         (
             "a failure ends the saga, and the debit stays",
@@ -122,7 +125,7 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
                 json!({
             "B": credit(json!({"Catch": [{"Exceptions": any, "Next": "Failed"}]})), "Failed": failed}),
             ),
-            vec!["error debit-lost /A A > B is not reached > Failed"],
+            vec!["error debit-lost /A A > B is unreachable > Failed"],
         ),
         (
             "the debit cannot be undone",
@@ -130,7 +133,7 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
                 pivot(),
                 json!({"A": debit(json!({"CompensateState": null, "IsForUpdate": true})), "Refund": null}),
             ),
-            vec!["error uncompensated /A A > the time is over: compensation"],
+            vec!["error uncompensated /A A > the saga times out and is compensated"],
         ),
         (
             "two credits, or one of them",
@@ -149,7 +152,7 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
                 json!({"B": credit(json!({"Status": {"#root == true": "SU", "$Exception{java.lang.Throwable}": "FA"}}))}),
             ),
             vec![
-                "error unbalanced /B A > B is done, but does not answer",
+                "error unbalanced /B A > B is executed but does not respond",
                 "error status /B",
             ],
         ),
@@ -171,9 +174,12 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
             vec!["error call /A"],
         ),
         (
-            "a debit that nobody waits for",
+            "an asynchronous debit",
             transfer(pivot(), json!({"A": debit(json!({"IsAsync": true}))})),
-            vec!["error call /A", "error credit-first /B A is not waited for"],
+            vec![
+                "error call /A",
+                "error credit-first /B A is called asynchronously",
+            ],
         ),
         (
             "a misspelt key",
@@ -200,7 +206,7 @@ fn each_rule_refuses_with_the_way_on_which_it_happens() {
                 json!({
             "B": credit(json!({"Catch": [{"Exceptions": any, "Next": "B"}], "Next": "C"})), "C": {"Type": "Succeed"}}),
             ),
-            vec!["error stuck /A A > B refuses"],
+            vec!["error stuck /A A > B rejects the call"],
         ),
     ];
     let mut wrong = Vec::new();
@@ -237,7 +243,7 @@ fn what_moves_no_money_is_warned_of_unless_one_is_strict() {
         "unknown-key /A/Catches",
         "retry /A",
         "status /A",
-        "uncompensated /A A answers what no Status knows",
+        "uncompensated /A A returns a result that matches no Status rule",
     ];
     assert_eq!(
         rules(false).collect::<Vec<_>>(),
@@ -294,7 +300,7 @@ fn machines_are_looked_for_among_the_files() {
     );
 }
 
-/// What the issue calls an error for any machine.
+/// Rules whose violation is an error in any definition.
 const ANY: &[Rule] = &[
     Rule::Load,
     Rule::Name,

@@ -1,4 +1,4 @@
-//! States that are many: the elements of a loop, and sagas that states start.
+//! Tests for loops and child sagas.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::Cell;
@@ -136,7 +136,7 @@ fn going_forward_does_what_failed_in_a_loop_and_no_more() {
     assert_eq!(world.saga().record_id(2), "1.1");
 }
 
-/// A, then a machine of two states, then C.
+/// An oversized input of a loop element ends the saga.
 #[test]
 fn an_element_whose_input_is_too_large_ends_the_saga() {
     let mut states = looping(1, json!({}));
@@ -198,7 +198,7 @@ fn a_sub_machine_is_a_saga_of_its_own() {
         world.apply(Command::Forget { saga: "s:0".into() }),
         Err(Refused::NotARoot(..))
     ));
-    // All of them leave together.
+    // The parent and its children are archived together.
     world.apply(Command::Forget { saga: "s".into() }).unwrap();
     assert_eq!((world.sagas.len(), world.ended[0].children.len()), (0, 1));
 }
@@ -243,7 +243,7 @@ fn going_forward_goes_into_the_sub_machine() {
         "y" if seen.get() => fails("E"),
         method => done(json!(method)),
     });
-    // A sub-machine that failed is no exception: the machine goes on, as Seata's does.
+    // A failed child saga throws no exception, so the parent continues, as in Seata.
     world.tells("UN", &["A SU", "B UN", "C SU"]);
     broken.set(false);
     world.compensate(json!({})).unwrap();
@@ -329,7 +329,7 @@ fn sagas_within_sagas_have_an_end() {
         saga.exception.as_ref().unwrap().code,
         Some(Code::SubMachine)
     );
-    // What never started did nothing.
+    // A child that never started needs no compensation.
     let undone = Command::Compensate {
         saga: "x".into(),
         params: map(json!({})),

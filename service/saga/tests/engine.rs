@@ -1,4 +1,4 @@
-//! What machines do, attribute by attribute.
+//! Tests for the engine's handling of each attribute of a definition.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::{Cell, RefCell};
@@ -93,7 +93,7 @@ fn statuses_are_decided_by_rules_exceptions_and_updates() {
     for (attributes, answer, status) in [
         (rules.clone(), done(json!({"code": "S"})), "SU"),
         (rules.clone(), done(json!({"code": "U"})), "UN"),
-        // Nothing holds.
+        // No rule matches.
         (
             json!({"Status": {"#root == 1": "SU"}}),
             done(json!(2)),
@@ -104,7 +104,7 @@ fn statuses_are_decided_by_rules_exceptions_and_updates() {
             done(json!(2)),
             "UN",
         ),
-        // An expression about nothing cannot be evaluated: what is changed is unknown then.
+        // An expression on a null result cannot be evaluated, so an updating task is unknown.
         (
             json!({"Status": {"#root.code == 1": "SU"}, "IsForUpdate": true}),
             done(json!(null)),
@@ -183,7 +183,7 @@ fn calls_are_made_again_after_the_pauses_of_their_rule() {
     assert_eq!(times[..5], [0, 1_500, 3_500, 6_500, 12_500]);
     world.until(21_500);
     assert_eq!(world.calls.len(), 6);
-    // The second attempt may have been carried out, for all that is known.
+    // The second attempt may have been executed.
     world.tells("UN", &["A UN"]);
 }
 
@@ -195,9 +195,9 @@ fn an_attempt_in_doubt_is_not_forgotten() {
         (network(Kind::ReadTimeout), network(Kind::Connect), "UN"),
         (fails("Unknown"), network(Kind::Connect), "UN"),
         (network(Kind::Connect), network(Kind::Connect), "FA"),
-        // By the state's rules it was not done the first time.
+        // By the state's rules, the first attempt definitely failed.
         (fails("Known"), network(Kind::Connect), "FA"),
-        // The participant knows best.
+        // The participant's own response takes precedence over the earlier timeout.
         (network(Kind::ReadTimeout), fails("Known"), "FA"),
     ] {
         let told = format!("{first:?} {last:?}");
@@ -256,7 +256,7 @@ fn an_asynchronous_state_does_not_hold_the_machine_up() {
     });
     world.define(&machine("m", json!(null), states));
     world.start("m", json!({})).unwrap();
-    // It stays until the call has an outcome.
+    // The saga stays in the engine until the call has an outcome.
     world.tells("SU", &["A SU", "B SU"]);
     assert_eq!(world.sagas.outstanding().count(), 1);
     let forget = Command::Forget { saga: "s".into() };
@@ -375,17 +375,20 @@ fn bounds_have_answers() {
         tenant: TENANT.into(),
         text: machine("other", json!(null), json!({"A": {"Type": "Succeed"}})).to_string(),
     };
-    assert_eq!(world.apply(other), Err(Refused::TooMuch("machines", 1)));
+    assert_eq!(
+        world.apply(other),
+        Err(Refused::TooMuch("saga definitions", 1))
+    );
     assert_eq!(
         world.start("two", json!({"x": big})),
-        Err(Refused::TooMuch("bytes of parameters", 100))
+        Err(Refused::TooMuch("size of the parameters in bytes", 100))
     );
     assert_eq!(
         world.start("none", json!({})),
         Err(Refused::NoSuchMachine("none".into()))
     );
     world.start("two", json!({})).unwrap();
-    // What is too large was carried out all the same.
+    // A call with an oversized result was still executed.
     world.tells("UN", &["A UN"]);
     assert_eq!(
         world.start("two", json!({})),
@@ -394,7 +397,7 @@ fn bounds_have_answers() {
     world.start_as("t", "two", json!({})).unwrap();
     assert_eq!(
         world.start_as("u", "two", json!({})),
-        Err(Refused::TooMuch("living sagas", 2))
+        Err(Refused::TooMuch("live sagas", 2))
     );
     let forget = |saga: &str| Command::Forget { saga: saga.into() };
     assert_eq!(
@@ -464,8 +467,8 @@ fn business_keys_are_unique_while_they_live() {
     world.apply(start("t")).unwrap();
 }
 
-/// While members of older releases are there a log means what it means to them; what is newer counts from one command on, for sagas
-/// that live, too.
+/// A log keeps the old semantics while it has members of older releases. After the version is
+/// raised, the new semantics also apply to live sagas.
 #[test]
 fn what_a_newer_log_means_counts_from_its_version_on() {
     let choice = r#"{"Name": "m", "StartState": "A", "States": {

@@ -1,4 +1,5 @@
-//! What expressions come to, and that nothing in them makes the reader or the evaluation panic or run for long.
+//! Tests for expression results, and that no input makes parsing or evaluation panic or run for
+//! long.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_saga::expr::{Expr, Program, Root, Vars};
@@ -105,7 +106,8 @@ fn results_are_values_with_properties() {
     assert!(none.holds(Root::Value(&nothing)).unwrap());
 }
 
-/// An order as a participant in Java answers it, and what Seata's own engine makes of these expressions.
+/// Evaluates an expression on an order as a Java participant returns it. The expected results are
+/// those of Seata's engine.
 fn of_order(text: &str) -> Result<Value, String> {
     let class = "com.shop.facade.Types$Order";
     let line = |sku: &str, count: u32, price: &str| json!({"$class": "com.shop.facade.Types$Line", "sku": sku, "count": count, "price": {"$decimal": price}});
@@ -213,7 +215,7 @@ fn values_of_java_are_what_they_are() {
     }
 }
 
-/// A lookup that cannot be answered is an error: null would lead a saga the wrong way, and nobody would hear of it.
+/// A failed lookup is an error, because null would silently send the saga down the wrong path.
 #[test]
 fn what_an_object_has_not_is_no_null() {
     for (text, reason) in [
@@ -236,20 +238,26 @@ fn what_an_object_has_not_is_no_null() {
         ),
         (
             "[order].amount[0]",
-            "this index does not apply to an object",
+            "this index cannot be applied to an object",
         ),
         (
             "[order].amount > '100'",
-            "a comparison does not apply to a text",
+            "a comparison cannot be applied to a string",
         ),
         (
             "[order].status > [order].amount",
-            "a comparison does not apply to an object",
+            "a comparison cannot be applied to an object",
         ),
         ("[order].size()", "property or field `size` cannot be found"),
-        ("null matches 'a'", "a pattern of null"),
-        ("[missing].compareTo(1)", "a method of null"),
-        ("1.compareTo(null)", "a comparison of null"),
+        ("null matches 'a'", "a pattern cannot be applied to null"),
+        (
+            "[missing].compareTo(1)",
+            "a method call cannot be applied to null",
+        ),
+        (
+            "1.compareTo(null)",
+            "a comparison cannot be applied to null",
+        ),
     ] {
         assert_eq!(of_order(text).unwrap_err(), reason, "{text}");
     }
@@ -258,19 +266,16 @@ fn what_an_object_has_not_is_no_null() {
 #[test]
 fn what_is_not_supported_says_what_to_write_instead() {
     for (text, instead) in [
-        ("new java.math.BigDecimal('1')", "write the value itself"),
-        ("T(java.lang.Math).random()", "write the value itself"),
+        ("new java.math.BigDecimal('1')", "write a literal such as"),
+        ("T(java.lang.Math).random()", "write a literal such as"),
         ("[a] between {1, 5}", "write `x >= 1 and x <= 5`"),
         ("[a] instanceof T(String)", "compare a property"),
-        ("[order].total()", "a field is read as `.total`"),
-        ("[order].total(1)", "let a ServiceTask call it"),
-        ("@shop.total()", "a ServiceTask calls one"),
-        ("[a] matches [b]", "a pattern in quotation marks"),
-        ("[a] matches '(?=a)'", "looking ahead or back"),
-        (
-            "[a] matches '(a{1000}){1000}'",
-            "this pattern is not supported",
-        ),
+        ("[order].total()", "to read a field, write `.total`"),
+        ("[order].total(1)", "call it from a ServiceTask"),
+        ("@shop.total()", "use a ServiceTask to call a bean"),
+        ("[a] matches [b]", "requires a quoted pattern"),
+        ("[a] matches '(?=a)'", "lookaround"),
+        ("[a] matches '(a{1000}){1000}'", "unsupported pattern"),
     ] {
         let error = of_order(text).unwrap_err();
         assert!(error.contains(instead), "{text}: {error}");
@@ -280,43 +285,49 @@ fn what_is_not_supported_says_what_to_write_instead() {
 #[test]
 fn mistakes_have_reasons() {
     for (text, reason) in [
-        // A saga's variables are entries of a map, and no properties of it.
+        // A saga's variables are map entries, not properties.
         ("data1", "property or field `data1` cannot be found"),
         ("#root.a", "property or field `a` cannot be found"),
-        ("[missing].name", "a property of null"),
-        ("[missing][a]", "an index of null"),
-        ("[missing].size()", "a method of null"),
-        ("[collection][8]", "index 8 is beyond a list of 8"),
-        ("[collection][-1]", "index -1 is beyond a list of 8"),
+        (
+            "[missing].name",
+            "a property access cannot be applied to null",
+        ),
+        ("[missing][a]", "an index cannot be applied to null"),
+        (
+            "[missing].size()",
+            "a method call cannot be applied to null",
+        ),
+        ("[collection][8]", "index 8 is out of bounds for length 8"),
+        ("[collection][-1]", "index -1 is out of bounds for length 8"),
         ("[a] / 0", "division by zero"),
         ("[b] % 0", "division by zero"),
-        ("[a] && true", "a condition does not apply to a number"),
-        ("[text] > 1", "a comparison does not apply to a text"),
-        ("[text] - 1", "arithmetic does not apply to a text"),
+        ("[a] && true", "a condition cannot be applied to a number"),
+        ("[text] > 1", "a comparison cannot be applied to a string"),
+        ("[text] - 1", "arithmetic cannot be applied to a string"),
         (
             "9223372036854775807 * 9223372036854775807",
             "the number is too large",
         ),
         ("1e308 * 10", "the number is too large"),
-        ("[a] =", "at byte 4: the expression should end here"),
-        ("[a] == ", "at byte 7: the expression ends too early"),
-        ("[a] 1", "at byte 4: the expression should end here"),
-        ("'abc", "at byte 0: the text does not end"),
+        ("[a] =", "at byte 4: expected the end of the expression"),
+        ("[a] == ", "at byte 7: unexpected end of the expression"),
+        ("[a] 1", "at byte 4: expected the end of the expression"),
+        ("'abc", "at byte 0: unterminated string"),
         (
             "@bean.call()",
-            "at byte 0: unexpected `@`: beans cannot be called here, a ServiceTask calls one",
+            "at byte 0: unexpected `@`: bean references are not supported, use a ServiceTask to call a bean",
         ),
         (
             "[text].getClass()",
-            "at byte 17: no method `getClass` with 0 arguments is known",
+            "at byte 17: unknown method `getClass` with 0 arguments",
         ),
         (
             "$Other.x",
-            "at byte 0: there are no expressions of the type `$Other` here",
+            "at byte 0: unsupported expression type `$Other`",
         ),
         (
             "$x",
-            "at byte 0: the type is not closed: `.` or `{` is missing",
+            "at byte 0: expected `.` or `{` after the expression type",
         ),
     ] {
         assert_eq!(of_saga(text).unwrap_err(), reason, "{text}");
@@ -342,10 +353,13 @@ fn nothing_runs_for_long_or_deep() {
     assert!(
         of_saga(&" ".repeat(70_000))
             .unwrap_err()
-            .contains("65536 are allowed")
+            .contains("the maximum is 65536")
     );
     let quadratic = "[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[true].size() > 0].size() > 0].size() > 0].size() > 0].size() > 0].size()";
-    assert_eq!(of_saga(quadratic).unwrap_err(), "more than 100000 steps");
+    assert_eq!(
+        of_saga(quadratic).unwrap_err(),
+        "evaluation exceeded the limit of 100000 steps"
+    );
     let wide: Vec<u32> = (0..50_000).collect();
     let wide = vars(json!({"l": wide}));
     for text in [
@@ -357,7 +371,7 @@ fn nothing_runs_for_long_or_deep() {
         let expression = Expr::parse(text).unwrap();
         assert_eq!(
             expression.eval(Root::vars(&wide)).unwrap_err().to_string(),
-            "more than 100000 steps",
+            "evaluation exceeded the limit of 100000 steps",
             "{text}"
         );
     }
@@ -464,7 +478,7 @@ fn check(text: &str) {
     }
 }
 
-/// An evaluation may not run for long, whatever it looks into: the log's thread waits for it.
+/// Evaluation time is bounded for any input, because it blocks the log's thread.
 #[test]
 fn large_values_of_java_cost_what_looking_into_them_costs() {
     let pairs: Vec<Value> = (0..60_000).map(|key| json!([key, key])).collect();
@@ -483,7 +497,7 @@ fn large_values_of_java_cost_what_looking_into_them_costs() {
     }
     let one = Expr::parse("[map][59999]").unwrap();
     assert_eq!(*one.eval(Root::vars(&vars)).unwrap(), json!(59_999));
-    // An address of mail, as people check it.
+    // A typical pattern for email addresses.
     let mail =
         r"'ann@shop.org' matches '[A-Za-z0-9._%+-]{1,64}@[A-Za-z0-9.-]{1,255}\.[A-Za-z]{2,6}'";
     assert!(Expr::parse(mail).unwrap().holds(Root::vars(&vars)).unwrap());

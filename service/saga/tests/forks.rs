@@ -1,4 +1,4 @@
-//! Branches that run at once, and meet.
+//! Tests for forks and joins.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::Cell;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::world::*;
 
-/// A; then B, C with E at once; then D.
+/// A definition that runs A, then B concurrently with C and E, then D.
 fn forking(fork: Value, changes: Value) -> Value {
     let mut states = map(json!({
         "A": task("a", json!({"CompensateState": "Undo", "Next": "Fork"})),
@@ -136,7 +136,7 @@ fn a_join_that_waits_for_too_long_ends_the_saga() {
     assert!(world.saga().recovery.is_some());
 }
 
-/// B of the fork is a fork itself, of F and G, followed by H.
+/// Branch B is a nested fork of F and G, followed by H.
 fn nested(answer: impl FnMut(&Call) -> Option<Outcome> + 'static) -> World {
     let changes = json!({
         "B": {"Type": "Fork", "Branches": ["F", "G"], "Parallel": 1},
@@ -192,7 +192,7 @@ fn a_branch_may_end_the_machine() {
     world.tells("UN", &["A SU", "C SU", "E SU"]);
 }
 
-/// B of the fork is a loop.
+/// Branch B is a loop.
 fn with_loop(answer: impl FnMut(&Call) -> Option<Outcome> + 'static, params: Value) -> World {
     let element = json!({"CompensateState": "UndoB", "Next": "Join", "Input": ["$.[one]"], "Loop": {"Collection": "$.[all]", "ElementVariableName": "one", "Parallel": 2}});
     let changes =

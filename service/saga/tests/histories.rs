@@ -1,9 +1,12 @@
-//! The machines that Seata's own engine was run on give the histories here that they gave there: states, statuses, order, and
-//! calls with their input. The machines are not part of this repository: they are read from
-//! the directory in `SEATA_SAGA_CONFORMANCE`. `data/saga-histories.jsonl` is
-//! what Seata 2.6.0 did. Our own machines are in `data/machines`; what Seata did with them (`data/own-histories.jsonl`) was
-//! recorded with a service that takes 3 ms a call: Seata sorts states by the millisecond in which they started, so quicker
-//! ones are compensated in any order.
+//! Compares this engine's histories with those of Seata's engine: states, statuses, order, and
+//! calls with their input.
+//!
+//! Seata's definitions are not in this repository and are read from the directory in
+//! `SEATA_SAGA_CONFORMANCE`. `data/saga-histories.jsonl` holds the results of Seata 2.6.0.
+//!
+//! Diwan's own definitions are in `data/machines`, and Seata's results for them in
+//! `data/own-histories.jsonl`. They were recorded with a service that takes 3 ms per call, because
+//! Seata sorts states by start millisecond and compensates faster ones in arbitrary order.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
@@ -19,8 +22,8 @@ use serde_json::{Map, Value, json};
 use crate::twin::{self, Twin};
 use crate::world;
 
-/// Seata runs the elements of a loop on threads, and asks whether to start another one whenever one of them is done. So it
-/// starts some fewer or more, in some other order.
+/// Tolerated difference in the number of loop elements. Seata runs elements on threads and checks
+/// the completion condition whenever one ends, so their number and order vary.
 const LOOP_SLACK: usize = 2;
 
 struct World {
@@ -51,7 +54,7 @@ impl World {
                     .unwrap();
                 open.extend(effects);
             }
-            // Pauses between calls that are made again.
+            // Advance the time through retry delays.
             if !self.sagas.iter().any(|saga| saga.is_running) {
                 return Ok(());
             }
@@ -83,8 +86,9 @@ fn histories_agree_with_seatas() {
     assert_eq!(agreed, 38);
 }
 
-/// The same machines with a service in Java over SOFARPC, as `diwan server` ran them (`interop/seata/saga_machines.py`, which compared them with
-/// Seata's engine): from the same answers come the same sagas.
+/// Replays the responses that a Java service gave to `diwan server` over SOFARPC, and expects the
+/// same sagas. `interop/seata/saga_machines.py` recorded them and compared them with Seata's
+/// engine.
 #[test]
 #[ignore = "needs SEATA_SAGA_CONFORMANCE"]
 fn what_a_service_in_java_answered_comes_to_the_same() {
@@ -108,7 +112,7 @@ fn what_a_service_in_java_answered_comes_to_the_same() {
                 None => call.service.state.to_string(),
             };
             let is_it = |one: &Value| one[0] == *state;
-            // A state that is tried again has the outcome of its last attempt in the history.
+            // For a retried state, the history holds the outcome of the last attempt.
             let found = match answers.iter().position(is_it) {
                 Some(at) => answers.remove(at),
                 None => last
@@ -138,7 +142,7 @@ fn what_a_service_in_java_answered_comes_to_the_same() {
             let (tenant, text) = (world::TENANT.into(), text.clone());
             world.apply(Command::Define { tenant, text }).unwrap();
         }
-        // Of two files with one machine's name the last one counts.
+        // If two files define the same name, the last one wins.
         let text = files
             .iter()
             .find(|(name, _)| record["file"] == **name)
@@ -178,7 +182,7 @@ fn same(record: &Value, prefix: &str, world: &world::World) {
     assert_eq!(record[format!("{prefix}states")], states, "{record}");
 }
 
-/// What differs from Seata, and why: machine, parameters, and the operation that followed.
+/// Known differences from Seata: definition, parameters, follow-up operation and reason.
 const DIFFERENT: &[(&str, &str, &str, &str)] = &[
     (
         "caughtThenDone",
@@ -208,7 +212,7 @@ const DIFFERENT: &[(&str, &str, &str, &str)] = &[
         "retriesUpdate",
         "{}",
         "",
-        "Seata forgets that an earlier attempt may have been carried out if the last one reached nobody",
+        "Seata ignores that an earlier attempt may have been executed if the last one could not connect",
     ),
     (
         "overwritten",
@@ -224,7 +228,7 @@ const DIFFERENT: &[(&str, &str, &str, &str)] = &[
     ),
 ];
 
-/// Our own machines, for what Seata's leave out.
+/// Diwan's own definitions cover cases that Seata's omit.
 #[test]
 fn histories_of_our_machines_agree_with_seatas() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/machines");
@@ -250,7 +254,7 @@ fn histories_of_our_machines_agree_with_seatas() {
     assert_eq!(differing.len(), DIFFERENT.len());
 }
 
-/// How many agree, and those that do not.
+/// Returns the number of matching histories and a description of each mismatch.
 fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usize, Vec<String>) {
     let config = Config {
         recovers: false,
@@ -340,7 +344,7 @@ fn compare(files: &[(String, String)], scenarios: &str, histories: &str) -> (usi
     (agreed, differing)
 }
 
-/// One line as the harness prints it.
+/// Runs a scenario and returns its result in the harness's output format.
 fn run(world: &mut World, file: &str, scenario: &Value) -> Value {
     let mut line = Map::new();
     line.insert("file".into(), file.into());
@@ -397,7 +401,7 @@ fn describe(line: &mut Map<String, Value>, prefix: &str, world: &World, id: &str
     if let Some(exception) = &saga.exception
         && exception.code.is_some()
     {
-        // Seata's engine throws this at whoever started the saga.
+        // Seata's engine throws this exception to the caller that started the saga.
         line.insert(format!("{prefix}threw"), exception.message.clone().into());
         line.insert(format!("{prefix}calls"), calls);
         return;
@@ -453,7 +457,8 @@ fn states(world: &World, saga: &Saga) -> Value {
         .collect()
 }
 
-/// Without what no two runs have in common: numbers of `$Sequence`, the order in a parallel loop and where exactly it ends.
+/// Removes nondeterministic details: `$Sequence` values, and the order and exact end of a parallel
+/// loop.
 fn comparable(mut line: Value) -> Value {
     fn mask(value: &mut Value) {
         match value {
@@ -467,7 +472,7 @@ fn comparable(mut line: Value) -> Value {
                     mask(value);
                 }
             }
-            // Seata adds a number, we the name of the state.
+            // Seata appends a number, and Diwan appends the state's name.
             Value::String(text) if text.starts_with("_compensate_sub_machine_state_") => {
                 text.truncate("_compensate_sub_machine_state_".len());
             }
@@ -512,9 +517,11 @@ fn comparable(mut line: Value) -> Value {
     line
 }
 
-/// What the engine says in its own words, in one of them.
+/// Normalizes error messages that the two engines word differently.
 fn same_words(text: &str) -> &str {
-    if text.ends_with("a property of null") || text.ends_with("cannot be found on null") {
+    if text.ends_with("a property access cannot be applied to null")
+        || text.ends_with("cannot be found on null")
+    {
         return "of null";
     }
     for words in [
@@ -537,7 +544,7 @@ pub(crate) fn conformance_directory() -> PathBuf {
     directory.expect("SEATA_SAGA_CONFORMANCE is set").into()
 }
 
-/// Names and texts in the order of their names.
+/// Returns the name and content of each JSON file, sorted by name.
 fn files(folder: &Path) -> Option<Vec<(String, String)>> {
     let mut files: Vec<(String, String)> = fs::read_dir(folder)
         .ok()?

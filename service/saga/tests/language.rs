@@ -1,4 +1,4 @@
-//! Machines that load, machines that are refused, and what is said about both.
+//! Tests for loading valid and invalid definitions, and for the resulting errors and warnings.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_saga::lang::{Fault, Recover, WarningKind, load, load_named};
@@ -20,7 +20,8 @@ fn a_name_that_leads_nowhere_is_refused_with_its_place() {
         error.to_string(),
         "m.json:4:12: /States/A/Next: state `B` does not exist"
     );
-    // Seata does not look at compensations, and one of its own machines has none.
+    // Seata does not validate compensation states, and one of its own definitions names a missing
+    // one.
     let machine = load(&machine(
         r#""A": {"Type": "ServiceTask", "CompensateState": "C"}"#,
     ))
@@ -36,7 +37,7 @@ fn a_name_that_leads_nowhere_is_refused_with_its_place() {
     );
 }
 
-/// Seata's parser is fastjson, unless it is told otherwise; lines and columns are those of the file.
+/// Seata's default parser is fastjson. Reported lines and columns refer to the original file.
 #[test]
 fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
     let text = |next: &str| {
@@ -55,11 +56,11 @@ fn a_machine_with_comments_is_read_as_fastjson_reads_it() {
     for (text, why) in [
         (
             "{\n /* Name",
-            "2:2: /: not JSON: a comment that does not end at line 2 column 2",
+            "2:2: /: invalid JSON: unterminated comment at line 2 column 2",
         ),
         (
             "{'Name': // m\n :1}",
-            "2:2: /: not JSON: expected value at line 2 column 2",
+            "2:2: /: invalid JSON: expected value at line 2 column 2",
         ),
     ] {
         assert_eq!(load(text).unwrap_err().to_string(), why);
@@ -152,17 +153,17 @@ fn what_has_no_meaning_is_refused_with_the_reason() {
         (
             r#""A": {"Type": "ServiceTask", "Input": ["$.[a"]}"#,
             "/States/A/Input/0",
-            "expression `$.[a`: at byte 2: `]` is missing",
+            "invalid expression `$.[a`: at byte 2: expected `]`",
         ),
         (
             r#""A": {"Type": "ServiceTask", "Input": ["$.T(java.lang.Runtime)"]}"#,
             "/States/A/Input/0",
-            "expression `$.T(java.lang.Runtime)`: at byte 0: `T` is not supported: write the value itself, `1.50` or `'PAID'`",
+            "invalid expression `$.T(java.lang.Runtime)`: at byte 0: `T` is not supported: write a literal such as `1.50` or `'PAID'`",
         ),
         (
             r#""A": {"Type": "ScriptTask", "ScriptContent": "def x = 1"}"#,
             "/States/A/ScriptContent",
-            "script: at byte 0: `def` cannot be translated",
+            "invalid script: at byte 0: `def` is not supported in scripts",
         ),
         (
             r#""A": {"Type": "ScriptTask", "ScriptType": "python", "ScriptContent": "1"}"#,
@@ -172,7 +173,7 @@ fn what_has_no_meaning_is_refused_with_the_reason() {
         (
             r#""A": {"Type": "ServiceTask", "CompensateState": "B"}, "B": {"Type": "Succeed"}"#,
             "/States/A/CompensateState",
-            "`B` is not a task, which a compensation must be",
+            "`B` is not a task, but a compensation state must be one",
         ),
     ] {
         let error = load(&machine(states)).unwrap_err();
@@ -208,25 +209,25 @@ fn branches_of_forks_meet() {
         fork(&format!(
             r#""B": {task}"D"}}, "C": {task}"D"}}, "D": {{"Type": "Succeed"}}"#
         )),
-        "fork: no branch leads to a Join"
+        "invalid fork: no branch leads to a Join"
     );
     assert_eq!(
         fork(&format!(
             r#""B": {task}"J"}}, "C": {task}"K"}}, "J": {{"Type": "Join"}}, "K": {{"Type": "Join"}}"#
         )),
-        "fork: its branches meet at several joins"
+        "invalid fork: the branches lead to more than one Join"
     );
     assert_eq!(
         fork(&format!(
             r#""B": {task}"D"}}, "C": {task}"D"}}, "D": {task}"J"}}, "J": {{"Type": "Join"}}"#
         )),
-        "fork: `D` is in two of its branches"
+        "invalid fork: state `D` is in more than one branch"
     );
     assert_eq!(
         fork(&format!(
             r#""B": {task}"A"}}, "C": {task}"J"}}, "J": {{"Type": "Join"}}"#
         )),
-        "fork: it is within itself, or too deep"
+        "invalid fork: the fork contains itself or is nested too deeply"
     );
     assert_eq!(
         fault(r#""A": {"Type": "Fork"}"#).1.to_string(),

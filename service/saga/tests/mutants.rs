@@ -1,10 +1,12 @@
-//! `check` against the engine. Machines of ours that move money safely (`data/safe`) are accepted, and lose nothing whatever
-//! happens; every machine that is one mistake away from them is either accepted, and loses nothing, too, or refused. A
-//! refused one counts as unsafe only if a schedule of the engine breaks an invariant with it; mistakes of form (names that
-//! lead nowhere, states that nothing leads to, cycles, unknown keys, retries without bound) are counted apart.
+//! Mutation tests that validate `check` against the engine.
 //!
-//! `SCHEDULES=1000` and `MUTANTS=10000` for more of them; `SHOW=Unproven` shows mutants of a verdict; `HISTORY=1` what each
-//! schedule did.
+//! The safe definitions in `data/safe` must be accepted and must never lose money. Each
+//! single-mistake mutant must either be rejected, or be accepted and never lose money. A rejected
+//! mutant counts as unsafe only if an engine schedule violates an invariant. Structural mistakes
+//! (missing or unreachable states, cycles, unknown keys, unbounded retries) are counted separately.
+//!
+//! Set `SCHEDULES=1000` and `MUTANTS=10000` for a longer run. `SHOW=Unproven` prints the mutants
+//! with that verdict, and `HISTORY=1` prints each schedule's history.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
@@ -18,7 +20,7 @@ use serde_json::Value;
 use crate::bank::{self, Broken, Dice};
 use crate::mutations::{Mutant, mutants};
 
-/// The machines that start, each with those that it starts.
+/// Root definitions, each followed by its child definitions.
 const SAFE: &[&[&str]] = &[
     &["straight"],
     &["choice"],
@@ -67,7 +69,7 @@ fn errors(machines: &[Value]) -> Vec<Finding> {
     found
 }
 
-/// The first schedule that breaks something.
+/// Returns the first schedule that violates an invariant.
 fn breaks(machines: &[Value], count: u64) -> Option<(u64, Broken)> {
     (1..=count).find_map(|seed| Some((seed, bank::run(machines, seed).err()?)))
 }
@@ -88,15 +90,15 @@ fn safe_machines_are_accepted_and_lose_nothing() {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
-    /// Refused for its form.
+    /// Rejected for a structural mistake.
     Structural,
-    /// Refused, and a schedule breaks an invariant.
+    /// Rejected, and a schedule violates an invariant.
     Unsafe,
-    /// Refused, but no schedule has broken anything.
+    /// Rejected, but no schedule violated an invariant.
     Unproven,
-    /// Accepted, and no schedule breaks anything.
+    /// Accepted, and no schedule violates an invariant.
     Equivalent,
-    /// Accepted, but unsafe: there must be none.
+    /// Accepted but unsafe, which fails the test.
     Missed(String),
 }
 
@@ -191,7 +193,7 @@ fn two_mistakes_are_not_missed_either() {
         let mut dice = Dice::new(seed);
         let mut first = mutants(&safe[dice.below(safe.len())]);
         let first = first.swap_remove(dice.below(first.len()));
-        // What is refused for its form is refused; there is nothing to see in a second mistake.
+        // A structurally invalid mutant is always rejected, so a second mutation tests nothing.
         if errors(&first.machines)
             .iter()
             .any(|finding| finding.rule.is_structural())

@@ -1,4 +1,4 @@
-//! The state type Parallel: tasks at once.
+//! Tests for the `Parallel` state type.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::Cell;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::world::*;
 
-/// B, C and B again at once; then D.
+/// A definition that runs B, C and B again concurrently, then D.
 fn parallel(attributes: Value, changes: Value) -> Value {
     let mut first = map(
         json!({"Type": "Parallel", "Branches": ["B", "C", "B"], "Output": {"all": "$.#root"}, "Next": "D"}),
@@ -154,7 +154,7 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
         (
             json!({"Branches": ["B", "Back"]}),
             json!(null),
-            "/States/A/Branches/1: fork: `Back` is no task, as branches of a Parallel must be",
+            "/States/A/Branches/1: invalid fork: `Back` is not a task, but every branch of a Parallel must be one",
         ),
         (
             json!({"Branches": ["Nowhere"]}),
@@ -174,7 +174,7 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
         (
             json!(null),
             json!({"A-parallel-0-B": task("c", json!(null))}),
-            "a state is called `A-parallel-0-B`",
+            "state `A-parallel-0-B` conflicts with",
         ),
         (
             json!({"Branches": ["0-parallel-1-B"]}),
@@ -182,7 +182,7 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
                 "0-parallel-1-B": task("b", json!(null)),
                 "A-parallel-0-0": {"Type": "Parallel", "Branches": ["C", "B"]},
             }),
-            "two branches of Parallel states are called `A-parallel-0-0-parallel-1-B`",
+            "two Parallel branches have the same generated name `A-parallel-0-0-parallel-1-B`",
         ),
     ] {
         let said = fault(attributes, changes);
@@ -221,6 +221,7 @@ fn a_parallel_is_checked_with_its_branches_in_it() {
     let mut moving = parallel(json!(null), caught);
     moving["States"]["B"]["Extensions"] = json!({"effect": "debit"});
     let told = found(&moving);
-    let twice = "`B` moves money and is called more than once with the same input: who carries a call out once takes it once";
+    let twice = "`B` moves money and is called more than once with the same input: an idempotent \
+         participant executes only one of the calls";
     assert!(told.iter().any(|one| one.contains(twice)), "{told:?}");
 }

@@ -1,5 +1,5 @@
-//! What becomes of sagas that do not end well: the rules that Seata's coordinator has for its engine, those that only we have,
-//! and what operators may decide.
+//! Tests for the recovery of unsuccessful sagas: Seata's rules, Diwan's additions, and manual
+//! operations.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::Cell;
@@ -12,7 +12,7 @@ use crate::world::*;
 
 const MINUTE: u64 = 60_000;
 
-/// A switch that a participant looks at.
+/// Returns two handles to a flag that controls a participant.
 fn switch(on: bool) -> (Rc<Cell<bool>>, Rc<Cell<bool>>) {
     let one = Rc::new(Cell::new(on));
     (Rc::clone(&one), one)
@@ -71,7 +71,7 @@ fn compensation_failure_retries_compensation() {
     world.until(2_000);
     broken.set(false);
     world.until(MINUTE);
-    // What is undone is not undone again.
+    // A compensated state is not compensated again.
     assert_eq!(
         world.calls,
         [
@@ -126,7 +126,7 @@ fn timeout_of_a_call_without_answer_compensates_what_may_have_been_done() {
     world.start("two", json!({})).unwrap();
     world.until(31 * MINUTE);
     world.tells("UN/SU", &["A SU/SU", "B UN/SU", "UndoB SU", "UndoA SU"]);
-    // The answer comes at last.
+    // The response finally arrives.
     let late = world.open[0];
     assert_eq!(world.returned(late, done(json!(1)).unwrap()), Reply::Late);
     world.tells("UN/SU", &["A SU/SU", "B UN/SU", "UndoB SU", "UndoA SU"]);
@@ -179,7 +179,7 @@ fn operator_can_compensate_a_saga_that_cannot_go_forward() {
     let calls = world.calls.len();
     world.until(90 * MINUTE);
     assert_eq!(world.calls.len(), calls);
-    // All is undone: there is nothing to go forward from.
+    // Everything is compensated, so there is no state to resume from.
     assert!(matches!(
         world.forward(json!({})),
         Err(Refused::CannotForward(..))
@@ -227,7 +227,7 @@ fn skipping_really_skips() {
     world.tells("SU", &["A SU", "B SK", "C SU"]);
     assert_eq!(world.calls, ["0 a []", "0 b []", "0 c []"]);
     assert_eq!(world.forward(json!({})), Ok(Reply::Done));
-    // Nobody knows whether B was done.
+    // B was skipped, so it may have been executed.
     world.compensate(json!({})).unwrap();
     world.tells(
         "SU/SU",
@@ -261,7 +261,7 @@ fn recovery_is_never_given_up_and_its_history_stays_short() {
         );
     world.start("two", json!({})).unwrap();
     world.until(100 * 24 * 60 * MINUTE);
-    // Once in five minutes.
+    // Recovery runs once every five minutes.
     assert!(
         (28_000..30_000).contains(&world.calls.len()),
         "{}",
@@ -316,7 +316,7 @@ fn without_recovery_a_saga_ends_before_its_next_call_when_its_time_is_over() {
     );
 }
 
-/// Money leaves one account, and comes to another one, from where it may be spent at once.
+/// A transfer between two accounts. The credited money may be spent immediately.
 fn transfer(states: Value) -> Value {
     let mut all = map(json!({
         "A": task("debit", json!({"CompensateState": "Refund", "Extensions": {"effect": "debit"}, "Next": "Credit"})),
@@ -484,8 +484,8 @@ fn a_new_leader_finds_the_calls_that_have_no_answer() {
     assert_eq!(taken_up.outstanding().count(), 0);
 }
 
-/// A node that begins to lead makes the calls again that have no outcome. That its attempt reaches nobody says nothing of the earlier one,
-/// which may have taken the money.
+/// A new leader resends the calls that have no outcome. If its attempt cannot connect, the earlier
+/// attempt may still have debited the money.
 #[test]
 fn a_call_made_again_by_another_leader_may_have_been_carried_out() {
     for (epochs, status) in [([1, 1], Status::Failed), ([1, 2], Status::Unknown)] {

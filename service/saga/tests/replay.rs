@@ -1,5 +1,7 @@
-//! The same commands give the same state; a state that is kept and taken up again goes on as if nothing had happened; and
-//! whatever happens to calls, money that was taken is paid out or given back. Random by seed: `SEEDS=17` or `SEEDS=1..2000`.
+//! Randomized tests of the engine. The same commands give the same state, a restored snapshot
+//! continues identically, and debited money is always credited or refunded.
+//!
+//! Select seeds with `SEEDS=17` or `SEEDS=1..2000`.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
@@ -18,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::world::{TENANT, machine, map, task};
 
-/// Xorshift: enough to choose by.
+/// Xorshift random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -106,7 +108,7 @@ fn machines() -> Vec<Value> {
     ]
 }
 
-/// What somebody does next.
+/// Generates a random next command.
 fn act(dice: &mut Dice, now_ms: &mut u64, open: &mut Vec<CallId>, started: &mut u32) -> Command {
     let id = |dice: &mut Dice, started: u32| format!("s{}", dice.below(started.max(1) as usize));
     match dice.below(20) {
@@ -142,7 +144,7 @@ fn act(dice: &mut Dice, now_ms: &mut u64, open: &mut Vec<CallId>, started: &mut 
         _ if open.is_empty() => Command::Tick,
         _ => {
             let at = dice.below(open.len());
-            // Now and then an answer comes twice.
+            // Occasionally deliver a response twice.
             let call = if dice.below(10) == 0 {
                 open[at]
             } else {
@@ -225,7 +227,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
                     Effect::Ended(_) => {}
                 }
             }
-            // What is outstanding is what was called and not answered.
+            // Every outstanding call was sent and has no response yet.
             for call in sagas.outstanding() {
                 assert!(open.contains(&call.id), "seed {seed}");
             }
@@ -256,7 +258,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
     println!("{ends:?}");
 }
 
-/// Sagas that go on while they are written.
+/// A snapshot writer that keeps running sagas while the snapshot is written.
 struct Meanwhile {
     shared: Shared,
     dice: Dice,
@@ -311,7 +313,7 @@ fn a_snapshot_holds_what_was_there_though_sagas_go_on() {
             written: Vec::new(),
         };
         world.go_on(2_500);
-        // Those that have stopped leave, and others take their places while all is written.
+        // Remove the stopped sagas, so that their slots are reused while the snapshot is written.
         let mut effects = Vec::new();
         for number in 0..world.started {
             let saga = format!("s{number}");
@@ -328,7 +330,7 @@ fn a_snapshot_holds_what_was_there_though_sagas_go_on() {
         write(&mut world).unwrap();
         assert!(world.written == then.as_bytes(), "seed {seed}");
         assert_ne!(kept(&world.shared.lock()), then, "seed {seed}");
-        // Only the last one can be written.
+        // Only the latest snapshot can be written.
         earlier(&mut Vec::new()).unwrap_err();
     }
 }
@@ -362,7 +364,8 @@ fn every_saga_comes_to_an_end_once_participants_answer() {
                 break;
             }
         }
-        // What stays waits for somebody: it cannot be compensated, or has nothing to go forward from.
+        // The remaining sagas need an operator: they cannot be compensated or have no state to
+        // resume from.
         for saga in sagas.iter().filter(|saga| saga.parent.is_none()) {
             assert!(saga.recovery.is_some(), "seed {seed}: {saga:?}");
             let refused = saga.recovery.as_ref().unwrap().refused.is_some();
@@ -371,8 +374,8 @@ fn every_saga_comes_to_an_end_once_participants_answer() {
     }
 }
 
-/// A bank whose methods are carried out once for each saga, however often they are called; undoing what was not done yet keeps
-/// it from being done.
+/// A bank whose methods are idempotent per saga. Compensating an operation that has not run yet
+/// blocks it.
 #[derive(Default)]
 struct Bank(BTreeMap<(String, String), bool>);
 
@@ -450,7 +453,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
                 })
                 .collect();
             if bad > 0 && dice.below(5) == 0 {
-                // Another node takes over, and makes all calls again.
+                // A new leader takes over and resends all calls.
                 sagas = Sagas::restore(sagas.snapshot()).unwrap();
                 calls = sagas.outstanding().collect();
             }
@@ -465,7 +468,7 @@ fn no_money_is_lost_whatever_happens_to_calls() {
                 bad = bad.saturating_sub(1);
                 let outcome = match dice.below(if is_bad { 6 } else { 1 }) {
                     0 if bank.carry_out(&call) => Outcome::Value(json!(1).into()),
-                    // Carried out, but nobody hears of it; or not carried out, and nobody knows.
+                    // The response is lost, with or without the call having been executed.
                     1 if bank.carry_out(&call) => exception(Kind::ReadTimeout),
                     2 => exception(Kind::ReadTimeout),
                     3 => exception(Kind::Connect),
@@ -622,7 +625,7 @@ proptest! {
         if let Ok(machine) = load(&whole) {
             let _ = (draw::text(&machine), draw::svg(&machine));
         }
-        // What loads can be run, on anything.
+        // Any definition that loads must run on any input.
         let mut sagas = Sagas::new(Config::default());
         let mut effects = Vec::new();
         if sagas.apply(0, Command::Define { tenant: "t".into(), text: whole }, &mut effects).is_ok() {

@@ -1,8 +1,12 @@
-//! Seata's own tests of its engine (`apache/incubator-seata:test/src/test/java/org/apache/seata/saga/engine`), in virtual time.
-//! `data/seata-tests.jsonl` has a line for each, called as the Java test is: the machine, and cases of operations, each with
-//! what the Java test asserts after it. What is expected is what Java expects, not what this engine does. Those that Seata
-//! itself has switched off (`disabled`, with its reason) run here. Seata's `db` tests have a coordinator that recovers sagas;
-//! here the engine does. The machines are not part of this repository: they are read from the directory in
+//! Ports of Seata's engine tests
+//! (`apache/incubator-seata:test/src/test/java/org/apache/seata/saga/engine`), run in virtual time.
+//!
+//! `data/seata-tests.jsonl` has one line per Java test, under the same name. It lists the
+//! definition, the operations and the Java test's assertions after each. The expectations come from
+//! Java, not from this engine. Tests that Seata has disabled (`disabled`, with its reason) also run
+//! here. In Seata's `db` tests the coordinator recovers sagas, and here the engine does.
+//!
+//! The definitions are not in this repository and are read from the directory in
 //! `SEATA_SAGA_CONFORMANCE`.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -19,21 +23,21 @@ use serde_json::{Map, Value};
 use crate::twin::{Twin, demo};
 
 const TENANT: &str = "000001";
-/// So often a case with chance in it is run.
+/// Number of runs of a case that involves randomness.
 const SEEDS: u64 = 16;
-/// Within this time everything must have come to its end.
+/// Virtual time within which every saga must finish, in milliseconds.
 const WAIT_TIMEOUT_MS: u64 = 24 * 3_600_000;
 
-/// One of Seata's tests.
+/// A test case of Seata.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Row {
     class: String,
     test: String,
     machine: Option<String>,
-    /// Why Seata does not run it.
+    /// Reason why Seata has disabled the test.
     disabled: Option<String>,
-    /// Why it is none here.
+    /// Reason why the test does not apply to Diwan.
     not: Option<String>,
     /// Seata's `transOperationTimeout`.
     timeout_ms: Option<u64>,
@@ -49,39 +53,39 @@ struct Row {
 struct Step {
     start: Option<Map<String, Value>>,
     business_key: Option<String>,
-    /// So many sagas at once.
+    /// Number of sagas to start concurrently.
     #[serde(default = "once")]
     times: u32,
     forward: Option<Map<String, Value>>,
     compensate: Option<Map<String, Value>>,
     wait_ms: Option<u64>,
-    /// Waits until it is `done` (SU, and finished), `undone` (compensation SU), or one of both.
+    /// Condition to wait for: `done` (SU and finished), `undone` (compensation SU), or either.
     until: Option<String>,
-    /// There is no saga of this id.
+    /// ID of a saga that must not exist.
     unknown: Option<String>,
 
     status: Option<String>,
-    /// One of these.
+    /// Acceptable statuses.
     statuses: Option<Vec<String>>,
     #[serde(default, deserialize_with = "said")]
     compensation: Option<Option<String>>,
     #[serde(default)]
     exception: bool,
-    /// The code of an exception that the engine throws; else it must throw none.
+    /// Code of the expected engine exception. If absent, the engine must not throw.
     throws: Option<String>,
-    /// The start is refused.
+    /// Whether the start must be rejected.
     #[serde(default)]
     refused: bool,
     states: Option<usize>,
-    /// What the coordinator has of it.
+    /// Expected status of the global transaction.
     global: Option<String>,
-    /// Variables that are there at the end.
+    /// Variables that must exist at the end.
     #[serde(default)]
     present: Vec<String>,
-    /// Variables' values, by JSON pointers.
+    /// Expected variable values, by JSON pointer.
     #[serde(default)]
     values: BTreeMap<String, Value>,
-    /// The first state has a business key, and the saga a variable of it.
+    /// Whether the first state must have a business key that is also stored in a variable.
     #[serde(default)]
     business_key_of_first: bool,
 }
@@ -90,19 +94,19 @@ fn once() -> u32 {
     1
 }
 
-/// `null` is something, too.
+/// Distinguishes an explicit `null` from an absent field.
 fn said<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 
-/// Sagas, and Seata's demo service, which sleeps, fails, and fails by chance.
+/// The engine and a model of Seata's demo service, which can sleep, fail, or fail randomly.
 struct World {
     sagas: Sagas,
     now_ms: u64,
     twin: Twin,
     chance: u64,
     calls: VecDeque<Call>,
-    /// Answers on their way.
+    /// Delayed responses, by delivery time.
     sleeping: BTreeMap<(u64, CallId), Outcome>,
 }
 
@@ -134,7 +138,7 @@ impl World {
         Ok(())
     }
 
-    /// Between 0 and 1, as Java's `Math.random`.
+    /// Returns a number between 0 and 1, like Java's `Math.random`.
     fn random(&mut self) -> f64 {
         self.chance ^= self.chance << 13;
         self.chance ^= self.chance >> 7;
@@ -142,7 +146,7 @@ impl World {
         (self.chance >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// `DemoService.java`.
+    /// Handles a call as Seata's `DemoService.java` does.
     fn answer(&mut self, call: &Call) {
         let method = call.service.method.to_string();
         let input = call.args.first().cloned().unwrap_or_default();
@@ -160,7 +164,7 @@ impl World {
             .insert((self.now_ms + takes_ms, call.id), outcome);
     }
 
-    /// Lives until then, or until something is so.
+    /// Runs until `until_ms` or until the condition is true.
     fn live(&mut self, until_ms: u64, is_so: impl Fn(&Sagas) -> bool) -> bool {
         loop {
             while let Some(call) = self.calls.pop_front() {
@@ -177,7 +181,7 @@ impl World {
                 return false;
             };
             self.now_ms = self.now_ms.max(next_ms);
-            // Who sleeps for as long as the saga may take is late.
+            // Fire timers first, so that a response at exactly the saga's deadline is late.
             if due_ms.is_some_and(|due_ms| due_ms <= self.now_ms) {
                 self.apply(Command::Tick).unwrap();
             } else if let Some(((_, call), outcome)) = self.sleeping.pop_first() {
@@ -186,7 +190,7 @@ impl World {
         }
     }
 
-    /// Until whoever called the engine has its answer: it does not wait for recovery.
+    /// Runs until all sagas have stopped. Like Seata's caller, it does not wait for recovery.
     fn until_stopped(&mut self) {
         let is_over = self.live(self.now_ms + WAIT_TIMEOUT_MS, |sagas| {
             sagas.iter().all(|saga| !saga.is_running)
@@ -199,7 +203,8 @@ impl World {
     }
 }
 
-/// What the coordinator would have (`DbAndReportTcStateLogStore.reportTransactionFinished`).
+/// Returns the global status that Seata's coordinator would have
+/// (`DbAndReportTcStateLogStore.reportTransactionFinished`).
 fn global(saga: &Saga) -> &'static str {
     match &saga.recovery {
         None => "Finished",
@@ -208,7 +213,7 @@ fn global(saga: &Saga) -> &'static str {
     }
 }
 
-/// One operation; what is wrong afterwards.
+/// Runs one operation and checks its assertions.
 fn run(world: &mut World, row: &Row, step: &Step) -> Result<(), String> {
     let id = || "saga-1".to_owned();
     if let Some(id) = &step.unknown {
@@ -315,7 +320,7 @@ fn check(world: &World, row: &Row, step: &Step) -> Result<(), String> {
     let code = saga.exception.as_ref().and_then(|exception| exception.code);
     let code = code.map(|code| format!("{code:?}"));
     if row.timeout_ms.is_none() {
-        // Java's tests of timeouts take the exception for an answer.
+        // Seata's timeout tests accept the exception as a result.
         same("throws", format!("{:?}", step.throws), format!("{code:?}"));
     }
     if let Some(theirs) = step.states {
@@ -423,7 +428,7 @@ fn seatas_own_tests_hold() {
 fn conformance() -> Vec<String> {
     let entries = fs::read_dir(crate::histories::conformance_directory()).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-    // The others are those of Seata's parser, which take some names again.
+    // The other files belong to Seata's parser tests and reuse some names.
     let is_of_engine = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with("simple_statelang") || name.starts_with("designer_")

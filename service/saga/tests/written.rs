@@ -1,4 +1,4 @@
-//! Machines written in Rust are read as they were meant, and drawn so that people see the same.
+//! Tests for the Rust builder of definitions and for their diagrams.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_saga::build::{Machine, Recover, Status, Task};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const ANY: &[&str] = &["java.lang.Throwable"];
 
-/// All that a machine can have.
+/// Builds a definition that uses every builder feature.
 fn written(ask_how: Task) -> Value {
     let mut machine = Machine::new("transfer", "2")
         .comment("A & B")
@@ -81,7 +81,7 @@ fn what_is_written_is_read() {
         (2, Some(machine.by_name["Undo"]))
     );
     assert_eq!(task.repeat.as_ref().unwrap().parallel, 3);
-    // In the order in which they were written.
+    // Status rules keep the order in which they were added.
     assert!(matches!(task.status[0].when, StatusWhen::Expr(_)));
     assert_eq!(task.status[1].status, Status::Unknown);
     assert!(
@@ -108,7 +108,7 @@ fn what_is_written_can_be_proven() {
     };
     let found = check(&[source], true);
     let rules: Vec<Rule> = found.iter().map(|finding| finding.rule).collect();
-    // Asking again is a cycle, but nothing in it is undone.
+    // The repeated check is a cycle, but none of its states has a compensation.
     assert_eq!(rules, [], "{found:?}");
 }
 
@@ -125,21 +125,21 @@ fn a_drawing_for_the_terminal() {
     .unwrap();
     let text = draw::text(&machine);
     let title =
-        "transfer 2: recovery compensates before the first credit, and goes forward from it on";
+        "transfer 2: recovery compensates before the first credit and retries forward after it";
     assert_eq!(text.lines().next(), Some(title));
     for line in [
-        "[Debit]  debit 10 from $.[part], bank.debit, for each, up to 2 times more  ↶ Refund",
+        "[Debit]  debit 10 from $.[part], bank.debit, for each, up to 2 retries  ↶ Refund",
         "{Undo}  compensates ◄",
         "  ├ if [may] == 'wait' ─",
         "=Pay= ◄",
-        "[[Ask]]  machine asks ◄",
+        "[[Ask]]  saga asks ◄",
     ] {
         assert!(
             text.lines().any(|drawn| drawn.starts_with(line)),
             "{line}\n{text}"
         );
     }
-    // Each lane has a beginning and an end.
+    // Each lane has a start and an end.
     let count = |signs: &[char]| text.matches(signs).count();
     assert_eq!(count(&['┐']), count(&['┘']));
 }

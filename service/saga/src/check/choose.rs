@@ -1,5 +1,7 @@
-//! What a saga's variables are known to be, and which way a choice goes by them. What nobody knows is asked once: the same
-//! question has the same answer until what it is about changes.
+//! Tracks the known values of saga variables and explores `Choice` states.
+//!
+//! If the value of a condition is unknown, both results are explored. A condition keeps its assumed
+//! result until one of its variables changes.
 
 use std::sync::Arc;
 
@@ -51,7 +53,7 @@ impl Explorer<'_, '_> {
         let name = self.program.name(node);
         let to = |target: StateId| self.program.node(copy, target);
         let go = |explorer: &mut Self, mut world: Scenario, target: StateId| {
-            // A choice's own Next goes before what it chooses.
+            // The `Next` of a `Choice` state takes precedence over the chosen branch.
             let target = explorer.program.next(node).unwrap_or(to(target));
             world.at = At::Enter(target, false);
             let by = format!("{name} chooses {}", explorer.program.state(target).name);
@@ -78,7 +80,7 @@ impl Explorer<'_, '_> {
         }
         match choice.default {
             Some(target) => go(self, world, target),
-            None => self.fail(world, copy, true, format!("{name} has no choice")),
+            None => self.fail(world, copy, true, format!("{name} has no matching choice")),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! All the ways that a saga can go, breadth first, so that the path of what is found is a shortest one. What is told apart are
-//! the positions of `world.rs`; there are finitely many.
+//! Explores all execution paths of a saga breadth first, so that each finding has a shortest path.
+//! Paths are distinguished by the scenarios defined in `world.rs`, of which there are finitely
+//! many.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -12,15 +13,15 @@ use super::world::{At, Scenario};
 use crate::engine::{Exception, Status};
 use crate::lang::{Money, StateKind, Task, Work};
 
-/// So many positions are looked at,
+/// Maximum number of scenarios to explore.
 const WORLDS_MAX: usize = 200_000;
-/// and so many states in all of them: this is memory.
+/// Maximum number of per-state marks in all scenarios together. This bounds memory use.
 const MARKS_MAX: usize = 8_000_000;
 
-/// Something for each set of states.
+/// Map keyed by a set of states.
 pub(super) type Sets<T> = BTreeMap<Vec<Node>, T>;
 
-/// What is wrong on one way.
+/// A rule violation, with the path that leads to it.
 pub(super) struct Wrong {
     pub rule: Rule,
     pub node: Node,
@@ -31,28 +32,29 @@ pub(super) struct Wrong {
 pub(super) struct Explorer<'p, 'a> {
     pub program: &'p Program<'a>,
     pub worlds: Vec<Rc<Scenario>>,
-    /// Where each one comes from, and by what.
+    /// For each scenario, its predecessor and a description of the step from there.
     pub from: Vec<(usize, String)>,
     pub known: HashMap<Rc<Scenario>, usize>,
-    /// For each one, where else it may come from.
+    /// For each scenario, all predecessors that reach it without relying on a chance event.
     pub before_it: Vec<Vec<usize>>,
-    /// Where the saga is over, or waits for somebody's decision.
+    /// Scenarios in which the saga has finished or waits for an operator.
     pub resting: Vec<usize>,
-    /// For each credit, which debits were done when it was called.
+    /// For each credit, the sets of debits that were complete when it was called.
     pub before: BTreeMap<Node, Sets<usize>>,
-    /// For each set of debits, with which credits it came to an end.
+    /// For each set of debits, the sets of credits with which the saga ended.
     pub ends: Sets<Sets<(usize, String)>>,
     pub outcomes: HashMap<Node, Vec<Outcome>>,
-    /// The expressions of choices, and what each is about.
+    /// Index of each distinct choice condition. `about` holds the variables that it reads.
     pub questions: HashMap<String, usize>,
     pub about: Vec<Option<BTreeSet<Arc<str>>>>,
     pub at: usize,
-    /// What follows is nothing to count on: a call fails that has not always failed, or the time is over.
+    /// Whether the current step is a chance event that progress cannot rely on: a timeout, or a
+    /// failure of a call that does not always fail.
     pub by_chance: bool,
     pub wrong: BTreeMap<(Rule, Node), Wrong>,
 }
 
-/// Everything that is wrong on some way of a saga.
+/// Returns the rule violations on all execution paths of a saga.
 pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
     let mut explorer = Explorer {
         program,
@@ -75,7 +77,9 @@ pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
         let count = explorer.worlds.len();
         if count > WORLDS_MAX || count * program.len() > MARKS_MAX {
             let start = program.start(0);
-            let why = format!("there are more than {count} positions: nothing is proven");
+            let why = format!(
+                "the check is incomplete: the definition has more than {count} scenarios to explore"
+            );
             explorer.note(Rule::TooLarge, start, why);
             break;
         }
@@ -142,9 +146,9 @@ impl Explorer<'_, '_> {
     pub fn visit(&mut self, world: Scenario) {
         let (_, compensates) = world.ways(self.program);
         if compensates && !matches!(world.at, At::Over) && !world.runs[0].is_compensated {
-            // The time may be over anywhere.
+            // The saga can time out at any point.
             self.by_chance = world.at != At::Stopped;
-            self.undo_all(world.clone(), "the time is over: compensation");
+            self.undo_all(world.clone(), "the saga times out and is compensated");
             self.by_chance = false;
         }
         match world.at {
@@ -188,7 +192,7 @@ impl Explorer<'_, '_> {
         }
     }
 
-    /// After a state without a route of its own.
+    /// Continues with the `Next` of a state, or ends the saga if there is none.
     pub fn go_on(&mut self, mut world: Scenario, node: Node, by: String) {
         match self.program.next(node) {
             Some(next) => {
@@ -203,7 +207,7 @@ impl Explorer<'_, '_> {
         let Some(open) = world.forks.last().cloned() else {
             return;
         };
-        // In which order branches are done matters only if some take what others pay out.
+        // The order of branches matters only if they contain both debits and credits.
         let orders = if self.program.mixes_money(open.node) {
             open.left.len()
         } else {
@@ -239,7 +243,7 @@ impl Explorer<'_, '_> {
                 };
                 let copy = self.program.copy_of(open.node);
                 for (variable, _) in &fork.output {
-                    // What branches return together is not looked into.
+                    // The combined result of the branches is treated as unknown.
                     self.set(&mut world, copy, variable, None);
                 }
                 let join = self.program.node(copy, fork.join);
@@ -297,7 +301,8 @@ impl Explorer<'_, '_> {
             format!("{} {}", self.program.name(node), outcome.how)
         };
         let money = self.program.money(node);
-        // For good only as long as nothing is paid out: from there on it is answered some day.
+        // A participant may reject a call permanently only before the first credit. After that,
+        // every call is assumed to succeed eventually.
         let may_refuse = money != Some(Money::Credit) && !world.is_past_pivot(self.program, 0);
         let run = &mut world.runs[copy];
         let mark = &mut world.marks[node];
@@ -317,11 +322,13 @@ impl Explorer<'_, '_> {
             && task.is_for_update
             && mark.record == Some(Status::Unknown)
         {
-            // What may be done already has not failed because nobody was reached this time.
+            // An earlier attempt may have taken effect, so a connection failure now leaves the
+            // status unknown.
             status = Status::Unknown;
         }
         if outcome.refuses && mark.done == Done::Yes {
-            // Who has done it does not refuse it: calls are carried out once.
+            // Participants are idempotent, so they do not reject a call that they have already
+            // executed.
             return;
         }
         let is_silent = is_of_network && outcome.done == Done::No;
@@ -337,7 +344,7 @@ impl Explorer<'_, '_> {
         }
         mark.record = Some(status);
         if money.is_some() {
-            // What is done once is not done again, nor undone by a call that fails.
+            // An executed call takes effect only once, and a later failed attempt does not undo it.
             mark.done = mark.done.max(outcome.done);
         }
         world.runs[copy].last = Some(node);
@@ -347,13 +354,13 @@ impl Explorer<'_, '_> {
         if outcome.exception.is_none() {
             self.assign(&mut world, copy, task, &outcome.result);
         }
-        // A loop does not look at exceptions that are none.
+        // A loop ignores exceptions that a status rule maps to success.
         let is_fine = task.repeat.is_some() && status == Status::Succeeded;
         let exception = outcome.exception.as_ref().filter(|_| !is_fine);
         self.route(world, node, task, exception, by);
     }
 
-    /// Where a task's end leads.
+    /// Follows the transition out of a finished task, including its `Catch` rules.
     pub fn route(
         &mut self,
         mut world: Scenario,
@@ -397,16 +404,16 @@ impl Explorer<'_, '_> {
             if run.status == Some(Status::Succeeded) {
                 return self.on_child_end(world, inner, false, name);
             }
-            return self.forward(world, inner, format!("{name} goes forward"));
+            return self.forward(world, inner, format!("{name} is retried forward"));
         }
         world.start(inner);
-        // Until it has an end nobody knows what it has done.
+        // The effect of a child saga is unknown until it ends.
         world.marks[node].record = Some(Status::Unknown);
         world.at = At::Enter(self.program.start(inner), false);
         self.add(world, name);
     }
 
-    /// A copy is at the end of its way.
+    /// Handles a saga instance that reaches the end of its definition.
     pub fn end(&mut self, mut world: Scenario, copy: usize, by: String) {
         if world.branch(self.program, copy).is_some() {
             world.leave_branch(false, None, false);
@@ -419,13 +426,13 @@ impl Explorer<'_, '_> {
         };
         world.runs[copy].status = Some(status);
         if copy == 0 {
-            self.at_rest(&world, &by, "the machine ends");
+            self.at_rest(&world, &by, "the saga reaches its last state");
             self.comes_to(&world, &by);
         }
         self.stopped(world, copy, false, by);
     }
 
-    /// A copy cannot go on.
+    /// Handles a saga instance that stops because of an error.
     pub fn fail(&mut self, mut world: Scenario, copy: usize, is_engines: bool, by: String) {
         if world.branch(self.program, copy).is_some() {
             world.leave_branch(true, None, false);
@@ -448,7 +455,7 @@ impl Explorer<'_, '_> {
         self.add(world, by);
     }
 
-    /// The state that started a copy hears of its end.
+    /// Passes the result of a child saga to the state that started it.
     pub fn on_child_end(&mut self, mut world: Scenario, inner: usize, threw: bool, by: String) {
         let Some(node) = self.program.copies[inner].caller else {
             return;

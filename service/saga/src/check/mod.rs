@@ -1,7 +1,11 @@
-//! What is wrong with machines before they ever run: `diwan saga check`. Where money moves, all ways that a saga can go are
-//! gone through (`explore.rs`): each outcome of each call, what is done although nobody hears of it, the end of the saga's
-//! time at any moment, and recovery. What is accepted loses no money, whatever happens; what is refused has a path on which it
-//! would, unless a choice depends on more than is known here.
+//! Static checker for saga definitions, used by `diwan saga check`.
+//!
+//! For definitions that move money, the checker explores all execution paths (`explore.rs`). It
+//! covers every outcome of every call, calls that take effect without a response, a timeout at any
+//! point, and recovery.
+//!
+//! An accepted definition cannot lose money on any path. A rejected definition has a path on which
+//! it would, unless a choice depends on facts that the checker does not have.
 
 mod choose;
 mod explore;
@@ -18,69 +22,69 @@ use serde::Serialize;
 
 use crate::lang::{Fault, Location, Machine, Path, WarningKind, as_plain, load_named};
 
-/// A machine's text, and where it is from.
+/// The source of a saga definition.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// The name of the file.
+    /// File name, used in findings.
     pub file: &'a str,
-    /// In Seata's state language.
+    /// The definition, in Seata's state language.
     pub text: &'a str,
 }
 
-/// How much it matters.
+/// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// It is refused.
+    /// The definition is rejected.
     Error,
-    /// It may not mean what its author thinks.
+    /// The definition is accepted but may not do what its author intends.
     Warning,
 }
 
-/// What a finding is against.
+/// The rule that a finding violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rule {
-    /// It does not load.
+    /// The definition cannot be loaded.
     Load,
-    /// A name leads nowhere.
+    /// A name refers to a state or definition that does not exist.
     Name,
-    /// No path leads to a state, or to any successful end.
+    /// A state is unreachable, or no path leads to a successful end.
     Unreachable,
-    /// States lead only to each other.
+    /// A group of states forms a cycle without an exit.
     Endless,
-    /// Machines start each other without end.
+    /// Definitions start each other recursively.
     Recursion,
-    /// A credit comes before its debits.
+    /// A credit can run before its debits.
     CreditFirst,
-    /// A credit is compensated, when its money may be spent.
+    /// A credit can be compensated after its money may have been spent.
     CreditUndone,
-    /// Money is taken, and neither paid out nor given back.
+    /// Money is debited but neither credited nor refunded.
     DebitLost,
-    /// Two ways take the same, and pay out more or less.
+    /// Two paths make the same debits but different credits.
     Unbalanced,
-    /// A state that moves money, or gives it back, does not do what it says.
+    /// A state that moves or refunds money does not match its declaration.
     Call,
-    /// The saga neither ends nor waits for somebody's decision.
+    /// The saga can neither finish nor stop for an operator's decision.
     Stuck,
-    /// More positions than are looked at.
+    /// The definition is too large to check completely.
     TooLarge,
-    /// A state that changes something would have to be compensated, and cannot.
+    /// A state that modifies data may need compensation but has none.
     Uncompensated,
-    /// A call without an answer counts as one that did nothing, or as done.
+    /// A call without a response is treated as failed or as successful instead of as unknown.
     Status,
-    /// A state repeats its call nearly for ever.
+    /// A state retries its call an excessive number of times.
     Retry,
-    /// A key that nobody reads.
+    /// The definition contains a key that the engine ignores.
     UnknownKey,
-    /// A cycle whose passes are all compensated with the last one's variables.
+    /// All iterations of a cycle are compensated with the variables of the last iteration.
     CycleVariables,
-    /// Anything else that is doubtful.
+    /// Any other questionable construct.
     Doubtful,
 }
 
 impl Rule {
-    /// Its name.
+    /// Returns the name of the rule, such as `credit-first`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -105,7 +109,8 @@ impl Rule {
         }
     }
 
-    /// Whether it is about any machine's form, not about what happens when it runs.
+    /// Returns whether the rule concerns the structure of a definition rather than its behavior at
+    /// run time.
     #[must_use]
     pub fn is_structural(self) -> bool {
         matches!(
@@ -120,7 +125,8 @@ impl Rule {
         )
     }
 
-    /// Errors where money moves; elsewhere only if one is strict.
+    /// Returns whether a violation is an error only in strict mode or in a definition that moves
+    /// money.
     fn is_of_money_or_strict(self) -> bool {
         matches!(
             self,
@@ -129,20 +135,20 @@ impl Rule {
     }
 }
 
-/// One thing that is wrong.
+/// A problem found in a saga definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// How much it matters.
+    /// Severity of the problem.
     pub severity: Severity,
-    /// What it is against.
+    /// Rule that is violated.
     pub rule: Rule,
-    /// The machine, if it could be read.
+    /// Name of the saga definition. Empty if it could not be loaded.
     pub machine: String,
-    /// Where.
+    /// Location in the source file.
     pub place: Location,
-    /// What.
+    /// Description of the problem.
     pub message: String,
-    /// The way on which it happens: states, and what becomes of them.
+    /// Execution path that leads to the problem, as a list of states and their outcomes.
     pub path: Vec<String>,
 }
 
@@ -166,11 +172,11 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A machine that was read, and from where.
+/// A loaded saga definition and its file name.
 struct Loaded {
     file: String,
     machine: Machine,
-    /// Or what it starts.
+    /// Whether this definition, or one related to it as parent or child, moves money.
     moves_money: bool,
     is_started: bool,
     is_drawn: bool,
@@ -178,7 +184,7 @@ struct Loaded {
 
 impl Loaded {
     fn place(&self, path: Path) -> Location {
-        // Lines of a designer's file are those of its drawing.
+        // Lines in a designer file belong to its diagram, so no line number is reported.
         Location {
             file: Some(self.file.clone()),
             line: (!self.is_drawn).then(|| path.find(&self.machine.text)),
@@ -204,8 +210,10 @@ impl Loaded {
     }
 }
 
-/// All that is wrong with machines, errors first. Sub-machines are looked for among them; what only runs within others is
-/// looked at there.
+/// Checks saga definitions and returns all findings, errors first.
+///
+/// Child definitions are looked up among `sources`. The paths of a definition that another one
+/// starts are explored as part of its parent.
 #[must_use]
 pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -238,7 +246,7 @@ pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
         }
     }
     structure::relate(&mut loaded, &mut findings);
-    // What cannot be put together has no ways.
+    // Paths can be explored only if all definitions loaded and none is recursive.
     let is_whole = loaded.len() == sources.len()
         && findings
             .iter()
@@ -263,7 +271,7 @@ pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
     findings
 }
 
-/// What was doubtful when it was read.
+/// Converts the loader's warnings to findings.
 fn warnings(one: &Loaded) -> Vec<Finding> {
     let finding = |warning: &crate::lang::Warning| {
         let (rule, severity) = match &warning.what {
@@ -291,7 +299,7 @@ fn ways(one: &Loaded, loaded: &[Loaded]) -> Vec<Finding> {
         found.map(|found| &found.machine)
     };
     let Some(program) = program::Program::new(&one.machine, find) else {
-        let message = "it has too many states to prove anything".into();
+        let message = "the definition has too many states to be checked".into();
         return vec![one.finding(Rule::TooLarge, None, message)];
     };
     let moves_money = program.moves_money();

@@ -1,4 +1,4 @@
-//! What must be true of money, on a way and at its end.
+//! Invariants about debits and credits, checked during and at the end of each path.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::engine::Status;
 use crate::lang::Money;
 
 impl Explorer<'_, '_> {
-    /// What must be true before money is moved.
+    /// Checks the order of debits and credits before a state moves money.
     pub fn calls_money(&mut self, world: &Scenario, node: Node) {
         let name = self.program.name(node);
         let mark = world.marks[node];
@@ -23,11 +23,12 @@ impl Explorer<'_, '_> {
                     .find(|debit| world.marks[**debit].done == Done::Partly);
                 if let Some(partly) = partly {
                     let partly = self.program.name(*partly);
-                    let message =
-                        format!("`{name}` pays out when `{partly}` has taken only a part");
+                    let message = format!(
+                        "`{name}` credits money although `{partly}` has debited only a part of it"
+                    );
                     self.note(Rule::CreditFirst, node, message);
                 } else if debits.is_empty() {
-                    let message = format!("`{name}` pays out what no debit has taken");
+                    let message = format!("`{name}` credits money before any debit has run");
                     self.note(Rule::CreditFirst, node, message);
                 }
                 let at = self.at;
@@ -48,7 +49,7 @@ impl Explorer<'_, '_> {
                 };
                 if let Some(credit) = (0..self.program.len()).find(is_paid) {
                     let credit = self.program.name(credit);
-                    let message = format!("`{credit}` has paid out before `{name}` takes");
+                    let message = format!("the credit `{credit}` runs before the debit `{name}`");
                     self.note(Rule::CreditFirst, node, message);
                 }
             }
@@ -58,11 +59,11 @@ impl Explorer<'_, '_> {
 
     pub fn over(&mut self, world: &Scenario) {
         self.resting.push(self.at);
-        self.at_rest(world, "", "the saga is over");
+        self.at_rest(world, "", "the saga has finished");
         self.comes_to(world, "");
     }
 
-    /// Which credits there are at an end.
+    /// Records the debits and credits with which a path ends.
     pub fn comes_to(&mut self, world: &Scenario, by: &str) {
         let credits = world.moved(self.program, Money::Credit);
         if !credits.is_empty() {
@@ -73,13 +74,13 @@ impl Explorer<'_, '_> {
         }
     }
 
-    /// Nothing more happens: all money must be somewhere.
+    /// Checks that debits and credits balance when the saga makes no more progress.
     pub fn at_rest(&mut self, world: &Scenario, by: &str, when: &str) {
         if world.runs[0].status == Some(Status::Unknown)
             && world.is_past_pivot(self.program, 0)
-            && when.starts_with("the machine")
+            && when.starts_with("the saga reaches")
         {
-            // It goes forward from here.
+            // Forward recovery will continue from here.
             return;
         }
         let mut path = self.path(self.at);
@@ -94,21 +95,22 @@ impl Explorer<'_, '_> {
         if let (Some(debit), true) = (debits.first(), credits.is_empty()) {
             let name = self.program.name(*debit);
             let message = format!(
-                "{when}, and `{name}` may have taken money that is neither paid out nor given back"
+                "{when}, and `{name}` may have debited money that is neither credited nor refunded"
             );
             self.note_at(Rule::DebitLost, *debit, message, path);
         } else if let (Some(credit), true) = (credits.first(), debits.is_empty()) {
             let name = self.program.name(*credit);
-            let message = format!("{when}, and `{name}` has paid out what is taken from nobody");
+            let message = format!("{when}, and `{name}` has credited money that was never debited");
             self.note_at(Rule::Unbalanced, *credit, message, path);
         } else if let Some(partly) = partly {
             let name = self.program.name(*partly);
-            let message = format!("{when}, and `{name}` has paid out only a part");
+            let message = format!("{when}, and `{name}` has credited only a part of the money");
             self.note_at(Rule::Unbalanced, *partly, message, path);
         }
     }
 
-    /// Where a saga can be from which no way leads to its end, nor to somebody who decides.
+    /// Reports a scenario from which the saga can neither finish nor stop for an operator's
+    /// decision.
     pub fn endless(&mut self) {
         if !self.program.moves_money() || !self.wrong.is_empty() {
             return;
@@ -122,19 +124,20 @@ impl Explorer<'_, '_> {
         }
         if let Some(at) = ends.iter().position(|ends| !ends) {
             let path = self.path(at);
-            let message = "from there on the saga does not end, whatever is answered".into();
+            let message =
+                "after this path the saga never finishes, whatever the participants return".into();
             self.note_at(Rule::Stuck, self.program.start(0), message, path);
         }
     }
 
-    /// Two ways whose money cannot both come to nothing.
+    /// Reports pairs of paths whose debits and credits cannot both balance.
     pub fn compare(&mut self) {
         for (credit, sets) in std::mem::take(&mut self.before) {
             if let Some((less, more, at)) = nested(&sets) {
                 let name = self.program.name(credit);
                 let (less, more) = (self.names(&less), self.names(&more));
                 let message = format!(
-                    "`{name}` pays out after {less} on this way, but after {more} on another one"
+                    "`{name}` credits money after {less} on this path, but after {more} on another path"
                 );
                 let path = self.path(at);
                 self.note_at(Rule::CreditFirst, credit, message, path);
@@ -146,7 +149,8 @@ impl Explorer<'_, '_> {
                 let (less, more) = (self.names(&less), self.names(&more));
                 let debits = self.names(&debits);
                 let message = format!(
-                    "what {debits} took is paid out by {less} on this way, but by {more} on another one"
+                    "the money debited by {debits} is credited by {less} on this path, but by \
+                     {more} on another path"
                 );
                 let mut path = self.path(at);
                 path.extend(Some(by).filter(|by| !by.is_empty()));
@@ -156,7 +160,8 @@ impl Explorer<'_, '_> {
     }
 }
 
-/// A set that is a part of another one.
+/// Returns a non-empty set that is a proper subset of another, that superset, and the subset's
+/// value.
 fn nested<T: Clone>(sets: &Sets<T>) -> Option<(Vec<Node>, Vec<Node>, T)> {
     let set = |nodes: &[Node]| nodes.iter().copied().collect::<BTreeSet<Node>>();
     for (less, at) in sets.iter().filter(|(less, _)| !less.is_empty()) {

@@ -1,4 +1,5 @@
-//! What a call may come to: by the state's own rules, as the engine applies them (`engine/settle.rs`), and in truth.
+//! The possible outcomes of a call. Each has the status that the engine derives from the state's
+//! rules (`engine/settle.rs`) and the call's actual effect.
 
 use std::sync::Arc;
 
@@ -8,14 +9,14 @@ use crate::engine::{Exception, Kind, Status};
 use crate::expr::{Expr, Root, Vars};
 use crate::lang::{Choice, StateKind, StatusWhen, Task, Work};
 
-/// What is known of a value.
+/// The checker's knowledge of a value.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Facts {
-    /// All of it.
+    /// The whole value is known.
     Whole(Value),
-    /// Some of its entries.
+    /// Some entries of an object are known.
     Part(Map<String, Value>),
-    /// Some of a saga's variables.
+    /// Some variables of a saga are known.
     Vars(Map<String, Value>),
 }
 
@@ -24,7 +25,8 @@ impl Facts {
         Self::Part(Map::new())
     }
 
-    /// What an expression comes to; `None` if nobody can tell, `Some(None)` if to an error.
+    /// Evaluates an expression. Returns `None` if the result is unknown, and `Some(None)` if
+    /// evaluation fails.
     pub fn eval(&self, expression: &Expr) -> Option<Option<Value>> {
         let of = |value: &Value| {
             expression
@@ -48,7 +50,7 @@ impl Facts {
     }
 }
 
-/// Whether all is known that an expression needs.
+/// Returns `Some` if all entries that the expression reads are known.
 fn knows(map: &Map<String, Value>, expression: &Expr) -> Option<()> {
     let reads = expression.reads()?;
     reads
@@ -57,35 +59,35 @@ fn knows(map: &Map<String, Value>, expression: &Expr) -> Option<()> {
         .then_some(())
 }
 
-/// Whether something was done, whatever anybody knows.
+/// Whether a call actually took effect, regardless of its recorded status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Done {
     No,
-    /// For some elements of a loop.
+    /// The call took effect for some elements of a loop.
     Partly,
     Yes,
 }
 
-/// One thing that may come of a task.
+/// One possible outcome of a task.
 #[derive(Clone, Debug)]
 pub(super) struct Outcome {
     pub status: Status,
     pub done: Done,
     pub exception: Option<Exception>,
-    /// The engine itself cannot go on: no Catch is asked.
+    /// Whether the error comes from the engine, in which case `Catch` rules do not apply.
     pub is_engines: bool,
     pub result: Facts,
-    /// The participant says that it will not do it.
+    /// Whether the participant rejected the call.
     pub refuses: bool,
-    /// For people.
+    /// Description of the outcome, shown in the path of a finding.
     pub how: &'static str,
 }
 
-const REFUSES: &str = "refuses";
-const FALSE: &str = "answers false";
-const FAILED: &str = "answers that it failed";
+const REFUSES: &str = "rejects the call";
+const FALSE: &str = "returns false";
+const FAILED: &str = "returns a failure";
 
-/// What a class that nobody names stands for.
+/// Placeholder for any exception class that the definition does not name.
 const REFUSED: &str = "com.example.Refused";
 
 fn no_answer() -> Exception {
@@ -99,7 +101,8 @@ fn not_reached() -> Exception {
     }
 }
 
-/// What the rules say of an exception, and whether the engine gives up over them.
+/// Returns the status that the task's rules assign to an exception, and whether evaluating them is
+/// an engine error.
 fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
     let changes = task.is_for_update || task.is_for_compensation;
     let unclear = if task.is_for_update {
@@ -129,12 +132,13 @@ fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
     }
 }
 
-/// What the rules make of a call without an answer.
+/// Returns the status that the task's rules assign to a call without a response.
 pub(super) fn of_no_answer(task: &Task) -> Status {
     of_exception(task, &no_answer()).0
 }
 
-/// What the rules make of a result: the status, or an engine's error.
+/// Returns the status that the task's rules assign to a result, and whether that is an engine
+/// error.
 fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, bool) {
     let unclear = if task.is_for_update {
         Status::Unknown
@@ -159,7 +163,7 @@ fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, boo
     }
 }
 
-/// What a sub-machine's end means to the state that started it.
+/// Returns the possible statuses of the parent's state when its child saga ends with `status`.
 pub(super) fn of_child(task: &Task, status: Status) -> Vec<(Status, Facts)> {
     let mut map = Map::new();
     let name = "_sub_statemachine_execution_status_";
@@ -183,7 +187,8 @@ pub(super) fn of_child(task: &Task, status: Status) -> Vec<(Status, Facts)> {
     found
 }
 
-/// Values that the machine speaks of, which a service may therefore answer with.
+/// Returns the literals in status rules and choices, which serve as the possible results of the
+/// service.
 fn answers(task: &Task, choices: &[&Choice]) -> Vec<Value> {
     let rules = task.status.iter().filter_map(|rule| match &rule.when {
         StatusWhen::Expr(expression) => Some(expression),
@@ -204,7 +209,7 @@ fn answers(task: &Task, choices: &[&Choice]) -> Vec<Value> {
                 found.push(value);
             }
         }
-        // Who speaks of one of them means the other one, too.
+        // If one boolean is mentioned, the other is also a possible result.
         for (one, other) in [(true, false), (false, true)] {
             if found.contains(&one.into()) && !found.contains(&other.into()) {
                 found.push(other.into());
@@ -214,19 +219,19 @@ fn answers(task: &Task, choices: &[&Choice]) -> Vec<Value> {
     found
 }
 
-/// All that may come of a call or a script.
+/// Returns all possible outcomes of a service call or a script.
 pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcome> {
     let mut all = Vec::new();
     if let Work::Service(service) = &task.work
         && service.is_async
     {
-        // The machine does not wait.
+        // The saga does not wait for an asynchronous call.
         for done in [Done::Yes, Done::No] {
             all.push(value(
                 Status::Succeeded,
                 done,
                 Facts::nothing(),
-                "is not waited for",
+                "is called asynchronously",
             ));
         }
         return all;
@@ -254,7 +259,7 @@ pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcom
                     Status::Failed => Status::Unknown,
                     status => status,
                 },
-                how: "is done for some elements",
+                how: "is executed for only some elements",
                 ..outcome.clone()
             })
             .collect();
@@ -281,10 +286,16 @@ fn results(task: &Task, answers: &[Value], all: &mut Vec<Outcome>) {
         let (status, is_engines) = of_result(task, answer, None);
         hit.push(status);
         let (dones, how): (&[Done], _) = match status {
-            _ if is_engines => (&[Done::Yes, Done::No], "answers what no Status knows"),
+            _ if is_engines => (
+                &[Done::Yes, Done::No],
+                "returns a result that matches no Status rule",
+            ),
             _ if *answer == Value::Bool(false) => (&[Done::No], FALSE),
             Status::Failed => (&[Done::No], FAILED),
-            Status::Unknown => (&[Done::Yes, Done::No], "answers that nobody knows"),
+            Status::Unknown => (
+                &[Done::Yes, Done::No],
+                "returns a result with status unknown",
+            ),
             _ => (&[Done::Yes], "succeeds"),
         };
         for done in dones {
@@ -304,10 +315,10 @@ fn results(task: &Task, answers: &[Value], all: &mut Vec<Outcome>) {
     if task.status.is_empty() {
         unseen.push(Status::Succeeded);
     } else if answers.is_empty() && unseen.is_empty() {
-        // Only exceptions have rules: a result fits none.
+        // All rules are for exceptions, so no rule matches a result.
         let (status, is_engines) = of_result(task, &Value::Bool(true), None);
         for done in [Done::Yes, Done::No] {
-            let how = "answers what no Status knows";
+            let how = "returns a result that matches no Status rule";
             all.push(Outcome {
                 is_engines,
                 ..value(status, done, Facts::nothing(), how)
@@ -319,7 +330,7 @@ fn results(task: &Task, answers: &[Value], all: &mut Vec<Outcome>) {
             Status::Failed => all.push(value(status, Done::No, Facts::nothing(), FAILED)),
             Status::Unknown | Status::Running => {
                 for done in [Done::Yes, Done::No] {
-                    let how = "answers that nobody knows";
+                    let how = "returns a result with status unknown";
                     all.push(value(Status::Unknown, done, Facts::nothing(), how));
                 }
             }
@@ -337,18 +348,19 @@ fn exceptions(task: &Task, all: &mut Vec<Outcome>) {
     let mut named: Vec<&Arc<str>> = of_rules.chain(of_catches).collect();
     named.sort();
     named.dedup();
-    // `java.lang` has no class that a participant would throw to say something.
+    // Participants are assumed not to reject a call with an exception class from Java's standard
+    // library.
     let named = named
         .into_iter()
         .filter(|class| !class.starts_with("java."));
     let mut thrown = vec![
         (Exception::business(REFUSED, "refused"), Done::No, REFUSES),
-        (not_reached(), Done::No, "is not reached"),
+        (not_reached(), Done::No, "is unreachable"),
     ];
     thrown.extend(named.map(|class| (Exception::business(class, "refused"), Done::No, REFUSES)));
     if !matches!(task.work, Work::Script(_)) {
-        thrown.push((no_answer(), Done::Yes, "is done, but does not answer"));
-        thrown.push((no_answer(), Done::No, "does not answer"));
+        thrown.push((no_answer(), Done::Yes, "is executed but does not respond"));
+        thrown.push((no_answer(), Done::No, "does not respond"));
     }
     for (exception, done, how) in thrown {
         let (status, is_engines) = of_exception(task, &exception);
@@ -360,7 +372,8 @@ fn exceptions(task: &Task, all: &mut Vec<Outcome>) {
     }
 }
 
-/// The route of an exception: `None` if nothing catches it, `Some(None)` if it goes on as if nothing had happened.
+/// Returns the `Catch` target for an exception. `None` means uncaught, and `Some(None)` means that
+/// the saga continues with its normal next state.
 pub(super) fn caught(task: &Task, exception: &Exception) -> Option<Option<crate::lang::StateId>> {
     let takes =
         |catch: &&crate::lang::Catch| catch.exceptions.iter().any(|class| exception.is_a(class));

@@ -1,34 +1,36 @@
-//! A machine with its sub-machines in it: each place that starts one has its own copy of that one's states.
+//! A saga definition with its child definitions inlined. Each state that starts a child has its own
+//! copy of the child's states.
 
 use crate::lang::{Machine, Money, State, StateId, StateKind, Task, Work};
 
-/// So deep sub-machines are followed, as the engine follows them.
+/// Maximum nesting depth of child definitions. Matches the engine's default.
 const DEPTH_MAX: usize = 16;
-/// So many states, copies counted, are looked at together.
+/// Maximum number of states, including all copies.
 const NODES_MAX: usize = 4_096;
 
-/// One state of one copy.
+/// Index of a state among the states of all copies.
 pub(super) type Node = usize;
 
-/// One copy of a machine.
+/// One inlined copy of a saga definition.
 pub(super) struct Copy<'a> {
     pub machine: &'a Machine,
-    /// The state that starts it; the outermost one has none.
+    /// State that starts this copy, or `None` for the root definition.
     pub caller: Option<Node>,
-    /// Its first state's place; the others follow.
+    /// Index of the copy's first state. Its other states follow contiguously.
     first: Node,
 }
 
 pub(super) struct Program<'a> {
     pub copies: Vec<Copy<'a>>,
-    /// For each node, its copy.
+    /// For each node, the copy that it belongs to.
     of: Vec<usize>,
-    /// For each node, the copy that it starts.
+    /// For each node, the copy that it starts, if any.
     pub starts: Vec<Option<usize>>,
 }
 
 impl<'a> Program<'a> {
-    /// `None` if it becomes too large, or has no end.
+    /// Inlines the children of `root`. Returns `None` if the result is too large or too deeply
+    /// nested.
     pub fn new(root: &'a Machine, find: impl Fn(&str) -> Option<&'a Machine>) -> Option<Self> {
         let mut program = Self {
             copies: Vec::new(),
@@ -112,7 +114,8 @@ impl<'a> Program<'a> {
         first..first + self.copies[copy].machine.states.len()
     }
 
-    /// What it does with money on the way forward; compensations move it back, which is another matter.
+    /// Returns whether a state debits or credits. Returns `None` for compensation states, which are
+    /// checked separately.
     pub fn money(&self, node: Node) -> Option<Money> {
         let state = self.state(node);
         let undoes = state.task().is_some_and(|task| task.is_for_compensation);
@@ -123,12 +126,12 @@ impl<'a> Program<'a> {
         self.copies.iter().any(|copy| moves_money(copy.machine))
     }
 
-    /// Whether a fork is a Parallel.
+    /// Returns whether a fork was written as a `Parallel` state.
     pub fn is_parallel(&self, fork: Node) -> bool {
         matches!(&self.state(fork).kind, StateKind::Fork(of) if of.is_parallel)
     }
 
-    /// Whether branches of a fork both take and pay.
+    /// Returns whether the branches of a fork contain both a debit and a credit.
     pub fn mixes_money(&self, fork: Node) -> bool {
         let StateKind::Fork(of) = &self.state(fork).kind else {
             return false;
@@ -152,7 +155,7 @@ impl<'a> Program<'a> {
         found == [true; 2]
     }
 
-    /// `Sub/Debit`, or the name alone.
+    /// Returns the name of a state, prefixed with its callers, such as `Sub/Debit`.
     pub fn name(&self, node: Node) -> String {
         let name = self.state(node).name.to_string();
         match self.copies[self.of[node]].caller {

@@ -1,4 +1,4 @@
-//! What can be said of machines without going their ways.
+//! Structural checks, which need no exploration of execution paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use super::{Finding, Loaded, Rule, Severity, outcome};
 use crate::engine::Status;
 use crate::lang::{Machine, Money, State, StateId, StateKind, StatusRule, Task, Work, successors};
 
-/// More attempts than this are no bound.
+/// Maximum number of retries that is still considered bounded.
 const ATTEMPTS_MAX: u32 = 100;
 
-/// Which machines start which: names that lead nowhere, and circles.
+/// Resolves which definitions start which, and reports missing definitions and recursion.
 pub(super) fn relate(loaded: &mut [Loaded], findings: &mut Vec<Finding>) {
     let by_name: BTreeMap<String, usize> = (0..loaded.len())
         .rev()
@@ -27,12 +27,13 @@ pub(super) fn relate(loaded: &mut [Loaded], findings: &mut Vec<Finding>) {
                     let is_empty = state.task().is_some_and(|task| task.input.is_empty());
                     if is_empty && loaded[*inner].moves_money {
                         let message =
-                            format!("`{name}` moves money, and is told nothing: no Input");
+                            format!("`{name}` moves money but is started without an Input");
                         findings.push(one.finding(Rule::Call, Some(&state.name), message));
                     }
                 }
                 None => {
-                    let message = format!("machine `{name}` is not among the files");
+                    let message =
+                        format!("saga definition `{name}` is not in any of the checked files");
                     findings.push(one.finding(Rule::Name, Some(&state.name), message));
                 }
             }
@@ -44,13 +45,17 @@ pub(super) fn relate(loaded: &mut [Loaded], findings: &mut Vec<Finding>) {
                 .iter()
                 .map(|at| loaded[*at].machine.name.to_string())
                 .collect();
-            let mut finding =
-                loaded[index].finding(Rule::Recursion, None, "the machine calls itself".into());
+            let mut finding = loaded[index].finding(
+                Rule::Recursion,
+                None,
+                "the saga definition starts itself recursively".into(),
+            );
             finding.path = names;
             findings.push(finding);
         }
     }
-    // Money that is moved within moves it, too; and what is within is as careful as what is around it.
+    // Propagate `moves_money` in both directions: a parent moves the money of its children, and a
+    // child is checked as strictly as its parent.
     for _ in 0..loaded.len() {
         for (index, inner) in starts.iter().enumerate() {
             for inner in inner {
@@ -87,9 +92,9 @@ pub(super) fn check(one: &Loaded, findings: &mut Vec<Finding>) {
     for (index, is_reached) in reached(machine).into_iter().enumerate() {
         let state = &machine.states[index];
         if !is_reached {
-            let message = format!("no way leads to `{}`", state.name);
+            let message = format!("state `{}` is unreachable", state.name);
             let mut finding = one.finding(Rule::Unreachable, Some(&state.name), message);
-            // Many machines keep an end that they do not need, and it does nothing.
+            // An unused end state is common and harmless.
             if matches!(state.kind, StateKind::Succeed | StateKind::Fail { .. }) {
                 finding.severity = Severity::Warning;
             }
@@ -112,7 +117,7 @@ pub(super) fn check(one: &Loaded, findings: &mut Vec<Finding>) {
         );
         findings.push(one.finding(Rule::Unreachable, Some(start), message));
     }
-    forward(one, "the start", machine.start, findings);
+    forward(one, "StartState", machine.start, findings);
     twice(one, findings);
     cycles(one, findings);
 }
@@ -150,12 +155,15 @@ fn can_succeed(machine: &Machine) -> bool {
     false
 }
 
-/// What undoes money is not gone to.
+/// Reports a regular transition to a compensation state in a definition that moves money.
 fn forward(one: &Loaded, from: &str, to: StateId, findings: &mut Vec<Finding>) {
     let state = one.machine.state(to);
     let undoes = state.task().is_some_and(|task| task.is_for_compensation);
     if undoes && one.moves_money {
-        let message = format!("{from} leads to `{}`, which undoes something", state.name);
+        let message = format!(
+            "{from} leads to `{}`, which is a compensation state",
+            state.name
+        );
         findings.push(one.finding(Rule::Call, Some(&state.name), message));
     }
 }
@@ -165,7 +173,8 @@ fn calls(one: &Loaded, state: &State, task: &Task, findings: &mut Vec<Finding>) 
     for retry in &task.retry {
         if retry.attempts_max > ATTEMPTS_MAX {
             let message = format!(
-                "`{name}` repeats its call {} times; more than {ATTEMPTS_MAX} are no bound: recovery goes on afterwards",
+                "`{name}` retries its call {} times: use at most {ATTEMPTS_MAX}, because \
+                 recovery continues after the retries",
                 retry.attempts_max
             );
             findings.push(one.finding(Rule::Retry, Some(name), message));
@@ -178,48 +187,58 @@ fn calls(one: &Loaded, state: &State, task: &Task, findings: &mut Vec<Finding>) 
     let changes = (task.is_for_update || state.money.is_some()) && !undoes;
     let status = outcome::of_no_answer(task);
     let as_what = match status {
-        Status::Failed if changes => Some("one that did nothing"),
-        Status::Succeeded | Status::Skipped if changes || undoes => Some("done"),
+        Status::Failed if changes => Some("failed"),
+        Status::Succeeded | Status::Skipped if changes || undoes => Some("successful"),
         _ => None,
     };
     if let Some(as_what) = as_what {
-        let message =
-            format!("a call of `{name}` without an answer counts as {as_what}; nobody knows: UN");
+        let message = format!(
+            "a call of `{name}` without a response is treated as {as_what}: map it to UN (unknown)"
+        );
         findings.push(one.finding(Rule::Status, Some(name), message));
     }
     if state.money.is_some() && !undoes && !task.is_for_update {
         let message = format!(
-            "`{name}` moves money and is not `IsForUpdate`: what nobody knows counts as failed"
+            "`{name}` moves money but does not set `IsForUpdate`, so an unknown outcome is treated as failed"
         );
         findings.push(one.finding(Rule::Status, Some(name), message));
     }
     let succeeds = |rule: &StatusRule| matches!(rule.status, Status::Succeeded | Status::Skipped);
     if (changes || undoes) && !task.status.is_empty() && !task.status.iter().any(succeeds) {
-        let message = format!("no result of `{name}` counts as success");
+        let message = format!("no Status rule of `{name}` maps a result to success");
         findings.push(one.finding(Rule::Status, Some(name), message));
     }
     if !one.moves_money || !(changes || undoes) {
         return;
     }
     if service.name.is_empty() || service.method.is_empty() {
-        let message = format!("`{name}` does not say what it calls");
+        let message = format!("`{name}` has an empty ServiceName or ServiceMethod");
         findings.push(one.finding(Rule::Call, Some(name), message));
     }
     if service.is_async {
-        let message = format!("`{name}` is not waited for: nobody hears whether it is done");
+        let message = format!(
+            "`{name}` is asynchronous, so the saga never learns whether the call succeeded"
+        );
         findings.push(one.finding(Rule::Call, Some(name), message));
     }
 }
 
-/// What undoes a debit gives the same back to the same account, as far as it says.
+/// Checks a state that moves money. Its compensation must refund the same amount to the same
+/// account, where these are declared.
 fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
     let Some(task) = state.task() else {
-        let message = format!("`{}` moves no money: it calls nothing", state.name);
+        let message = format!(
+            "`{}` is declared to move money but is not a task",
+            state.name
+        );
         findings.push(one.finding(Rule::Call, Some(&state.name), message));
         return;
     };
     if !matches!(task.work, Work::Service(_)) {
-        let message = format!("`{}` moves no money: it calls no service", state.name);
+        let message = format!(
+            "`{}` is declared to move money but calls no service",
+            state.name
+        );
         findings.push(one.finding(Rule::Call, Some(&state.name), message));
     }
     let says = |of: &State| {
@@ -228,7 +247,10 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
             .is_some_and(|all| all.contains_key("amount"))
     };
     if task.input.is_empty() && says(state) {
-        let message = format!("`{}` is not told the amount: it has no Input", state.name);
+        let message = format!(
+            "`{}` has no Input, so the participant does not receive the amount",
+            state.name
+        );
         findings.push(one.finding(Rule::Call, Some(&state.name), message));
     }
     let Some(undo) = task.compensate.map(|undo| one.machine.state(undo)) else {
@@ -239,7 +261,7 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
         && undo.task().is_some_and(|undo| undo.input.is_empty())
     {
         let message = format!(
-            "`{}` is not told what to give back: it has no Input",
+            "`{}` has no Input, so the participant does not know what to refund",
             undo.name
         );
         findings.push(one.finding(Rule::Call, Some(&undo.name), message));
@@ -253,14 +275,17 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
     };
     let message = if !is_service {
         format!(
-            "`{}` calls no service, so it cannot undo `{}`",
+            "`{}` calls no service, so it cannot compensate `{}`",
             undo.name, state.name
         )
     } else if undo.money == state.money {
-        format!("`{}` does once more what it should undo", undo.name)
+        format!(
+            "`{}` repeats the debit or credit that it should compensate",
+            undo.name
+        )
     } else if undo.money.is_some() && (differs("account") || differs("amount")) {
         format!(
-            "`{}` undoes another account or amount than `{}` has",
+            "`{}` compensates a different account or amount than `{}` declares",
             undo.name, state.name
         )
     } else {
@@ -277,7 +302,10 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
         });
         match sharing.next() {
             Some(other) if state.money == Some(Money::Debit) => {
-                format!("`{}` undoes `{}`, too", undo.name, other.name)
+                format!(
+                    "`{}` is also the compensation of `{}`",
+                    undo.name, other.name
+                )
             }
             _ => return,
         }
@@ -285,7 +313,8 @@ fn money(one: &Loaded, state: &State, findings: &mut Vec<Finding>) {
     findings.push(one.finding(Rule::Call, Some(&state.name), message));
 }
 
-/// A state that a Parallel names twice is called twice with the same input, which is one call to who is called.
+/// Reports a state that a `Parallel` lists twice. Both calls have the same input, so an idempotent
+/// participant executes only one.
 fn twice(one: &Loaded, findings: &mut Vec<Finding>) {
     let mut seen = BTreeSet::new();
     let moving = one.machine.states.iter();
@@ -293,14 +322,16 @@ fn twice(one: &Loaded, findings: &mut Vec<Finding>) {
         let name = one.machine.written_as(&state.name);
         if !seen.insert(name) {
             let message = format!(
-                "`{name}` moves money and is called more than once with the same input: who carries a call out once takes it once"
+                "`{name}` moves money and is called more than once with the same input: an \
+                 idempotent participant executes only one of the calls"
             );
             findings.push(one.finding(Rule::Call, Some(&state.name), message));
         }
     }
 }
 
-/// Each pass is compensated, but only the last one's variables are left.
+/// Warns about compensated states in a cycle. Every iteration is compensated, but only the
+/// variables of the last one remain.
 fn cycles(one: &Loaded, findings: &mut Vec<Finding>) {
     let machine = &one.machine;
     for (index, state) in machine.states.iter().enumerate() {
@@ -314,7 +345,7 @@ fn cycles(one: &Loaded, findings: &mut Vec<Finding>) {
         });
         if let (Some(path), true) = (cycle(machine, index), has_input) {
             let message = format!(
-                "`{}` can be gone through again: `{}` undoes each time with the last time's variables",
+                "`{}` can run more than once: `{}` compensates every run with the variables of the last run",
                 state.name,
                 machine.state(undo).name
             );

@@ -1,4 +1,4 @@
-//! Compensation, and recovery.
+//! Exploration of compensation and recovery.
 
 use super::Rule;
 use super::explore::Explorer;
@@ -15,7 +15,12 @@ impl Explorer<'_, '_> {
         let machine: &Machine = self.program.copies[copy].machine;
         if machine.recover == Some(Recover::Pivot) && world.is_past_pivot(self.program, copy) {
             world.runs[copy].status = Some(Status::Unknown);
-            return self.stopped(world, copy, false, format!("{name} comes too late"));
+            return self.stopped(
+                world,
+                copy,
+                false,
+                format!("{name} is skipped because a credit has run"),
+            );
         }
         let needs = self.program.nodes(copy).any(|node| {
             matches!(
@@ -35,7 +40,7 @@ impl Explorer<'_, '_> {
         self.go_on(world, node, name);
     }
 
-    /// The saga is compensated, and that is its end.
+    /// Compensates the whole saga and ends it.
     pub fn undo_all(&mut self, mut world: Scenario, by: &str) {
         world.forks.clear();
         if self.undo(&mut world, 0, by).is_none() {
@@ -47,7 +52,7 @@ impl Explorer<'_, '_> {
         self.add(world, by.into());
     }
 
-    /// Undoes what a copy did; `None` if that cannot be.
+    /// Compensates the steps of one copy. Returns `None` if that violates a rule.
     pub fn undo(&mut self, world: &mut Scenario, copy: usize, by: &str) -> Option<()> {
         for node in self.program.nodes(copy) {
             if !matches!(
@@ -66,7 +71,8 @@ impl Explorer<'_, '_> {
                     let name = self.program.name(node);
                     let mut path = self.path(self.at);
                     path.push(by.into());
-                    let message = format!("`{name}` may be done, and has no compensation");
+                    let message =
+                        format!("`{name}` may have been executed but has no compensation");
                     self.note_at(Rule::Uncompensated, node, message, path);
                     return None;
                 }
@@ -105,8 +111,9 @@ impl Explorer<'_, '_> {
             let name = self.program.name(node);
             let mut path = self.path(self.at);
             path.push(by.into());
-            let message =
-                format!("`{name}` has paid out, its money may be spent, and all is undone");
+            let message = format!(
+                "the saga is compensated after `{name}` has credited money that may already be spent"
+            );
             self.note_at(Rule::CreditUndone, node, message, path);
             return None;
         }
@@ -115,22 +122,26 @@ impl Explorer<'_, '_> {
         Some(())
     }
 
-    /// Recovery of a saga that has stopped.
+    /// Explores the recovery of a stopped saga.
     pub fn recover(&mut self, world: Scenario) {
-        // Compensation has been looked at: it may come at any time.
+        // Compensation is already covered, because `visit` explores it at every point.
         let ways = world.ways(self.program);
         if world.runs[0]
             .last
             .is_some_and(|last| world.marks[last].refused.is_some())
         {
-            // It is tried again and again, and listed, until somebody decides.
+            // The saga is retried and listed as stuck until an operator intervenes.
             self.resting.push(self.at);
             if !ways.1 {
-                self.at_rest(&world, "", "recovery only goes forward to what is refused");
+                self.at_rest(
+                    &world,
+                    "",
+                    "recovery can only retry a call that is always rejected",
+                );
             }
         }
         if ways.0 {
-            self.forward(world, 0, "recovery goes forward".into());
+            self.forward(world, 0, "recovery retries forward".into());
         }
     }
 
@@ -139,10 +150,10 @@ impl Explorer<'_, '_> {
             0 => {
                 if !world.ways(explorer.program).1 {
                     explorer.resting.push(explorer.at);
-                    explorer.at_rest(&world, "", "there is nothing to go forward from");
+                    explorer.at_rest(&world, "", "forward recovery has no state to resume from");
                 }
             }
-            _ => explorer.on_child_end(world, copy, true, format!("{by}: refused")),
+            _ => explorer.on_child_end(world, copy, true, format!("{by}: rejected")),
         };
         let Some(last) = world.runs[copy].last else {
             return stuck(self, world);

@@ -1,4 +1,5 @@
-//! Where a saga can be: a position, what was done and what is known of it, for every state of every copy.
+//! Scenarios of the checker. A scenario holds the saga's position and, for every state of every
+//! copy, its recorded status and actual effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,70 +11,70 @@ use super::program::{Node, Program};
 use crate::engine::Status;
 use crate::lang::{Money, Recover, StateKind, Work};
 
-/// What is at hand.
+/// Position of the saga in a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum At {
-    /// A state is entered; going forward, again.
+    /// The saga enters a state. The flag is true if forward recovery re-enters it.
     Enter(Node, bool),
-    /// A branch of the innermost fork has come to its end.
+    /// A branch of the innermost fork has ended.
     Branches,
-    /// The saga runs no more, and waits for its recovery.
+    /// The saga has stopped and waits for recovery.
     Stopped,
-    /// It is over.
+    /// The saga has finished.
     Over,
 }
 
-/// What a state has come to: as recorded, and in truth.
+/// Recorded status and actual effect of one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Mark {
     pub record: Option<Status>,
     pub done: Done,
-    /// By which outcome it was refused: the next time it is, too.
+    /// Outcome with which the participant rejected the call. Later attempts get the same outcome.
     pub refused: Option<u16>,
 }
 
-/// What one copy has come to.
+/// Progress of one copy of a definition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Run {
     pub last: Option<Node>,
-    /// `None` while it runs.
+    /// Final status, or `None` while the copy is running.
     pub status: Option<Status>,
     pub is_compensated: bool,
-    /// It came to a Fail.
+    /// Whether the copy reached a `Fail` state.
     pub has_failed: bool,
-    /// It is on its way again: what it does replaces what it did.
+    /// Whether the copy is in forward recovery, where new records replace earlier ones.
     pub is_forward: bool,
-    /// A state came to this and was gone through again: its history keeps both.
+    /// Whether a state failed and then ran again. The history keeps the failed record.
     pub kept_failed: bool,
-    /// The same.
+    /// Whether a state ended as unknown and then ran again. The history keeps the unknown record.
     pub kept_unknown: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OpenFork {
     pub node: Node,
-    /// The branches that have not started.
+    /// Branches that have not started.
     pub left: Vec<usize>,
     pub has_thrown: bool,
     pub route: Option<Node>,
-    /// States that are done are not done again.
+    /// Whether the fork is being resumed, so that successful states are skipped.
     pub resumes: bool,
 }
 
-/// One point of one way.
+/// The state of a saga at one point of one execution path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Scenario {
     pub at: At,
     pub marks: Vec<Mark>,
     pub runs: Vec<Run>,
     pub forks: Vec<OpenFork>,
-    /// What is known of a copy's variables, as JSON.
+    /// Known variable values of each copy, as JSON.
     vars: BTreeMap<(usize, Arc<str>), String>,
-    /// What a copy's choices have asked and found, of what nobody knows.
+    /// Assumed results of choice conditions whose value is unknown, by copy and condition.
     asked: BTreeMap<(usize, usize), bool>,
 }
 
-/// Longer values are not remembered.
+/// Maximum size of a tracked variable value. Longer values are treated as unknown.
 const VALUE_BYTES_MAX: usize = 256;
 
 impl Scenario {
@@ -108,7 +109,7 @@ impl Scenario {
         Facts::Vars(map)
     }
 
-    /// A variable has a value, or one that nobody knows.
+    /// Sets a variable. `None` marks its value as unknown.
     pub fn set(&mut self, copy: usize, name: &Arc<str>, value: Option<&Value>) {
         let text = value
             .map(Value::to_string)
@@ -119,7 +120,7 @@ impl Scenario {
         };
     }
 
-    /// What a choice has found before, and still does.
+    /// Returns the result assumed earlier for a condition, if it is still valid.
     pub fn asked(&self, copy: usize, question: usize) -> Option<bool> {
         self.asked.get(&(copy, question)).copied()
     }
@@ -128,26 +129,26 @@ impl Scenario {
         self.asked.insert((copy, question), holds);
     }
 
-    /// Something that questions are about has changed.
+    /// Discards the assumed results of conditions whose variables have changed.
     pub fn forget(&mut self, copy: usize, is_about: impl Fn(usize) -> bool) {
         self.asked
             .retain(|(of, question), _| *of != copy || !is_about(*question));
     }
 
-    /// A copy starts from the beginning. What it did before stays done.
+    /// Restarts a copy. The effects of its earlier calls remain.
     pub fn start(&mut self, copy: usize) {
         self.runs[copy] = Run::default();
         self.vars.retain(|(of, _), _| *of != copy);
         self.asked.retain(|(of, _), _| *of != copy);
     }
 
-    /// The fork of a copy that is at hand.
+    /// Returns the innermost open fork if it belongs to `copy`.
     pub fn branch(&self, program: &Program<'_>, copy: usize) -> Option<&OpenFork> {
         let fork = self.forks.last()?;
         (program.copy_of(fork.node) == copy).then_some(fork)
     }
 
-    /// The copies that a copy has started and that are not undone, itself first.
+    /// Returns `copy` followed by the descendants that it started and that are not compensated.
     pub fn family(&self, program: &Program<'_>, copy: usize) -> Vec<usize> {
         let mut all = vec![copy];
         let mut next = 0;
@@ -165,7 +166,8 @@ impl Scenario {
         all
     }
 
-    /// Whether a copy has called a credit that may have been carried out, as the engine sees it.
+    /// Returns whether, according to the engine's records, a credit of this copy may have been
+    /// executed.
     pub fn is_past_pivot(&self, program: &Program<'_>, copy: usize) -> bool {
         let is_paid = |node: Node| {
             program.money(node) == Some(Money::Credit)
@@ -177,7 +179,8 @@ impl Scenario {
             .any(|copy| program.nodes(copy).any(is_paid))
     }
 
-    /// Whether time or recovery may lead the saga forward, and whether to compensation.
+    /// Returns whether a timeout or recovery may retry the saga forward, and whether it may
+    /// compensate it.
     pub fn ways(&self, program: &Program<'_>) -> (bool, bool) {
         match program.copies[0].machine.recover {
             Some(Recover::Forward) => (true, false),
@@ -189,7 +192,7 @@ impl Scenario {
         }
     }
 
-    /// `engine/decide.rs`: what a copy comes to, by what its states came to.
+    /// Derives the status of a copy from the statuses of its states, as `engine/decide.rs` does.
     pub fn status(&self, program: &Program<'_>, copy: usize, threw: bool) -> Status {
         let run = &self.runs[copy];
         if run.kept_unknown {
@@ -216,7 +219,7 @@ impl Scenario {
         }
     }
 
-    /// The nodes of one kind of which something is done.
+    /// Returns the debits or the credits that have taken effect, at least in part.
     pub fn moved(&self, program: &Program<'_>, money: Money) -> Vec<Node> {
         (0..program.len())
             .filter(|node| {
@@ -225,7 +228,7 @@ impl Scenario {
             .collect()
     }
 
-    /// The branches of a fork that are to be gone through.
+    /// Opens a fork and queues its branches.
     pub fn open_fork(&mut self, program: &Program<'_>, node: Node, resumes: bool) {
         let StateKind::Fork(fork) = &program.state(node).kind else {
             return;
@@ -243,7 +246,8 @@ impl Scenario {
         self.at = At::Branches;
     }
 
-    /// A branch of the innermost fork ends, by an exception or to go elsewhere.
+    /// Ends a branch of the innermost fork, optionally with an exception or a transition out of the
+    /// fork.
     pub fn leave_branch(&mut self, has_thrown: bool, route: Option<Node>, is_trigger: bool) {
         if let Some(fork) = self.forks.last_mut() {
             fork.has_thrown |= has_thrown;

@@ -1,4 +1,4 @@
-//! For programs that draw by themselves.
+//! JSON output for clients that render the diagram themselves.
 
 use diwan_admin::saga::{DrawnState, DrawnTransition, SagaDrawing};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{Drawing, Row, Shape};
 use crate::lang::Machine;
 
-/// A machine's states in the order in which a saga goes through them, each with its ways to others, by name.
+/// Returns the states of a saga definition in execution order, each with its transitions.
 #[must_use]
 pub fn json(machine: &Machine) -> Value {
     let drawing = Drawing::of(machine);

@@ -1,5 +1,7 @@
-//! A machine as a drawing. States stand below each other in the order in which a saga goes through them; where a way does not
-//! lead to the next one it takes a lane at the side, one for each state that is led to.
+//! Diagrams of saga definitions.
+//!
+//! States are listed from top to bottom in execution order. A transition that does not lead to the
+//! next row runs in a lane at the side. Each target state has one lane.
 
 mod json;
 mod svg;
@@ -15,7 +17,7 @@ pub use json::json;
 pub use svg::svg;
 pub use terminal::text;
 
-/// What a state looks like.
+/// Shape in which a state is drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Task,
@@ -27,27 +29,27 @@ enum Shape {
     Fork,
 }
 
-/// One state.
+/// One state in the diagram.
 struct Row {
     shape: Shape,
     name: String,
-    /// What it calls, and what it does with money.
+    /// Description of the state's call and of its debit or credit.
     note: String,
     money: Option<Money>,
-    /// What undoes it.
+    /// Name of the compensation state.
     undo: Option<String>,
-    /// Whether its way leads to the row below.
+    /// Whether the state has a transition to the next row.
     goes_down: bool,
-    /// Other ways: what they are called, and the lane they take.
+    /// Other transitions, as label and lane.
     ways: Vec<(String, usize)>,
-    /// The lane that leads here.
+    /// Lane that leads to this row.
     lane: Option<usize>,
 }
 
 struct Drawing {
     title: String,
     rows: Vec<Row>,
-    /// For each lane, its place at the side.
+    /// Column of each lane.
     places: Vec<usize>,
 }
 
@@ -97,7 +99,8 @@ impl Drawing {
     }
 }
 
-/// Lanes that do not meet share a place; short ones are near.
+/// Assigns a column to each lane. Lanes that do not overlap share a column, and short lanes are
+/// closest to the states.
 fn places(spans: &[(usize, usize)]) -> Vec<usize> {
     let mut by_length: Vec<usize> = (0..spans.len()).collect();
     by_length.sort_by_key(|lane| (spans[*lane].1 - spans[*lane].0, *lane));
@@ -122,21 +125,22 @@ fn places(spans: &[(usize, usize)]) -> Vec<usize> {
 
 fn title(machine: &Machine) -> String {
     let recovers = match machine.recover {
-        None | Some(Recover::Compensate) => "recovery compensates when the time is over",
-        Some(Recover::Forward) => "recovery goes forward",
+        None | Some(Recover::Compensate) => "recovery compensates after the timeout",
+        Some(Recover::Forward) => "recovery retries forward",
         Some(Recover::Pivot) => {
-            "recovery compensates before the first credit, and goes forward from it on"
+            "recovery compensates before the first credit and retries forward after it"
         }
     };
     format!("{} {}: {recovers}", machine.name, machine.version)
 }
 
-/// States in the order of ways, the straight one first; what nothing leads to comes last, and what only undoes does not.
+/// Returns the states in execution order, main path first. Unreachable states come last. States
+/// used only for compensation are omitted.
 fn order(machine: &Machine) -> Vec<StateId> {
     let count = machine.states.len();
     let mut seen = vec![false; count];
     let mut done = Vec::new();
-    // Depth first without recursion: a state is done when all that follows is.
+    // Iterative depth-first search: a state is finished after all its successors.
     let mut open = vec![(machine.start, false)];
     while let Some((id, is_done)) = open.pop() {
         if is_done {
@@ -157,7 +161,7 @@ fn order(machine: &Machine) -> Vec<StateId> {
     done
 }
 
-/// Where a state leads, the straight way first, and why.
+/// Returns the transitions of a state as label and target.
 fn ways_of(machine: &Machine, id: StateId, texts: &Value) -> Vec<(String, StateId)> {
     let state = machine.state(id);
     let text = &texts["States"][&*state.name];
@@ -262,8 +266,8 @@ fn of_task(task: &Task) -> Vec<String> {
     let mut parts = vec![match &task.work {
         Work::Service(service) => format!("{}.{}", service.name, service.method),
         Work::Script(script) => script.language.clone(),
-        Work::SubMachine(name) => format!("machine {name}"),
-        Work::CompensateSubMachine => "compensates its machine".into(),
+        Work::SubMachine(name) => format!("saga {name}"),
+        Work::CompensateSubMachine => "compensates its child saga".into(),
     }];
     if task.repeat.is_some() {
         parts.push("for each".into());
@@ -275,7 +279,7 @@ fn of_task(task: &Task) -> Vec<String> {
         .max()
         .unwrap_or(0);
     if attempts > 0 {
-        parts.push(format!("up to {attempts} times more"));
+        parts.push(format!("up to {attempts} retries"));
     }
     parts
 }

@@ -1,4 +1,4 @@
-//! For a browser: one file that needs no other.
+//! SVG output, as one self-contained file.
 
 use std::fmt::Write as _;
 
@@ -9,12 +9,12 @@ const BOX_WIDTH: usize = 420;
 const BOX_HEIGHT: usize = 44;
 const LEFT: usize = 24;
 const TOP: usize = 64;
-/// A line of a way out of a box.
+/// Height of the line for one outgoing transition, in pixels.
 const WAY_HEIGHT: usize = 18;
 const GAP: usize = 34;
 const LANE_WIDTH: usize = 16;
 
-/// A machine as a picture.
+/// Renders a saga definition as an SVG image.
 #[must_use]
 pub fn svg(machine: &Machine) -> String {
     let drawing = Drawing::of(machine);
@@ -133,7 +133,7 @@ fn escaped(text: &str) -> String {
             '>' => out.push_str("&gt;"),
             '&' => out.push_str("&amp;"),
             '"' => out.push_str("&quot;"),
-            // XML has no other control characters.
+            // Replace control characters, most of which are invalid in XML.
             sign if sign.is_control() => out.push(' '),
             sign => out.push(sign),
         }

@@ -1,18 +1,18 @@
-//! For a terminal.
+//! Text output for a terminal.
 
 use std::fmt::Write as _;
 
 use super::{Drawing, Row, Shape};
 use crate::lang::Machine;
 
-/// One line: what it says, and the lane that it leaves for or is reached by.
+/// One line of output, with the lane that starts or ends there.
 struct Line {
     text: String,
     lane: Option<usize>,
     is_reached: bool,
 }
 
-/// A machine in lines of text.
+/// Renders a saga definition as text.
 #[must_use]
 pub fn text(machine: &Machine) -> String {
     let drawing = Drawing::of(machine);

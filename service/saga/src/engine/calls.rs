@@ -1,5 +1,8 @@
-//! Calls: made, answered, made again, given up (`apache/incubator-seata:saga/seata-saga-spring`,
-//! `SpringBeanServiceInvoker.java`). The original sleeps between repetitions, on a thread, and forgets them when it dies.
+//! Participant calls: sending, results, retries and timeouts
+//! (`apache/incubator-seata:saga/seata-saga-spring`, `SpringBeanServiceInvoker.java`).
+//!
+//! Retries are part of the saga's state here. Seata sleeps on a thread between retries and loses
+//! them in a crash.
 
 use std::sync::Arc;
 
@@ -14,7 +17,8 @@ use super::status::Status;
 use super::step::{Step, Work as Errand};
 use crate::lang::{Machine, Retry, StateId, Task, Work};
 
-/// The call that a pending one stands for; `None` if it waits for a saga.
+/// Returns the call for a pending entry, or `None` if the entry is not waiting for a participant's
+/// response.
 pub(super) fn call_of(
     saga: &Saga,
     machine: &Machine,
@@ -63,7 +67,7 @@ impl Step<'_> {
         });
     }
 
-    /// Makes a call, the next attempt of a pending one.
+    /// Sends the next attempt of a pending call.
     fn call(&mut self, mut pending: Pending) {
         pending.number = self.saga.calls;
         self.saga.calls = self.saga.calls.wrapping_add(1);
@@ -78,18 +82,19 @@ impl Step<'_> {
         self.saga.pending.push(pending);
     }
 
-    /// An outcome came; false if nobody waits for it.
+    /// Applies the outcome of a call. Returns false if the saga no longer waits for it.
     pub fn returned(&mut self, number: u32, outcome: Outcome) -> bool {
         let waits = |one: &Pending| one.number == number && matches!(one.waits, Waits::Answer(_));
         let Some(mut pending) = self.saga.take_pending(waits) else {
             return false;
         };
-        // Each node that leads makes the calls that have no outcome: that one of them reached nobody says nothing of the others.
+        // Each new leader resends the calls that have no outcome. A connection failure under one
+        // leader does not prove that an earlier leader's call was not executed.
         pending.is_doubtful |= pending.epoch != self.world.epoch;
         let exception = match outcome {
             Outcome::Value(value) if bytes(&value) > self.world.config.value_bytes_max => {
-                // It was carried out, whatever else is true.
-                let message = "the result is larger than allowed";
+                // The call was executed, so report an unknown outcome instead of a failure.
+                let message = "the result of the call exceeds the size limit";
                 Exception {
                     kind: super::Kind::ReadTimeout,
                     ..Exception::engine(Code::TooLarge, message)
@@ -113,7 +118,7 @@ impl Step<'_> {
         true
     }
 
-    /// The time of a pending call has come: it is made again, or given up.
+    /// Handles an expired timer of a pending call: sends a retry, or times the call out.
     pub fn call_due(&mut self, number: u32) {
         let Some(pending) = self.saga.take_pending(|one| one.number == number) else {
             return;
@@ -173,7 +178,7 @@ impl Step<'_> {
             record.output = result.output;
             record.exception = result.exception;
             if !self.saga.is_running {
-                // It may have been all that the saga stayed for.
+                // This asynchronous call may have been the last reason to keep the saga.
                 self.world.work.push_back(Errand::Stopped(self.saga.key));
             }
             return;
@@ -182,7 +187,7 @@ impl Step<'_> {
         self.proceed(flow);
     }
 
-    /// The saga of a record has come to something.
+    /// Applies the result of the child saga that `record` started.
     pub fn child_came_to(&mut self, record: u32, result: Result) {
         let waits = |one: &Pending| one.record == record && one.waits == Waits::Child;
         if let Some(pending) = self.saga.take_pending(waits) {
@@ -190,7 +195,8 @@ impl Step<'_> {
         }
     }
 
-    /// Waits no longer: what is called may or may not be done. Calls that the machine did not wait for go on.
+    /// Stops waiting for pending calls, which may or may not have been executed. Asynchronous calls
+    /// continue.
     pub fn abandon(&mut self) {
         self.abandon_of(|_| true);
         self.saga.run.repeats.clear();
@@ -203,7 +209,7 @@ impl Step<'_> {
         );
     }
 
-    /// The same for some states only.
+    /// Stops waiting for the pending calls of the states that `which` selects.
     pub fn abandon_of(&mut self, which: impl Fn(StateId) -> bool) {
         if self.saga.pending.is_empty() {
             return;
@@ -233,7 +239,8 @@ impl Step<'_> {
     }
 }
 
-/// No class means failures of the network.
+/// Returns whether a retry rule applies to an exception. A rule without classes matches network
+/// failures.
 fn matches(retry: &Retry, exception: &Exception) -> bool {
     if retry.exceptions.is_empty() {
         exception.is_of_network()
@@ -242,13 +249,14 @@ fn matches(retry: &Retry, exception: &Exception) -> bool {
     }
 }
 
-/// The first repetition waits the interval, the n-th later one interval * rate * n.
+/// Returns the delay before a retry. The first retry waits for the interval, and the n-th retry
+/// after it waits interval * rate * n.
 fn pause_ms(retry: &Retry, before: u32) -> u64 {
     let factor = if before == 0 {
         1.0
     } else {
         retry.backoff_rate * f64::from(before)
     };
-    // Casting saturates.
+    // The cast saturates.
     (retry.interval_seconds * factor * 1_000.0) as u64
 }

@@ -1,4 +1,4 @@
-//! What the engine is told, what it answers, and what it wants done.
+//! Commands to the engine, its replies, and the effects that it requests.
 
 use std::sync::Arc;
 
@@ -12,200 +12,206 @@ use super::status::Status;
 use crate::expr::{Vars, vars};
 use crate::lang::{LoadError, Service};
 
-/// A saga that lives; no two ever have the same.
+/// Key of a live saga. Keys are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SagaKey {
-    /// Its place.
+    /// Index of the saga's slot.
     pub slot: u32,
-    /// How many had the place before it.
+    /// Number of sagas that used the slot before.
     pub generation: u32,
 }
 
-/// One attempt of one call.
+/// Identifier of one attempt of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CallId {
-    /// Whose.
+    /// Saga that makes the call.
     pub saga: SagaKey,
-    /// Which of its calls.
+    /// Sequence number of the attempt within the saga.
     pub number: u32,
 }
 
-/// A machine that was defined; the number of its definition.
+/// Sequence number of a registered saga definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MachineId(pub u32);
 
-/// What the engine is told. The sequence of commands is all that has to be kept.
+/// A command to the engine. The sequence of commands fully determines the engine's state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Defines a machine; the latest one of a name is the one that starts.
+    /// Registers a saga definition. New sagas use the latest definition of a name.
     Define {
-        /// Whose.
+        /// Tenant that owns the definition.
         tenant: String,
-        /// In Seata's state language.
+        /// The definition, in Seata's state language.
         text: String,
     },
     /// Starts a saga.
     Start {
-        /// Its id; the global transaction's.
+        /// Saga ID, which is also the ID of the global transaction.
         id: Arc<str>,
-        /// The machine's name.
+        /// Name of the saga definition.
         machine: Arc<str>,
-        /// Whose.
+        /// Tenant that owns the saga.
         tenant: Arc<str>,
-        /// What the business calls it; unique among a tenant's living sagas.
+        /// Key chosen by the application. It must be unique among the tenant's live sagas.
         business_key: Option<String>,
-        /// Its first variables.
+        /// Initial variables.
         #[serde(with = "vars::as_object")]
         params: Vars,
     },
-    /// A call has an outcome.
+    /// Reports the outcome of a call.
     Returned {
-        /// Which.
+        /// Call attempt that finished.
         call: CallId,
-        /// What.
+        /// Result or exception of the call.
         outcome: Outcome,
     },
-    /// Time has passed, see [`super::Sagas::due_ms`].
+    /// Fires the timers that are due. See [`super::Sagas::due_ms`].
     Tick,
-    /// A saga that stopped goes on where it was.
+    /// Resumes a stopped saga at the state where it stopped.
     Forward {
-        /// Its id.
+        /// Saga ID.
         saga: String,
-        /// Variables that change.
+        /// Variables to overwrite.
         params: Map<String, Value>,
-        /// Without the state at which it stopped. (Seata's `skipAndForward` does not skip it.)
+        /// Whether to skip the state at which the saga stopped. (Seata's `skipAndForward` does not
+        /// skip it.)
         skip: bool,
     },
-    /// A saga is undone.
+    /// Compensates a saga.
     Compensate {
-        /// Its id.
+        /// Saga ID.
         saga: String,
-        /// Variables that change.
+        /// Variables to overwrite.
         params: Map<String, Value>,
     },
-    /// A saga that has left comes back from the archive, to be operated on.
+    /// Restores a saga from the archive, so that it can be resumed or compensated.
     Reload(Box<Ended>),
-    /// A saga that stopped is settled by other means: it is recovered no more, and leaves.
+    /// Removes a stopped saga that was resolved by other means. It is not recovered any more.
     Forget {
-        /// Its id.
+        /// Saga ID.
         saga: String,
     },
-    /// The sagas of a cluster are spread over so many logs; the first of them remembers it, and it never changes.
+    /// Records the number of logs over which the cluster's sagas are sharded. The first log stores
+    /// the number, which cannot be changed.
     Spread {
-        /// How many.
+        /// Number of logs.
         logs: u32,
     },
 }
 
-/// What became of a call.
+/// Outcome of a participant call.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It returned.
+    /// The call returned a value.
     Value(Arc<Value>),
-    /// It did not.
+    /// The call failed with an exception.
     Exception(Exception),
 }
 
-/// The answer to a command.
+/// Reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The machine is known by this number.
+    /// The definition is registered under this ID.
     Defined(MachineId),
-    /// The saga lives.
+    /// The saga has started under this key.
     Started(SagaKey),
-    /// It is done, or goes on.
+    /// The command was applied. The saga may still be running.
     Done,
-    /// The call has an outcome already, or nobody waits for it any more.
+    /// The outcome was ignored, because the call already has one or is no longer awaited.
     Late,
 }
 
-/// What the engine wants done.
+/// An action or event that the engine's host must handle.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// A participant is to be called. It stays in [`super::Sagas::outstanding`] until it has an outcome.
+    /// A participant must be called. The call stays in [`super::Sagas::outstanding`] until it has
+    /// an outcome.
     Call(Call),
-    /// A saga runs no more, for now or for ever.
+    /// A saga has stopped running, either permanently or until it is recovered.
     Stopped {
-        /// Which.
+        /// Key of the saga.
         saga: SagaKey,
-        /// What became of it.
+        /// Execution status.
         status: Status,
-        /// What became of its compensation.
+        /// Compensation status, if compensation has started.
         compensation: Option<Status>,
-        /// When it is recovered.
+        /// Time of the next automatic recovery in milliseconds, if one is scheduled.
         recovers_ms: Option<u64>,
     },
-    /// A saga has left, and is to be archived.
+    /// A saga was removed from the engine and must be archived.
     Ended(Ended),
 }
 
-/// A saga that has left.
+/// A saga that was removed from the engine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ended {
-    /// Itself, with its history.
+    /// The root saga, with its history.
     pub saga: Box<Saga>,
-    /// Those that it started, and that they started.
+    /// All descendants of the root saga.
     pub children: Vec<Saga>,
 }
 
-/// What a participant is called with, nearly always one value.
+/// Arguments of a participant call. Nearly all calls have one.
 pub type Args = SmallVec<[Arc<Value>; 1]>;
 
-/// A call of a participant.
+/// A call to a participant.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// Comes back with the outcome.
+    /// Identifier to pass back with the outcome.
     pub id: CallId,
-    /// The saga's id.
+    /// Saga ID.
     pub saga: Arc<str>,
-    /// What is called, and by which state.
+    /// Service and method to call, and the calling state.
     pub service: Arc<Service>,
-    /// Of a loop, which element.
+    /// Index of the element, if the call is part of a loop.
     pub element: Option<u32>,
-    /// What it is called with.
+    /// Arguments of the call.
     pub args: Args,
-    /// From 1; repetitions count on.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// Whether it undoes something.
+    /// Whether the call is a compensation.
     pub is_compensation: bool,
-    /// After so long its outcome is unknown, and it may be undone: it must not begin any more.
+    /// Time left until the call times out, in milliseconds. The call must not start after that,
+    /// because it may already have been compensated.
     pub left_ms: u64,
 }
 
-/// Why a command does nothing.
+/// Reason why a command was rejected. A rejected command has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The machine does not load.
+    /// The saga definition cannot be loaded.
     #[error("{0}")]
     Machine(Box<LoadError>),
-    /// No machine has this name.
-    #[error("machine `{0}` does not exist")]
+    /// No saga definition has this name.
+    #[error("saga definition `{0}` does not exist")]
     NoSuchMachine(String),
-    /// No living saga has this id.
+    /// No live saga has this ID.
     #[error("saga `{0}` does not exist")]
     NoSuchSaga(String),
-    /// A saga has this id.
-    #[error("saga `{0}` exists already")]
+    /// A saga with this ID already exists.
+    #[error("saga `{0}` already exists")]
     SagaExists(String),
-    /// A living saga has this business key.
+    /// A live saga already has this business key.
     #[error("business key `{0}` is in use")]
     BusinessKeyInUse(String),
-    /// It belongs to another one, which is to be operated on.
-    #[error("saga `{0}` belongs to `{1}`")]
+    /// The saga is a child saga. The operation must be applied to its parent.
+    #[error("saga `{0}` is a child of `{1}`: operate on the parent saga instead")]
     NotARoot(String, String),
-    /// What should come from the archive is no saga that has ended, or not of these machines.
-    #[error("saga `{0}` is not from this archive")]
+    /// The saga to restore has not ended, or does not match the registered definitions.
+    #[error(
+        "cannot restore saga `{0}`: it has not ended or does not match the registered definitions"
+    )]
     NotAnEnd(String),
-    /// It runs.
+    /// The saga is still running.
     #[error("saga `{0}` is running")]
     Running(String),
-    /// There is no state to go on from.
-    #[error("saga `{0}` cannot go forward: {1}")]
+    /// The saga has no state to resume from.
+    #[error("saga `{0}` cannot be resumed: {1}")]
     CannotForward(String, &'static str),
-    /// Sagas would start in another log than they live in.
-    #[error("the sagas are spread over {0} logs, and that cannot be changed: saga.logs = {0}")]
+    /// The number of logs differs from the recorded one, so saga IDs would map to the wrong logs.
+    #[error("sagas are sharded over {0} logs, which cannot be changed: set saga.logs = {0}")]
     Spread(u32),
-    /// A bound of [`super::Config`] is reached.
-    #[error("{0}: at most {1}")]
+    /// A limit in [`super::Config`] is exceeded.
+    #[error("limit exceeded for {0}: at most {1}")]
     TooMuch(&'static str, usize),
 }

@@ -1,5 +1,6 @@
-//! Compensation, the last state first (`apache/incubator-seata:saga/seata-saga-engine`,
-//! `CompensationTriggerStateHandler.java`, `CompensationHolder.java`, `TaskStateRouter.compensateRoute`).
+//! Compensation of completed states, in reverse order
+//! (`apache/incubator-seata:saga/seata-saga-engine`, `CompensationTriggerStateHandler.java`,
+//! `CompensationHolder.java`, `TaskStateRouter.compensateRoute`).
 
 use super::exception::Code;
 use super::saga::{Operation, Record, Undoing};
@@ -8,13 +9,13 @@ use super::step::{Flow, Step};
 use crate::lang::{Recover, StateId, Work};
 
 impl Step<'_> {
-    /// Starts compensation; afterwards the saga goes on with `next`.
+    /// Starts compensation. The saga continues at `next` afterwards.
     pub fn trigger(&mut self, next: Option<StateId>) -> Flow {
         if self.machine.recover == Some(Recover::Pivot)
             && self.saga.run.operation != Operation::Compensate
             && self.is_past_pivot()
         {
-            // The money may be spent: recovery goes forward from here.
+            // A credit may already have been spent, so stop and leave the saga to forward recovery.
             self.saga.status = Status::Unknown;
             let exception = self.saga.run.exception.take();
             if exception.is_some() {
@@ -30,7 +31,8 @@ impl Step<'_> {
             if self.saga.run.operation == Operation::Compensate
                 && !matches!(self.saga.status, Status::Succeeded | Status::Failed)
             {
-                // Nothing was changed, so all is undone; Seata's coordinator would ask again and again.
+                // There is nothing to undo, so compensation succeeds. Seata's coordinator would
+                // retry forever.
                 self.saga.run.undoing = None;
                 self.saga.compensation = Some(Status::Running);
             }
@@ -53,7 +55,7 @@ impl Step<'_> {
         Flow::Undo
     }
 
-    /// The records that are to be compensated, in the order in which they came.
+    /// Returns the records that need compensation, in execution order.
     fn to_compensate(&self) -> Result<Vec<u32>, String> {
         let mut found = Vec::new();
         for (number, record) in (0_u32..).zip(&self.saga.records) {
@@ -80,7 +82,8 @@ impl Step<'_> {
         Ok(found)
     }
 
-    /// What may have been done and is not known to be undone, what nobody knows included.
+    /// Returns whether a record may have taken effect and is not yet compensated. This includes
+    /// unknown outcomes.
     fn needs_compensation(&self, record: &Record) -> bool {
         let work = self
             .machine
@@ -94,7 +97,7 @@ impl Step<'_> {
             && self.saga.compensation_of(record) != Some(Status::Succeeded)
     }
 
-    /// The next compensation, unless the last one failed.
+    /// Starts the next compensation step, unless the previous one failed.
     pub fn undo_next(&mut self) -> Flow {
         let last = self
             .saga

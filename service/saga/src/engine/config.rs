@@ -1,43 +1,49 @@
-//! Bounds and defaults.
+//! Limits and defaults of the engine.
 
 use serde::{Deserialize, Serialize};
 
-/// Bounds and defaults of the engine. All replicas must have the same.
+/// Limits and defaults of the engine. All replicas must use the same values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// Sagas that live at once, those that others started included.
+    /// Maximum number of live sagas, including child sagas.
     pub sagas_max: usize,
-    /// The states that one saga goes through, repetitions included.
+    /// Maximum number of state executions in one saga, including repeated ones.
     pub records_max: usize,
-    /// The elements of one loop.
+    /// Maximum number of elements in one loop.
     pub loop_max: usize,
-    /// The bytes of a saga's parameters, of a call's result and of its exception, roughly.
+    /// Approximate maximum size, in bytes, of a saga's parameters, a call's result or its
+    /// exception.
     pub value_bytes_max: usize,
-    /// The variables that a saga starts with, or is given by somebody.
+    /// Maximum number of variables passed to a saga when it is started, resumed or compensated.
     pub variables_max: usize,
-    /// How deep sagas start sagas.
+    /// Maximum nesting depth of child sagas.
     pub depth_max: u32,
-    /// The machines that are defined.
+    /// Maximum number of saga definitions.
     pub machines_max: usize,
-    /// The states that a saga goes through without waiting.
+    /// Maximum number of states that a saga executes without waiting.
     pub steps_max: u32,
-    /// After this time a saga is recovered as its machine says (`AbstractStateMachineConfig.java`: 30 minutes).
+    /// Saga timeout, in milliseconds. After it, the saga is recovered by its definition's strategy
+    /// (`AbstractStateMachineConfig.java`: 30 minutes).
     pub transaction_timeout_ms: u64,
-    /// A call without an answer for this long has an unknown outcome (`AbstractStateMachineConfig.java`: 5 minutes).
+    /// Call timeout, in milliseconds. After it, the call's outcome is unknown
+    /// (`AbstractStateMachineConfig.java`: 5 minutes).
     pub call_timeout_ms: u64,
-    /// Whether sagas that did not end well are recovered. Seata's engine alone does not; its coordinator asks for it.
+    /// Whether unsuccessful sagas are recovered automatically. In Seata, the coordinator triggers
+    /// recovery and the engine alone does not.
     pub recovers: bool,
-    /// Before the first recovery; each further one waits twice as long.
+    /// Delay before the first recovery attempt, in milliseconds. It doubles with each attempt.
     pub recovery_first_ms: u64,
-    /// No recovery waits longer.
+    /// Maximum delay between recovery attempts, in milliseconds.
     pub recovery_most_ms: u64,
-    /// From this many states on, automatic recovery overwrites its history instead of adding to it.
+    /// History length from which automatic recovery overwrites records instead of appending new
+    /// ones.
     pub recovery_records: usize,
-    /// How long an ended saga can still be operated on.
+    /// Time for which an ended saga stays in the engine and accepts operations, in milliseconds.
     pub retention_ms: u64,
-    /// Whether a retried state overwrites its history, if its machine does not say.
+    /// Whether a retried state overwrites its earlier record, unless the definition specifies it.
     pub retry_updates: bool,
-    /// The same of a repeated compensation.
+    /// Whether a retried compensation overwrites its earlier record, unless the definition
+    /// specifies it.
     pub compensation_updates: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What the statuses are (`apache/incubator-seata:saga/seata-saga-engine`, `DefaultStatusDecisionStrategy.java` and
+//! Rules that derive the status of a saga and of its states
+//! (`apache/incubator-seata:saga/seata-saga-engine`, `DefaultStatusDecisionStrategy.java` and
 //! `ServiceTaskHandlerInterceptor.java`).
 
 use super::exception::{Code, Exception, Kind};
@@ -6,7 +7,7 @@ use super::saga::{Operation, Saga};
 use super::status::Status;
 use crate::lang::{Machine, Work};
 
-/// At the end of the way.
+/// Sets the final statuses when a saga reaches the end of its path.
 pub(super) fn on_end(saga: &mut Saga, machine: &Machine, exception: Option<&Exception>) {
     if saga.compensation == Some(Status::Running) {
         compensation(saga);
@@ -21,7 +22,7 @@ pub(super) fn on_end(saga: &mut Saga, machine: &Machine, exception: Option<&Exce
     }
 }
 
-/// When something ends the machine in the middle.
+/// Sets the final statuses when an error aborts a saga.
 pub(super) fn on_fail(saga: &mut Saga, machine: &Machine, exception: &Exception) {
     if !forward(saga, machine, Some(exception), true) {
         saga.compensation = Some(Status::Unknown);
@@ -56,7 +57,7 @@ fn compensation(saga: &mut Saga) {
     saga.compensation = Some(status);
 }
 
-/// Decides the status unless it is decided; whether it was not.
+/// Sets the execution status if it is still `Running`. Returns whether it did.
 fn forward(
     saga: &mut Saga,
     machine: &Machine,
@@ -119,7 +120,7 @@ fn by_records(saga: &Saga, machine: &Machine, exception: Option<&Exception>) -> 
     }
 }
 
-/// What a state's exception means if no rule says it.
+/// Returns the status of a state after an exception that no status rule matches.
 pub(super) fn by_exception(changes: bool, exception: &Exception) -> Status {
     if changes && exception.kind != Kind::Connect {
         Status::Unknown

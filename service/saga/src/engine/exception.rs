@@ -1,62 +1,65 @@
-//! What went wrong: in a participant, on the way to it, or in the engine.
+//! Exceptions raised by a participant, the network or the engine.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// An exception as Java's clients know them: machines name them by their classes.
+/// An exception in Java's terms. Saga definitions refer to exceptions by class name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exception {
-    /// The class's full name.
+    /// Fully qualified class name.
     pub class: Arc<str>,
-    /// Its superclasses, as far as the participant told them and Java's library does not define them.
+    /// Superclasses reported by the participant. Those of well-known Java classes need not be
+    /// listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Arc<str>>,
-    /// For people.
+    /// Human-readable message.
     pub message: String,
-    /// Whether the call may have been carried out.
+    /// Kind of failure, which determines whether the call may have been executed.
     pub kind: Kind,
-    /// What the engine found, if it is the engine's.
+    /// Error code, if the engine raised the exception.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<Code>,
 }
 
-/// Whether a call that failed may have been carried out (`ExceptionUtils.java`).
+/// Kind of a call failure, which determines whether the call may have been executed
+/// (`ExceptionUtils.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// The participant threw it.
+    /// The participant threw the exception.
     Business,
-    /// There was no connection: the call was not carried out.
+    /// The connection failed, so the call was not executed.
     Connect,
-    /// A connection took too long: the call was not carried out.
+    /// Connecting timed out, so the call was not executed.
     ConnectTimeout,
-    /// No answer, or a connection that broke: nobody knows.
+    /// The response timed out or the connection broke, so the outcome is unknown.
     ReadTimeout,
 }
 
-/// What the engine found (`FrameworkErrorCode.java`).
+/// Code of an error raised by the engine (`FrameworkErrorCode.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Code {
-    /// The saga took longer than it may.
+    /// The saga timed out.
     Timeout,
-    /// No choice holds, and there is no default.
+    /// No choice matches, and there is no default.
     NoChoiceMatched,
-    /// No rule about the status holds.
+    /// No status rule matches.
     NoMatchedStatus,
-    /// Input, Output, Status, a choice or a loop's condition cannot be evaluated.
+    /// An expression in `Input`, `Output`, `Status`, a choice or a loop condition cannot be
+    /// evaluated.
     VariablesAssign,
-    /// A state that changed something cannot be compensated.
+    /// A state that modified data has no compensation.
     CompensationNotFound,
-    /// A sub-machine cannot be started or operated on.
+    /// A child saga cannot be started, resumed or compensated.
     SubMachine,
-    /// A bound of [`super::Config`] is reached.
+    /// A limit in [`super::Config`] is exceeded.
     TooLarge,
 }
 
 const ENGINE: &str = "org.apache.seata.saga.engine.exception.EngineExecutionException";
 
-/// Superclasses of Java's and of Seata's.
+/// Superclass of each well-known Java and Seata exception class.
 const PARENTS: &[(&str, &str)] = &[
     (
         "org.apache.seata.saga.engine.exception.ForwardInvalidException",
@@ -115,7 +118,7 @@ const PARENTS: &[(&str, &str)] = &[
 ];
 
 impl Exception {
-    /// What a participant threw.
+    /// Creates an exception thrown by a participant.
     #[must_use]
     pub fn business(class: &str, message: impl Into<String>) -> Self {
         Self {
@@ -127,7 +130,7 @@ impl Exception {
         }
     }
 
-    /// No answer came in time.
+    /// Creates the exception for a call that timed out.
     #[must_use]
     pub fn no_answer() -> Self {
         Self {
@@ -143,8 +146,8 @@ impl Exception {
         }
     }
 
-    /// Whether it is of a class, or of one below it. Of a class that nobody told the superclasses of, it is one of
-    /// `java.lang.Exception`.
+    /// Returns whether the exception is an instance of `class` or of a subclass. A class with
+    /// unknown superclasses is assumed to extend `java.lang.Exception`.
     #[must_use]
     pub fn is_a(&self, class: &str) -> bool {
         if class == "java.lang.Throwable" || *self.class == *class {
@@ -169,7 +172,7 @@ impl Exception {
         class == "java.lang.Exception" && !is_error
     }
 
-    /// Whether the network is to blame.
+    /// Returns whether the exception is a network failure.
     #[must_use]
     pub fn is_of_network(&self) -> bool {
         self.kind != Kind::Business

@@ -1,4 +1,4 @@
-//! Sagas that start sagas: what they want of each other (`apache/incubator-seata:saga/seata-saga-engine`,
+//! Interaction between parent and child sagas (`apache/incubator-seata:saga/seata-saga-engine`,
 //! `SubStateMachineHandler.java`).
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::status::Status;
 use super::step::{Flow, Work};
 
 impl Sagas {
-    /// Does what sagas want of each other, until they want nothing more.
+    /// Processes the queued work between parent and child sagas until the queue is empty.
     pub(super) fn work(&mut self) {
         while let Some(work) = self.world.work.pop_front() {
             match work {
@@ -81,7 +81,7 @@ impl Sagas {
             None => Err(Refused::NoSuchMachine(machine.into())),
             Some(_) if depth > self.world.config.depth_max => {
                 let most = self.world.config.depth_max as usize;
-                Err(Refused::TooMuch("sagas within sagas", most))
+                Err(Refused::TooMuch("nesting depth of child sagas", most))
             }
             Some(machine) => self.check_size(params.iter()).and_then(|()| {
                 self.create(
@@ -122,7 +122,7 @@ impl Sagas {
             return;
         };
         if compensation == Some(Status::Succeeded) {
-            // It is undone: a new one starts.
+            // The child was compensated, so start a new one.
             let machine = self.saga(child).map(|child| child.machine);
             if let Some(machine) = machine {
                 let name = Arc::clone(&self.machines[machine.0 as usize].machine.name);
@@ -167,7 +167,7 @@ impl Sagas {
         self.child_done(parent, record, child, done);
     }
 
-    /// A child that has nothing to do, or refuses, has come to something at once.
+    /// Notifies the parent immediately if the child had nothing to do or rejected the operation.
     fn child_done(
         &mut self,
         parent: SagaKey,
@@ -201,7 +201,8 @@ impl Sagas {
         self.with(parent, |step| step.child_came_to(record, came));
     }
 
-    /// `SubStateMachineHandler.decideStatus` and `ServiceTaskStateHandler.compensateSubStateMachine`.
+    /// Passes a child's result to its parent, like Seata's `SubStateMachineHandler.decideStatus`
+    /// and `ServiceTaskStateHandler.compensateSubStateMachine`.
     pub(super) fn tell_parent(&mut self, key: SagaKey) {
         let Some(child) = self.saga(key) else {
             return;
@@ -215,7 +216,7 @@ impl Sagas {
         let compensates = above.records[record as usize].compensates.is_some();
         let is_forward = above.run.operation == Operation::Forward;
         let came = if child.thrown {
-            let unknown = || Exception::engine(Code::SubMachine, "the saga failed").into();
+            let unknown = || Exception::engine(Code::SubMachine, "the child saga failed").into();
             Came::threw(child.exception.clone().unwrap_or_else(unknown))
         } else {
             let status = if compensates {
@@ -238,8 +239,8 @@ impl Sagas {
             let output = Value::Object(output);
             let is_too_large = bytes(&output) > self.world.config.value_bytes_max;
             if is_too_large && !compensates {
-                // What it did stays done.
-                let message = "the saga's variables are larger or deeper than allowed";
+                // Keep the child's status, because its calls have taken effect.
+                let message = "the variables of the child saga exceed the size or nesting limit";
                 return self.child_failed(
                     parent,
                     record,
@@ -257,7 +258,7 @@ impl Sagas {
     }
 }
 
-/// Whether a saga that another one started has called a credit that may have been carried out.
+/// Returns whether any descendant of `saga` has called a credit that may have been executed.
 pub(super) fn children_past_pivot(slots: &Slots, machines: &[Defined], saga: &Saga) -> bool {
     saga.records
         .iter()
@@ -265,7 +266,7 @@ pub(super) fn children_past_pivot(slots: &Slots, machines: &[Defined], saga: &Sa
         .filter_map(|record| record.child)
         .filter_map(|key| slots.get(key))
         .any(|child| {
-            // A credit that the child has undone moves nothing any more.
+            // A compensated child's credit no longer counts.
             child.compensation != Some(Status::Succeeded)
                 && (is_past_pivot(child, &machines[child.machine.0 as usize].machine)
                     || children_past_pivot(slots, machines, child))

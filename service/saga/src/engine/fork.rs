@@ -1,6 +1,9 @@
-//! Forks (`apache/incubator-seata` pull request 5847: `ForkStateHandler.java`, `ParallelTaskUtils.java`). Which branch a saga
-//! is in follows from the state that it is at, so branches need no names. A branch that fails, or wants to go elsewhere, is
-//! heard when those that run have come to their ends; those that wait do not start any more.
+//! Forks and joins (`apache/incubator-seata` pull request 5847: `ForkStateHandler.java`,
+//! `ParallelTaskUtils.java`).
+//!
+//! The current state identifies the branch, so branches need no names. If a branch fails or leaves
+//! the fork, that takes effect after the running branches have finished. Queued branches are then
+//! not started.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use super::task::outputs;
 use crate::lang::{Fork, StateId, StateKind};
 
 impl Step<'_> {
-    /// The fork in progress that it is in a branch of.
+    /// Returns the open fork whose branch contains the current state.
     pub fn branch(&self) -> Option<StateId> {
         if self.saga.run.forks.is_empty() {
             return None;
@@ -24,7 +27,7 @@ impl Step<'_> {
         is_open.then_some(fork)
     }
 
-    /// Starts the branches, as many as may run at once.
+    /// Starts the branches of a fork, up to its concurrency limit.
     pub fn fork(&mut self, id: StateId, fork: &Fork) -> Flow {
         let mut waiting: Vec<StateId> = (0..fork.branches.len())
             .map(|branch| self.branch_start(id, fork, branch))
@@ -35,7 +38,7 @@ impl Step<'_> {
             .unwrap_or(u32::MAX)
             .min(fork.parallel);
         for _ in 0..count {
-            // The first one goes on first.
+            // Queue the branches so that the first one runs first.
             self.ready.insert(0, waiting.pop().unwrap_or(fork.join));
         }
         let deadline_ms = fork
@@ -59,7 +62,8 @@ impl Step<'_> {
         Flow::Wait
     }
 
-    /// Where a branch starts: going forward, where it was.
+    /// Returns the state at which a branch starts. In forward recovery, the branch resumes where it
+    /// stopped.
     fn branch_start(&self, id: StateId, fork: &Fork, branch: usize) -> StateId {
         let start = fork.branches[branch];
         if self.saga.run.operation != Operation::Forward {
@@ -74,12 +78,12 @@ impl Step<'_> {
         let Some(last) = last else {
             return start;
         };
-        // In a fork within the branch it is that fork that starts again.
+        // If the branch stopped inside a nested fork, restart that fork.
         let mut at = last.state;
         while let Some(inner) = self.machine.fork_of(at).filter(|inner| *inner != id) {
             at = inner;
         }
-        // Of a loop all elements must be.
+        // A loop is complete only if all its elements are.
         let is_done = self
             .latest(last.state)
             .values()
@@ -90,7 +94,8 @@ impl Step<'_> {
         at
     }
 
-    /// Goes forward within a fork: from the outermost one, whose branches know where they were.
+    /// Resumes a saga that stopped inside a fork. It restarts the outermost fork, and each branch
+    /// resumes where it stopped.
     pub fn fork_again(&mut self, fork: StateId, skip: bool) -> Flow {
         let mut outermost = fork;
         while let Some(outer) = self.machine.fork_of(outermost) {
@@ -112,14 +117,14 @@ impl Step<'_> {
         Flow::Next(outermost)
     }
 
-    /// A branch has come to a join.
+    /// Handles a branch that reaches a `Join` state.
     pub fn join(&mut self, id: StateId) -> Flow {
         let forked = self.saga.run.forks.iter().rev().find(|forked| {
             matches!(&self.machine.state(forked.fork).kind, StateKind::Fork(fork) if fork.join == id)
         });
         match forked.map(|forked| forked.fork) {
             Some(fork) => self.leave_branch(fork, None, None),
-            // Without a fork there is nobody to wait for.
+            // A join without an open fork has nothing to wait for.
             None => match self.machine.state(id).next {
                 Some(next) => Flow::Next(next),
                 None => self.end(),
@@ -127,7 +132,7 @@ impl Step<'_> {
         }
     }
 
-    /// A branch is at its end: another one starts, or all are.
+    /// Ends a branch. Starts the next queued branch, or ends the fork if this was the last one.
     pub fn leave_branch(
         &mut self,
         fork: StateId,
@@ -155,7 +160,7 @@ impl Step<'_> {
             forked.exception = exception;
             forked.is_thrown = is_thrown;
         }
-        // Compensation goes before all else.
+        // A transition to compensation takes precedence over any other.
         if forked.route.is_none() || route.is_some_and(is_trigger) {
             forked.route = route.or(forked.route);
         }
@@ -170,7 +175,8 @@ impl Step<'_> {
         self.end_fork(fork)
     }
 
-    /// An exception leads elsewhere: within a branch, or the whole of a Parallel.
+    /// Follows a `Catch` transition. In a `Fork` it stays within the branch, and in a `Parallel` it
+    /// leaves the whole state.
     pub fn caught(&mut self, route: StateId) -> Flow {
         match self.branch().map(|fork| (fork, self.machine.state(fork))) {
             Some((id, state)) if matches!(&state.kind, StateKind::Fork(fork) if fork.is_parallel) =>
@@ -182,7 +188,7 @@ impl Step<'_> {
         }
     }
 
-    /// The last record of a state that counts; of a loop, of each element.
+    /// Returns the latest effective record of a state, or of each element if the state is a loop.
     fn latest(&self, state: StateId) -> BTreeMap<Option<u32>, &Record> {
         let all = self.saga.records.iter().filter(|record| {
             record.state == state
@@ -193,7 +199,8 @@ impl Step<'_> {
         all.map(|record| (record.index(), record)).collect()
     }
 
-    /// What the branches of a Parallel returned, in their order; of a loop, that of each element in the order of elements.
+    /// Returns the results of the branches of a `Parallel`, in branch order. The result of a loop
+    /// is a list in element order.
     fn results(&self, fork: &Fork) -> Value {
         let of = |branch: &StateId| {
             let output = |record: &Record| record.output.as_deref().cloned().unwrap_or_default();
@@ -207,14 +214,14 @@ impl Step<'_> {
         Value::Array(fork.branches.iter().map(of).collect())
     }
 
-    /// Gives the results of a Parallel's branches to its variables.
+    /// Assigns the branch results of a `Parallel` to its output variables.
     fn assign_results(&mut self, fork: &Fork) -> Result<(), String> {
         if fork.output.is_empty() {
             return Ok(());
         }
         let results = self.results(fork);
         if bytes(&results) > self.world.config.value_bytes_max {
-            return Err("the results are larger or deeper than allowed".into());
+            return Err("the branch results exceed the size or nesting limit".into());
         }
         let saga = &mut *self.saga;
         let named = outputs(&fork.output, &results.into(), &saga.id, &mut saga.sequence);
@@ -234,7 +241,7 @@ impl Step<'_> {
         let Some(forked) = found.map(|found| self.saga.run.forks.remove(found)) else {
             return Flow::Wait;
         };
-        // What follows is the business of the branch that the fork itself is in.
+        // Continue in the branch that contains the fork itself.
         self.at = Some(id);
         match (forked.route, forked.exception) {
             (Some(route), exception) => {
@@ -262,7 +269,7 @@ impl Step<'_> {
         }
     }
 
-    /// A join has waited for long enough: what its branches call may or may not be done.
+    /// Handles a join timeout. The pending calls of its branches may or may not have been executed.
     pub fn fork_due(&mut self) -> Flow {
         let now_ms = self.world.now_ms;
         let is_due = |forked: &Forked| {

@@ -1,4 +1,5 @@
-//! A state's entry in the history (`apache/incubator-seata:saga/seata-saga-spring`, `DbAndReportTcStateLogStore.java`).
+//! History records of executed states (`apache/incubator-seata:saga/seata-saga-spring`,
+//! `DbAndReportTcStateLogStore.java`).
 
 use super::command::Args;
 use super::saga::{Operation, Record};
@@ -8,7 +9,8 @@ use super::task::Element;
 use crate::lang::{StateId, Task};
 
 impl Step<'_> {
-    /// Adds to the history, or overwrites what is tried again (`DbAndReportTcStateLogStore.java`).
+    /// Appends a record to the history, or overwrites the earlier record of a retried state
+    /// (`DbAndReportTcStateLogStore.java`). Returns its index.
     pub fn record(
         &mut self,
         state: StateId,
@@ -109,9 +111,11 @@ impl Step<'_> {
         is_long || said.unwrap_or(default)
     }
 
-    /// The record that a state's new one repeats, and that counts no more from now on: not before, as what was tried must be
-    /// compensated if it cannot be tried again. Seata also takes an earlier success for one, which is then never
-    /// compensated; here it stays.
+    /// Returns the earlier record that a new execution of `state` retries, and marks it as ignored.
+    ///
+    /// The record is marked only now, because it must be compensated if the retry never starts.
+    /// Seata also ignores an earlier successful record, which is then never compensated. This
+    /// engine keeps it.
     fn tried_before(&mut self, state: StateId, index: Option<u32>) -> Option<u32> {
         if self.saga.run.operation != Operation::Forward {
             return None;

@@ -1,4 +1,4 @@
-//! Sagas stop, and leave.
+//! Handling of stopped sagas: removal to the archive, and restoring from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,11 +7,13 @@ use super::command::{Effect, Ended, Refused, Reply, SagaKey};
 use super::saga::Saga;
 use super::sagas::Sagas;
 
-/// How long a saga from the archive stays if nobody does anything with it.
+/// Minimum time for which a restored saga stays in the engine without an operation, in
+/// milliseconds.
 const RELOADED_MS: u64 = 60 * 60_000;
 
 impl Sagas {
-    /// A saga has stopped: the one above goes on; or it is recovered, or leaves.
+    /// Handles a stopped saga. A child notifies its parent. A root saga is scheduled for recovery
+    /// or for removal.
     pub(super) fn stopped(&mut self, key: SagaKey) {
         let Some(saga) = self.saga(key) else {
             return;
@@ -49,7 +51,8 @@ impl Sagas {
         }
     }
 
-    /// A saga leaves with all that it started, unless it runs.
+    /// Removes a saga and its descendants, unless it is running, awaits recovery or has pending
+    /// calls.
     pub(super) fn leave(&mut self, key: SagaKey) {
         let stays = self.saga(key).is_none_or(|saga| {
             saga.is_running || saga.recovery.is_some() || !saga.pending.is_empty()
@@ -73,14 +76,14 @@ impl Sagas {
             .push(Effect::Ended(Ended { saga, children }));
     }
 
-    /// Puts a saga that has left, and all that it started, back.
+    /// Restores an archived saga and its descendants.
     pub(super) fn reload(&mut self, ended: Ended) -> Result<Reply, Refused> {
         let Ended { saga, children } = ended;
         let id = saga.id.to_string();
         let count = 1 + children.len();
         let most = self.world.config.sagas_max;
         if self.len() + count > most {
-            return Err(Refused::TooMuch("living sagas", most));
+            return Err(Refused::TooMuch("live sagas", most));
         }
         let mut all: Vec<Saga> = std::iter::once(*saga).chain(children).collect();
         for saga in &all {
@@ -144,7 +147,8 @@ impl Sagas {
     }
 }
 
-/// Those that a saga started, the first one last. Several states may have tried one.
+/// Returns the children of a saga, newest first. A child appears more than once if its state was
+/// retried.
 fn children_of(saga: &Saga) -> Vec<SagaKey> {
     saga.records
         .iter()

@@ -1,6 +1,10 @@
-//! The engine. [`Sagas`] holds the sagas that live, takes a [`Command`] with the time at which it was proposed, and returns
-//! what is to be answered and what is to be done. What it decides is what Seata decides, where nothing else is said:
-//! `apache/incubator-seata:saga/seata-saga-engine` is named where a rule comes from.
+//! The saga engine, a deterministic state machine.
+//!
+//! [`Sagas`] holds the live sagas. It applies a [`Command`] at the time when the command was
+//! proposed, and returns a reply and a list of effects.
+//!
+//! The engine behaves like Seata's unless a comment says otherwise. Comments cite the source of
+//! each rule in `apache/incubator-seata:saga/seata-saga-engine`.
 
 mod calls;
 mod command;

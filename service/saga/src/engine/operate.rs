@@ -1,5 +1,5 @@
-//! What is asked of a saga that stopped (`apache/incubator-seata:saga/seata-saga-engine`,
-//! `ProcessCtrlStateMachineEngine.java`).
+//! Operations on a stopped saga: forward and compensate
+//! (`apache/incubator-seata:saga/seata-saga-engine`, `ProcessCtrlStateMachineEngine.java`).
 
 use serde_json::{Map, Value};
 
@@ -10,11 +10,12 @@ use super::status::Status;
 use super::step::{Flow, Step};
 use crate::lang::Work;
 
-/// What going forward needs to know of the sagas that a saga started: what became of their compensation.
+/// Callback that returns the compensation status of the child saga that a record started.
 pub(super) type ChildCompensation<'a> = &'a dyn Fn(&Record) -> Option<Status>;
 
 impl Step<'_> {
-    /// Goes on where the saga stopped, or after it.
+    /// Resumes the saga at the state where it stopped, or after that state if it succeeded or
+    /// `skip` is set.
     pub fn forward(
         &mut self,
         params: Map<String, Value>,
@@ -34,7 +35,7 @@ impl Step<'_> {
             return Err(self.cannot("its status allows only compensation"));
         }
         if self.saga.records.is_empty() {
-            return Err(self.cannot("it went through no state"));
+            return Err(self.cannot("it has not executed any state"));
         }
         let mut last = self.last_forward(child)?;
         let machine = self.machine;
@@ -61,11 +62,12 @@ impl Step<'_> {
         let next = machine.state(state).next;
         let goes_after = skip || matches!(was, Status::Succeeded | Status::Skipped);
         if goes_after && next.is_none() && !skip {
-            // There is nothing to do, and nothing changes.
+            // The last state is complete and has no successor, so leave the saga unchanged.
             return Ok(Flow::Wait);
         }
         if skip && was != Status::Succeeded {
-            // What failed for certain needs no compensation; of anything else nobody knows.
+            // A state that definitely failed needs no compensation. Any other may have taken
+            // effect.
             record.is_ignored = was == Status::Failed;
             record.status = Status::Skipped;
         }
@@ -79,7 +81,7 @@ impl Step<'_> {
         })
     }
 
-    /// Undoes what the saga did.
+    /// Starts compensating the saga.
     pub fn compensate(&mut self, params: Map<String, Value>) -> Result<Flow, Refused> {
         if self.saga.compensation == Some(Status::Succeeded) {
             return Ok(Flow::Wait);
@@ -112,10 +114,10 @@ impl Step<'_> {
         Refused::CannotForward(self.saga.id.to_string(), why)
     }
 
-    /// The last state that was neither compensated nor a compensation.
+    /// Returns the last record that is neither compensated nor itself a compensation.
     fn last_forward(&self, child: ChildCompensation<'_>) -> Result<u32, Refused> {
         for (number, record) in self.saga.records.iter().enumerate().rev() {
-            // Seata also takes a state that was tried again, if the later try is undone.
+            // Skip retried records. Seata selects such a record if its retry was compensated.
             if record.compensates.is_some() || record.is_ignored {
                 continue;
             }
@@ -132,16 +134,18 @@ impl Step<'_> {
             } {
                 Some(Status::Succeeded) if is_machine => {}
                 Some(Status::Unknown) => {
-                    return Err(self.cannot("the compensation of its last state is unknown"));
+                    return Err(
+                        self.cannot("the outcome of compensating its last state is unknown")
+                    );
                 }
                 _ => return Ok(u32::try_from(number).unwrap_or(u32::MAX)),
             }
         }
-        Err(self.cannot("it has no state that is not compensated"))
+        Err(self.cannot("all its states are compensated"))
     }
 }
 
-/// What an operation that is refused is to the saga above.
+/// Converts a rejected operation on a child saga to the exception that its parent sees.
 pub(super) fn refused(refused: &Refused) -> Exception {
     let class = "org.apache.seata.saga.engine.exception.ForwardInvalidException";
     Exception {

@@ -1,8 +1,13 @@
-//! What becomes of sagas that did not end well, or not in time. Seata's coordinator decides that for its engine
-//! (`apache/incubator-seata:saga/seata-saga-rm`, `SagaResourceManager.java`, and `DbAndReportTcStateLogStore.java`): a commit
-//! that failed is committed again, a compensation that failed is compensated again, a timeout compensates, or goes forward
-//! if the machine says so. The pivot is ours: once a credit was called its money may be spent, so from there on recovery
-//! goes forward, unless every credit failed for certain.
+//! Automatic recovery of sagas that did not succeed or timed out.
+//!
+//! The rules are those that Seata's coordinator applies
+//! (`apache/incubator-seata:saga/seata-saga-rm`, `SagaResourceManager.java`, and
+//! `DbAndReportTcStateLogStore.java`). A failed commit is retried forward, and a failed
+//! compensation is retried. A timeout starts compensation, unless the definition selects forward
+//! recovery.
+//!
+//! The pivot strategy is specific to Diwan. Once a credit has been called, its money may be spent,
+//! so recovery goes forward unless every credit definitely failed.
 
 use serde_json::Map;
 
@@ -13,7 +18,8 @@ use super::status::Status;
 use super::step::{Flow, Step};
 use crate::lang::{Machine, Money, Recover};
 
-/// Whether a saga has called a credit that may have been carried out. Its record stands before the call is made.
+/// Returns whether the saga has called a credit that may have been executed. A call's record is
+/// written before the call is sent.
 pub(super) fn is_past_pivot(saga: &Saga, machine: &Machine) -> bool {
     saga.records.iter().any(|record| {
         record.compensates.is_none()
@@ -27,12 +33,14 @@ impl Step<'_> {
         self.is_child_past_pivot || is_past_pivot(self.saga, self.machine)
     }
 
-    /// Whether a stopped saga is to go forward; `None` if nothing is to be done.
+    /// Returns `Some(true)` to retry a stopped saga forward, `Some(false)` to compensate it, or
+    /// `None` if it needs no recovery.
     fn goal(&self) -> Option<bool> {
         let saga = &*self.saga;
         match (saga.status, saga.compensation) {
             (_, Some(Status::Succeeded)) | (Status::Succeeded | Status::Failed, None) => None,
-            // Going forward has made up for a compensation that failed. (Seata's coordinator would compensate again.)
+            // A forward operation succeeded after a failed compensation. (Seata's coordinator would
+            // compensate again.)
             (Status::Succeeded, Some(_)) if saga.run.operation == Operation::Forward => None,
             (_, Some(_)) => Some(false),
             (_, None) => Some(match self.machine.recover {
@@ -43,7 +51,7 @@ impl Step<'_> {
         }
     }
 
-    /// Plans the recovery of a saga that has stopped.
+    /// Schedules the recovery of a stopped saga and returns its time, if recovery is needed.
     pub fn plan(&mut self) -> Option<u64> {
         let tries = self.drop_plan().map_or(0, |recovery| recovery.tries);
         if !self.world.config.recovers {
@@ -70,12 +78,12 @@ impl Step<'_> {
         Some(due_ms)
     }
 
-    /// Somebody decides instead.
+    /// Cancels the scheduled recovery and returns it.
     pub fn drop_plan(&mut self) -> Option<Recovery> {
         self.saga.recovery.take()
     }
 
-    /// The time of a recovery has come.
+    /// Runs a recovery attempt that is due.
     pub fn recover(&mut self, child: ChildCompensation<'_>) {
         let Some(mut recovery) = self.saga.recovery.take() else {
             return;
@@ -91,11 +99,11 @@ impl Step<'_> {
         };
         match tried {
             Ok(Flow::Wait) if !self.saga.is_running => {
-                let refused = "there is nothing to go forward from".into();
+                let refused = "the saga has no state to resume from".into();
                 self.plan_at(recovery.tries, is_forward, Some(refused));
             }
             Ok(flow) => {
-                // Counts on if it stops again.
+                // Keep the attempt count, so that the backoff continues if the saga stops again.
                 recovery.refused = None;
                 self.saga.recovery = Some(recovery);
                 self.proceed(flow);
@@ -106,11 +114,11 @@ impl Step<'_> {
         }
     }
 
-    /// The saga should be done by now.
+    /// Handles the expiry of the saga's timeout.
     pub fn deadline(&mut self) -> Flow {
         self.saga.is_timed_out = true;
         if !self.world.config.recovers {
-            // It ends before its next call.
+            // Without automatic recovery, the saga stops before its next call.
             return Flow::Wait;
         }
         let compensates = match self.machine.recover {

@@ -1,4 +1,5 @@
-//! Loops (`apache/incubator-seata:saga/seata-saga-engine`, `LoopStartStateHandler.java`, `LoopTaskUtils.java`).
+//! Task loops (`apache/incubator-seata:saga/seata-saga-engine`, `LoopStartStateHandler.java`,
+//! `LoopTaskUtils.java`).
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::expr::{Root, Sequence};
 use crate::lang::{Loop, StateId, StateKind};
 
 impl Step<'_> {
-    /// Starts a loop; without elements the state is as one without a loop.
+    /// Starts a loop. If the collection is empty or not a list, the state runs once as a plain
+    /// task.
     pub fn begin_repeat(&mut self, id: StateId, repeat: &Loop) -> Flow {
         let mut sequence = Sequence {
             saga: &self.saga.id,
@@ -31,13 +33,18 @@ impl Step<'_> {
         };
         let total = match u32::try_from(collection.len()) {
             Ok(total) if collection.len() <= self.world.config.loop_max => total,
-            _ => return self.throw(Code::TooLarge, "a loop over more elements than are allowed"),
+            _ => {
+                return self.throw(
+                    Code::TooLarge,
+                    "the loop's collection exceeds the maximum number of elements",
+                );
+            }
         };
         let mut waiting: Vec<u32> = (0..total).rev().collect();
         let mut again = Vec::new();
         let mut completed = 0;
         if self.saga.run.operation == Operation::Forward {
-            // What is done stays done; what failed is done again first.
+            // Skip the elements that succeeded, and retry the failed ones first.
             for record in &self.saga.records {
                 let Some(index) = record.index() else {
                     continue;
@@ -71,13 +78,14 @@ impl Step<'_> {
         Flow::Repeat(id)
     }
 
-    /// The loop of a state, while it is in it.
+    /// Returns the running loop of a state.
     pub fn repeat(&mut self, id: StateId) -> Option<&mut Repeat> {
         let mut all = self.saga.run.repeats.iter_mut();
         all.find(|repeat| repeat.state == id)
     }
 
-    /// Starts elements as far as they may run at once; then waits, or leaves the loop.
+    /// Starts elements up to the concurrency limit. Then waits for them, or ends the loop if none
+    /// is running.
     pub fn repeat_next(&mut self, id: StateId) -> Flow {
         self.at = Some(id);
         loop {
@@ -124,7 +132,8 @@ impl Step<'_> {
         }
     }
 
-    /// Whether no further elements are to be started. The numbers stay variables of the saga.
+    /// Returns whether the loop's completion condition is met. Also stores the loop counters as
+    /// saga variables.
     fn is_satisfied(&mut self, id: StateId) -> bool {
         let mut all = self.saga.run.repeats.iter_mut();
         let Some(repeat) = all.find(|repeat| repeat.state == id) else {
@@ -172,7 +181,7 @@ impl Step<'_> {
                 .map(|member| {
                     let output = self.saga.records[member.record as usize].output.as_ref();
                     let output = output.unwrap_or(&nothing);
-                    // Of an element that came to nothing there may be nothing to say.
+                    // The output expressions may fail for an element that has no result.
                     let named =
                         outputs(&task.output, output, &self.saga.id, &mut 0).unwrap_or_default();
                     let map: Map<String, Value> = named
@@ -196,7 +205,7 @@ impl Step<'_> {
                 .iter()
                 .find_map(|member| member.exception.clone());
             let routes = || repeat.members.iter().filter_map(|member| member.route);
-            // Compensation goes before all else.
+            // A transition to compensation takes precedence over any other.
             let route = routes()
                 .find(|route| matches!(machine.state(*route).kind, StateKind::CompensationTrigger))
                 .or_else(|| routes().next());
@@ -225,7 +234,7 @@ impl Step<'_> {
         }
     }
 
-    /// The loop that a record is in, and its place there.
+    /// Returns the loop that a record belongs to, and its index among the loop's members.
     pub fn loop_member(&self, record: u32) -> Option<(StateId, usize)> {
         self.saga.run.repeats.iter().find_map(|repeat| {
             let mut members = repeat.members.iter();
@@ -234,7 +243,7 @@ impl Step<'_> {
         })
     }
 
-    /// `LoopTaskHandlerInterceptor.postProcess`.
+    /// Records the end of one loop element, like Seata's `LoopTaskHandlerInterceptor.postProcess`.
     pub fn leave_loop(
         &mut self,
         (id, member): (StateId, usize),

@@ -1,4 +1,4 @@
-//! One saga: where it is, what it waits for, and its history.
+//! The state of one saga: its position, pending calls and history.
 
 use std::sync::Arc;
 
@@ -12,60 +12,61 @@ use super::status::Status;
 use crate::expr::Vars;
 use crate::lang::{Machine, StateId};
 
-/// Most fields say nothing most of the time, and are left out of snapshots and archives then.
+/// Returns whether a field has its default value. Such fields are omitted from snapshots and
+/// archives.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A saga.
+/// One execution of a saga definition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Saga {
-    /// Its id.
+    /// Saga ID.
     pub id: Arc<str>,
-    /// Its key.
+    /// Key of the saga within the engine.
     pub key: SagaKey,
-    /// What it runs.
+    /// Definition that the saga executes.
     pub machine: MachineId,
-    /// Whose it is.
+    /// Tenant that owns the saga.
     pub tenant: Arc<str>,
-    /// What the business calls it.
+    /// Business key chosen by the application.
     #[serde(default, skip_serializing_if = "is_default")]
     pub business_key: Option<Arc<str>>,
-    /// Who started it: another saga, and the record of the state that did.
+    /// Parent saga and the index of its record that started this saga.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parent: Option<(SagaKey, u32)>,
-    /// How many are above it.
+    /// Number of ancestors.
     #[serde(default, skip_serializing_if = "is_default")]
     pub depth: u32,
-    /// When it started.
+    /// Start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// When it stopped.
+    /// Time when the saga stopped, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ended_ms: Option<u64>,
-    /// What became of it.
+    /// Execution status.
     pub status: Status,
-    /// What became of its compensation.
+    /// Compensation status, or `None` if compensation has not started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compensation: Option<Status>,
-    /// Whether it is on its way.
+    /// Whether the saga is running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_running: bool,
-    /// What it knows.
+    /// Current variables.
     pub vars: Vars,
-    /// What went wrong.
+    /// Exception that made the saga fail.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exception: Option<Box<Exception>>,
-    /// The states that it went through, in their order.
+    /// History of executed states, oldest first.
     pub records: Vec<Record>,
-    /// When it is recovered.
+    /// Scheduled automatic recovery, if any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recovery: Option<Recovery>,
-    /// When it must be done.
+    /// Engine time at which the saga times out, in milliseconds.
     pub deadline_ms: u64,
-    /// Whether it was not.
+    /// Whether the saga has timed out.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_timed_out: bool,
-    /// When it leaves.
+    /// Engine time at which the ended saga is removed, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leaves_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -81,68 +82,69 @@ pub struct Saga {
     pub(super) pending: SmallVec<[Pending; 1]>,
 }
 
-/// A saga that did not end well, and will be tried again.
+/// Scheduled automatic recovery of an unsuccessful saga.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// When.
+    /// Engine time of the next attempt, in milliseconds.
     pub due_ms: u64,
-    /// How often it was tried.
+    /// Number of attempts so far.
     pub tries: u32,
-    /// Whether it goes forward then; else it is compensated.
+    /// Whether the next attempt retries forward instead of compensating.
     pub is_forward: bool,
-    /// Why the last try did nothing.
+    /// Reason why the last attempt was rejected.
     pub refused: Option<String>,
 }
 
-/// A state that a saga went through.
+/// One execution of a state in a saga's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// Which.
+    /// State that was executed.
     pub state: StateId,
-    /// Of a loop, which element.
+    /// Index and value of the element, if the state is a loop.
     #[serde(default, skip_serializing_if = "is_default")]
     pub element: Option<(u32, Arc<Value>)>,
-    /// What became of it.
+    /// Status of this execution.
     pub status: Status,
-    /// When it started.
+    /// Start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// When it ended.
+    /// End time, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ended_ms: Option<u64>,
-    /// The record that it compensates.
+    /// Index of the record that this one compensates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compensates: Option<u32>,
-    /// The record that it is a repetition of.
+    /// Index of the record that this one retries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: Option<u32>,
-    /// The record of its latest compensation.
+    /// Index of the record of the latest compensation.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compensation: Option<u32>,
-    /// It was tried again, and counts no more.
+    /// Whether the record was superseded by a retry and no longer affects the saga's status.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ignored: bool,
-    /// The first number that its input asked for.
+    /// First sequence value that the input expressions generated, used as the state's business key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub business_key: Option<String>,
-    /// What it was called with.
+    /// Arguments of the call.
     #[serde(default, skip_serializing_if = "is_default")]
     pub input: Args,
-    /// What it returned.
+    /// Value that the call returned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub output: Option<Arc<Value>>,
-    /// What it threw.
+    /// Exception that the call threw.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exception: Option<Box<Exception>>,
-    /// The saga that it started.
+    /// Child saga that the state started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub child: Option<SagaKey>,
-    /// It was tried before, and may have been carried out then.
+    /// Whether an earlier execution of the state may have taken effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_doubtful: bool,
 }
 
 impl Record {
-    /// The state's name; a loop's with the number of the element (`LoopTaskUtils.java`).
+    /// Returns the name of the state. For a loop, the element's index is appended
+    /// (`LoopTaskUtils.java`).
     #[must_use]
     pub fn name(&self, machine: &Machine) -> String {
         let name = &machine.state(self.state).name;
@@ -158,14 +160,15 @@ impl Record {
 }
 
 impl Saga {
-    /// What became of the compensation of a record.
+    /// Returns the status of a record's latest compensation.
     #[must_use]
     pub fn compensation_of(&self, record: &Record) -> Option<Status> {
         let compensation = self.records.get(record.compensation? as usize)?;
         Some(compensation.status)
     }
 
-    /// The id of a record, as Seata writes them: a repetition is `1.2`, a compensation `1-2`.
+    /// Returns the ID of a record in Seata's format: `1.2` for a retry and `1-2` for a
+    /// compensation.
     #[must_use]
     pub fn record_id(&self, number: u32) -> String {
         let Some(record) = self.records.get(number as usize) else {
@@ -197,7 +200,8 @@ impl Saga {
         }
     }
 
-    /// Takes out what it waits for, nearly always the last.
+    /// Removes and returns the first pending entry that `which` selects. The last entry takes its
+    /// position.
     pub(super) fn take_pending(&mut self, which: impl Fn(&Pending) -> bool) -> Option<Pending> {
         let found = self.pending.iter().position(which)?;
         let last = self.pending.pop()?;
@@ -207,13 +211,13 @@ impl Saga {
         })
     }
 
-    /// How many calls it waits for.
+    /// Returns the number of pending calls, including delayed retries and child sagas.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.pending.len()
     }
 
-    /// The calls that have failed, and that a rule of their state's `Retry` makes again.
+    /// Returns the failed calls that a `Retry` rule of their state is retrying.
     pub(crate) fn retried_calls(&self) -> impl Iterator<Item = RetriedCall<'_>> {
         self.pending.iter().filter_map(|pending| {
             Some(RetriedCall {
@@ -228,7 +232,7 @@ impl Saga {
         })
     }
 
-    /// How many calls of participants have no outcome yet.
+    /// Returns the number of participant calls in flight.
     #[must_use]
     pub fn open_calls(&self) -> usize {
         let is_open = |one: &&Pending| matches!(one.waits, Waits::Answer(_));
@@ -236,16 +240,16 @@ impl Saga {
     }
 }
 
-/// A call that has failed, and is made again.
+/// A failed call that is being retried.
 pub(crate) struct RetriedCall<'a> {
     pub record: u32,
     pub failures: u32,
-    /// None while it is being made.
+    /// Time of the next attempt, or `None` while an attempt is in flight.
     pub due_ms: Option<u64>,
     pub thrown: &'a Exception,
 }
 
-/// What started the way that a saga is on.
+/// Operation that started the saga's current run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Operation {
     #[default]
@@ -254,33 +258,34 @@ pub(super) enum Operation {
     Compensate,
 }
 
-/// The way that a saga is on.
+/// State of the saga's current run, from a start, forward or compensate operation until the saga
+/// stops.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Run {
     #[serde(default, skip_serializing_if = "is_default")]
     pub operation: Operation,
-    /// Nobody asked for it.
+    /// Whether automatic recovery started the run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_automatic: bool,
-    /// Of the last state that threw.
+    /// Exception of the last state that threw one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exception: Option<Box<Exception>>,
-    /// It came to a Fail.
+    /// Whether the run reached a `Fail` state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_failed: bool,
-    /// It compensates, and goes on here afterwards.
+    /// Compensation in progress, if any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub undoing: Option<Undoing>,
-    /// The last record.
+    /// Index of the most recent record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last: Option<u32>,
-    /// The record that is tried again by going forward.
+    /// Index of the record that the forward operation retries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retried: Option<u32>,
-    /// The loops that it is in: one, and one more for each branch of a fork.
+    /// Loops in progress. There can be one for each branch of a fork.
     #[serde(default, skip_serializing_if = "is_default")]
     pub repeats: Vec<Repeat>,
-    /// The forks that it is in, inner ones after outer ones.
+    /// Forks in progress, outermost first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forks: Vec<Forked>,
 }
@@ -289,24 +294,24 @@ pub(super) struct Run {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Forked {
     pub fork: StateId,
-    /// Where branches start that wait, the next one last.
+    /// Start states of the queued branches. The next one is last.
     pub waiting: Vec<StateId>,
     pub active: u32,
     pub deadline_ms: Option<u64>,
-    /// What ended a branch.
+    /// First exception that ended a branch.
     pub exception: Option<Box<Exception>>,
     pub is_thrown: bool,
-    /// Where a branch wants to go instead of the join.
+    /// State outside the fork to which a branch wants to continue instead of the join.
     pub route: Option<StateId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Undoing {
-    /// Where it goes on afterwards.
+    /// State at which the saga continues after compensation.
     pub next: Option<StateId>,
-    /// Records, the next one last.
+    /// Records that remain to be compensated. The next one is last.
     pub stack: Vec<u32>,
-    /// The latest record of each compensating state.
+    /// Latest record of each compensation state.
     pub done: Vec<(StateId, u32)>,
     pub has_started: bool,
 }
@@ -316,9 +321,9 @@ pub(super) struct Undoing {
 pub(super) struct Repeat {
     pub state: StateId,
     pub collection: Vec<Arc<Value>>,
-    /// Elements that come, the next one last.
+    /// Elements that have not started. The next one is last.
     pub waiting: Vec<u32>,
-    /// Elements that are tried again, whatever the condition says; the next one last.
+    /// Elements to retry regardless of the completion condition. The next one is last.
     pub again: Vec<u32>,
     pub to_start: u32,
     pub parallel: u32,
@@ -327,7 +332,7 @@ pub(super) struct Repeat {
     pub has_failed: bool,
     pub is_satisfied: bool,
     pub members: Vec<Member>,
-    /// What ends the saga after the loop.
+    /// Error that fails the saga when the loop ends.
     pub error: Option<Box<Exception>>,
 }
 
@@ -338,45 +343,46 @@ pub(super) struct Member {
     pub route: Option<StateId>,
 }
 
-/// What a saga waits for.
+/// A call, delayed retry or child saga that a saga is waiting for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pending {
     pub record: u32,
-    /// The number of the call, or of what takes its place.
+    /// Sequence number of the call attempt, or of the wait for a child saga.
     pub number: u32,
     pub attempt: u32,
-    /// For each rule of Retry, how often it was applied.
+    /// Number of times that each `Retry` rule was applied.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: Vec<u32>,
-    /// An earlier attempt may have been carried out.
+    /// Whether an earlier attempt may have been executed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_doubtful: bool,
-    /// The leadership in which it was made.
+    /// Leader epoch in which the call was sent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub epoch: u64,
     pub waits: Waits,
-    /// The machine goes on without it.
+    /// Whether the call is asynchronous, so that the saga continues without its result.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_detached: bool,
-    /// What the last attempt threw; only shown.
+    /// Exception of the last attempt. Used only for display.
     #[serde(default, skip_serializing_if = "is_default")]
     pub thrown: Option<Box<Exception>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Waits {
-    /// For an answer, until then.
+    /// Waits for a response until the given deadline.
     Answer(u64),
-    /// To call again.
+    /// Waits until the given time to retry the call.
     Pause(u64),
-    /// For the saga of its record.
+    /// Waits for the child saga of the record.
     Child,
 }
 
-/// Values are cloned, compared and written by recursion, and a cycle could wrap one in itself again and again.
+/// Maximum nesting depth of a value. Values are cloned, compared and serialized recursively, and a
+/// cycle of states could nest one without bound.
 const VALUE_DEPTH_MAX: usize = 100;
 
-/// About how many bytes a value has as text; more than any bound if it is nested too deep.
+/// Returns the approximate size of a value as JSON, or `usize::MAX` if it is nested too deeply.
 #[inline]
 pub(super) fn bytes(value: &Value) -> usize {
     bytes_within(value, VALUE_DEPTH_MAX)

@@ -1,4 +1,4 @@
-//! All sagas that live.
+//! The engine's top-level state, and the entry point for commands.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -19,20 +19,20 @@ use super::timers::Timers;
 use crate::expr;
 use crate::lang::{self, Machine, Recover};
 
-/// All sagas that live, and the machines that they run.
+/// The saga engine: all live sagas and their definitions.
 #[derive(Debug)]
 pub struct Sagas {
     pub(super) world: Shared,
     pub(super) machines: Vec<Defined>,
-    /// The latest one of each tenant's names.
+    /// Latest definition, by tenant and name.
     pub(super) latest: BTreeMap<Arc<str>, BTreeMap<Arc<str>, MachineId>>,
     pub(super) slots: Slots,
-    /// Only ever asked for one.
+    /// Index by saga ID. It is never iterated, so its random order does not affect determinism.
     pub(super) by_id: HashMap<Arc<str>, SagaKey, RandomState>,
     pub(super) by_business_key: BTreeMap<(Arc<str>, Arc<str>), SagaKey>,
-    /// The version of the log whose commands these are: what a machine's text means depends on it.
+    /// Feature version of the log, which determines how definitions are interpreted.
     pub(super) version: u32,
-    /// Over how many logs sagas are spread, if this is the first of them and it was told.
+    /// Number of saga logs in the cluster. Set only in the first log.
     pub(super) logs: Option<u32>,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Defined {
 }
 
 impl Sagas {
-    /// None yet.
+    /// Creates an engine without definitions or sagas.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
@@ -66,9 +66,12 @@ impl Sagas {
         }
     }
 
-    /// Carries a command out at a time, and adds what is to be done to `effects`. Time does not go back.
+    /// Applies a command at time `now_ms` and appends the resulting effects to `effects`. The
+    /// engine's time never moves backward.
+    ///
     /// # Errors
-    /// The command does nothing, and the error says why.
+    ///
+    /// Returns the reason if the command is rejected. A rejected command has no effect.
     pub fn apply(
         &mut self,
         now_ms: u64,
@@ -85,8 +88,8 @@ impl Sagas {
         reply
     }
 
-    /// From now on commands are those of another leadership of the log. Whoever leads makes the calls that have no outcome, so that calls
-    /// may have been made more often than one node knows.
+    /// Sets the leader epoch of subsequent commands. Each new leader resends the calls that have no
+    /// outcome, so a call from an earlier epoch may have been sent more than once.
     pub fn in_leadership(&mut self, epoch: u64) {
         self.world.epoch = epoch;
     }
@@ -103,22 +106,24 @@ impl Sagas {
         time_ms.saturating_add_signed(self.world.wall_offset_ms)
     }
 
-    /// From now on commands are of this version of the log, at first of the newest. Machines are read again: sagas that run go on with what
-    /// their texts mean now.
+    /// Sets the log's feature version for subsequent commands. The initial value is the newest
+    /// version.
+    ///
+    /// All definitions are parsed again, and running sagas continue with the new interpretation.
     pub fn in_version(&mut self, version: u32) {
         if self.version == version {
             return;
         }
         self.version = version;
         for defined in &mut self.machines {
-            // What an older version reads a newer one reads, too.
+            // A newer version accepts every definition that an older one accepts.
             if let Ok(machine) = lang::load_as_of(version, None, &defined.machine.text) {
                 defined.machine = Arc::new(machine);
             }
         }
     }
 
-    /// The version of the log whose commands these are.
+    /// Returns the log's current feature version.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.version
@@ -167,7 +172,7 @@ impl Sagas {
     }
 
     fn spread(&mut self, logs: u32) -> Result<Reply, Refused> {
-        // Sagas of a log that was never told are in one.
+        // A log that is in use but has no recorded count was the only log.
         let is_used = !self.machines.is_empty() || !self.is_empty();
         let known = self.logs.or(is_used.then_some(1)).unwrap_or(logs);
         self.logs = Some(known);
@@ -185,7 +190,8 @@ impl Sagas {
         }
     }
 
-    /// Somebody operates on a saga.
+    /// Applies a manual operation to a saga. If the saga runs again, its scheduled recovery is
+    /// canceled.
     fn operate(
         &mut self,
         key: SagaKey,
@@ -257,37 +263,37 @@ impl Sagas {
         Some(done)
     }
 
-    /// How many sagas live.
+    /// Returns the number of live sagas.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// The time of the last command.
+    /// Returns the time of the last command, in milliseconds.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.world.now_ms
     }
 
-    /// Whether no saga lives.
+    /// Returns whether there are no live sagas.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A living saga.
+    /// Returns the live saga with this ID.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Saga> {
         self.saga(*self.by_id.get(id)?)
     }
 
-    /// A living saga by its key.
+    /// Returns the live saga with this key.
     #[must_use]
     pub fn by_key(&self, key: SagaKey) -> Option<&Saga> {
         self.saga(key)
     }
 
-    /// All living sagas.
+    /// Iterates over all live sagas.
     pub fn iter(&self) -> impl Iterator<Item = &Saga> {
         self.slots.iter()
     }
@@ -298,12 +304,12 @@ impl Sagas {
         self.slots.some(slots)
     }
 
-    /// The sagas that did not end well, and are recovered until somebody decides.
+    /// Iterates over the unsuccessful sagas that are scheduled for automatic recovery.
     pub fn recovering(&self) -> impl Iterator<Item = &Saga> {
         self.iter().filter(|saga| saga.recovery.is_some())
     }
 
-    /// A machine.
+    /// Returns the saga definition with this ID.
     #[must_use]
     pub fn machine(&self, id: MachineId) -> Option<&Arc<Machine>> {
         Some(&self.machines.get(id.0 as usize)?.machine)
@@ -331,12 +337,13 @@ impl Sagas {
         self.machine(self.find_machine(tenant, name)?)
     }
 
-    /// The calls that have no outcome yet.
+    /// Iterates over the calls that have no outcome yet.
     pub fn outstanding(&self) -> impl Iterator<Item = Call> {
         self.iter().flat_map(|saga| self.calls_of(saga, u64::MAX))
     }
 
-    /// Those that were made before a leadership, of the sagas in some slots: its leader makes them again. None beyond the last slot.
+    /// Returns the outstanding calls from before `epoch` in a range of slots, which the new leader
+    /// must resend. Returns `None` beyond the last slot.
     pub fn left_over(&self, epoch: u64, slots: Range<usize>) -> Option<Vec<Call>> {
         let sagas = self.slots.some(slots)?;
         Some(sagas.flat_map(|saga| self.calls_of(saga, epoch)).collect())
@@ -348,7 +355,8 @@ impl Sagas {
         calls.filter_map(move |pending| call_of(saga, machine, pending, self.world.now_ms))
     }
 
-    /// When a [`Command::Tick`] is due next, or somewhat earlier: what was due then may be done meanwhile.
+    /// Returns the time at which the next [`Command::Tick`] is due. The time may be early, because
+    /// timers are not canceled when their work completes.
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
         self.world.timers.first().map(|timer| timer.at_ms)

@@ -1,4 +1,5 @@
-//! Scripts (`apache/incubator-seata:saga/seata-saga-engine`, `ScriptTaskStateHandler.java`).
+//! Execution of script tasks (`apache/incubator-seata:saga/seata-saga-engine`,
+//! `ScriptTaskStateHandler.java`).
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::expr::{Template, Vars};
 use crate::lang::{Script, StateId, Task};
 
 impl Step<'_> {
-    /// A script leaves no record (`ScriptTaskStateHandler.java`).
+    /// Runs a script task. As in Seata, a script adds no history record
+    /// (`ScriptTaskStateHandler.java`).
     pub fn run_script(
         &mut self,
         id: StateId,
@@ -23,7 +25,7 @@ impl Step<'_> {
     ) -> Flow {
         let mut given = Vars::default();
         given.extend(first_object(input));
-        // What has no value is bound, too.
+        // Also bind the names whose value is null.
         if let Some(Template::Map(parts)) = task.input.first() {
             for name in parts.names() {
                 given.bind(name);

@@ -1,4 +1,5 @@
-//! A task has a result (`apache/incubator-seata:saga/seata-saga-engine`, `ServiceTaskHandlerInterceptor.postProcess`).
+//! Processing of task results (`apache/incubator-seata:saga/seata-saga-engine`,
+//! `ServiceTaskHandlerInterceptor.postProcess`).
 
 use std::sync::Arc;
 
@@ -12,14 +13,14 @@ use super::task::outputs;
 use crate::expr::{EvalError, Root, Sequence, Vars};
 use crate::lang::{Catch, StateId, StatusWhen, Task, Work};
 
-/// What a task came to.
+/// Result of a task.
 #[derive(Debug, Default)]
 pub(super) struct Result {
     pub output: Option<Arc<Value>>,
     pub exception: Option<Box<Exception>>,
-    /// What it is if no rule says it.
+    /// Status to use if no status rule matches.
     pub status: Option<Status>,
-    /// An earlier attempt may have been carried out.
+    /// Whether an earlier attempt may have been executed.
     pub is_doubtful: bool,
 }
 
@@ -33,7 +34,8 @@ impl Result {
 }
 
 impl Step<'_> {
-    /// A task has a result: what it means, what is kept of it, and where that leads.
+    /// Applies a task's result: decides its status, records it, assigns the outputs and selects the
+    /// next state.
     pub fn settle(&mut self, number: u32, result: Result) -> Flow {
         let machine = self.machine;
         let id = self.saga.records[number as usize].state;
@@ -51,7 +53,8 @@ impl Step<'_> {
             result.status,
         );
         let (status, unclear) = match decided {
-            // Nobody was reached this time, but an earlier attempt may have been carried out. Seata forgets that one.
+            // This attempt reached no participant, but an earlier one may have been executed. Seata
+            // ignores the earlier attempt.
             Ok(Status::Failed)
                 if is_doubtful
                     && task.is_for_update
@@ -80,8 +83,8 @@ impl Step<'_> {
             let exception = exception.filter(|_| status != Status::Succeeded);
             return self.leave_loop(member, exception, caught.flatten().flatten());
         }
-        // Seata keeps an exception that was caught, and takes the next state's success for a failure because of it. Here it
-        // is only remembered for the end.
+        // Keep a caught exception only for the saga's final status. Seata also lets it turn the
+        // next state's success into a failure.
         if status != Status::Succeeded && exception.is_some() {
             self.saga.run.exception.clone_from(&exception);
         }
@@ -117,7 +120,7 @@ impl Step<'_> {
         self.throw(Code::VariablesAssign, message)
     }
 
-    /// Whether a call that threw may have been carried out, by the state's own rules.
+    /// Returns whether, by the state's own rules, a call that threw may have been executed.
     pub fn may_be_done(&self, task: &Task, exception: &Exception) -> bool {
         !matches!(
             self.decide(task, None, Some(exception), None),
@@ -125,7 +128,9 @@ impl Step<'_> {
         )
     }
 
-    /// `ServiceTaskHandlerInterceptor.decideExecutionStatus`; an error has the status that is to be recorded.
+    /// Decides the status of a task, like Seata's
+    /// `ServiceTaskHandlerInterceptor.decideExecutionStatus`. An error includes the status to
+    /// record.
     fn decide(
         &self,
         task: &Task,
@@ -158,7 +163,7 @@ impl Step<'_> {
                     Err(error) => {
                         let message = format!("a 'Status' expression cannot be evaluated: {error}");
                         let error = Exception::engine(Code::VariablesAssign, message);
-                        // It may have been carried out.
+                        // The call may have been executed.
                         return Err((unclear, error.into()));
                     }
                 }
@@ -181,7 +186,7 @@ impl Step<'_> {
     }
 }
 
-/// Gives a task's output to the variables that it says.
+/// Assigns a task's result to the variables in its `Output`.
 pub(super) fn assign(
     task: &Task,
     output: &Arc<Value>,
@@ -189,7 +194,7 @@ pub(super) fn assign(
     sequence: &mut u32,
     vars: &mut Vars,
 ) -> std::result::Result<(), EvalError> {
-    // Most tasks have one, which needs no list.
+    // Fast path: most tasks have a single output, which needs no list.
     if let [(name, template)] = &*task.output {
         let mut sequence = Sequence {
             saga,
@@ -206,7 +211,8 @@ pub(super) fn assign(
     Ok(())
 }
 
-/// The route of the first Catch that takes an exception: `None` if none does, `Some(None)` if it names none.
+/// Returns the target of the first `Catch` rule that matches. `None` means that no rule matches,
+/// and `Some(None)` that the rule has no target.
 pub(super) fn catch(task: &Task, exception: &Exception) -> Option<Option<StateId>> {
     let takes = |catch: &&Catch| catch.exceptions.iter().any(|class| exception.is_a(class));
     task.catch.iter().find(takes).map(|catch| catch.next)

@@ -1,5 +1,7 @@
-//! Where sagas live: numbered slots, used again. All of them can be frozen at once, however many there are: what they held then is handed
-//! out bit by bit, and what changes before its turn is copied first.
+//! Storage of live sagas in numbered, reusable slots.
+//!
+//! The slots can be frozen in constant time for a snapshot. The frozen contents are read in chunks,
+//! and a slot that changes before it has been read is copied first.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,35 +10,35 @@ use std::sync::{Arc, Weak};
 use super::command::SagaKey;
 use super::saga::Saga;
 
-/// What a slot holds, after how many sagas that have left it.
+/// Generation of a slot (the number of earlier occupants) and its saga.
 pub(super) type Slot = (u32, Option<Box<Saga>>);
 
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     all: Vec<Slot>,
-    /// Those without a saga, the next one last.
+    /// Free slots. The next one to use is last.
     free: Vec<u32>,
     frozen: Option<Frozen>,
 }
 
-/// What all slots held at a moment, as long as somebody holds its `view`.
+/// Copy-on-write snapshot of all slots, kept as long as its `view` is alive.
 #[derive(Debug)]
 struct Frozen {
     view: Weak<()>,
-    /// Slots before this one are handed out.
+    /// Index of the next slot to read.
     next: usize,
-    /// So many there were.
+    /// Number of slots at the time of the snapshot.
     end: usize,
-    /// What was there, of slots that have changed since and are not handed out.
+    /// Original contents of the slots that changed before they were read.
     changed: BTreeMap<usize, Slot>,
 }
 
-/// Names a moment at which sagas were frozen.
+/// Handle to a frozen snapshot of the sagas.
 #[derive(Clone, Debug)]
 pub struct View(Arc<()>);
 
 impl Slots {
-    /// As they were kept.
+    /// Restores the slots from a snapshot.
     pub fn restore(all: Vec<Slot>, free: Vec<u32>) -> Self {
         Self {
             all,
@@ -45,7 +47,7 @@ impl Slots {
         }
     }
 
-    /// How many sagas live.
+    /// Returns the number of live sagas.
     pub fn len(&self) -> usize {
         self.all.len() - self.free.len()
     }
@@ -59,18 +61,18 @@ impl Slots {
         self.held(key)?.as_deref_mut()
     }
 
-    /// Takes a saga out, to be put back.
+    /// Takes a saga out of its slot temporarily. The caller must put it back.
     pub fn take(&mut self, key: SagaKey) -> Option<Box<Saga>> {
         self.held(key)?.take()
     }
 
-    /// Puts a saga into the slot that it was taken out of, or that was found for it.
+    /// Puts a saga into the slot given by its key.
     pub fn put(&mut self, saga: Box<Saga>) {
         let slot = saga.key.slot as usize;
         self.all[slot].1 = Some(saga);
     }
 
-    /// Takes a saga out for good.
+    /// Removes a saga permanently and frees its slot.
     pub fn remove(&mut self, key: SagaKey) -> Option<Box<Saga>> {
         let saga = self.take(key)?;
         let generation = &mut self.all[key.slot as usize].0;
@@ -79,7 +81,7 @@ impl Slots {
         Some(saga)
     }
 
-    /// A slot for another saga; none if their numbers are used up.
+    /// Allocates a slot for a new saga. Returns `None` if slot numbers are exhausted.
     pub fn place(&mut self) -> Option<SagaKey> {
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -100,7 +102,7 @@ impl Slots {
         self.all.iter().filter_map(|(_, saga)| saga.as_deref())
     }
 
-    /// The sagas in some slots; none beyond the last one.
+    /// Iterates over the sagas in a range of slots. Returns `None` beyond the last slot.
     pub fn some(&self, slots: Range<usize>) -> Option<impl Iterator<Item = &Saga>> {
         let slots = self.all.get(slots.start..slots.end.min(self.all.len()))?;
         let sagas = slots.iter().filter_map(|(_, saga)| saga.as_deref());
@@ -115,7 +117,7 @@ impl Slots {
         &self.free
     }
 
-    /// Freezes all slots as they are. Only the last view is kept.
+    /// Freezes the current contents of all slots. This invalidates any earlier view.
     pub fn freeze(&mut self) -> View {
         let view = View(Arc::new(()));
         self.frozen = Some(Frozen {
@@ -127,7 +129,8 @@ impl Slots {
         view
     }
 
-    /// What the next slots held when they were frozen, at most `count` of them; nothing at the end. None if this is not the last view.
+    /// Returns up to `count` more slots of the frozen snapshot, or an empty list at the end.
+    /// Returns `None` if `view` is not the latest view.
     pub fn frozen(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
         let frozen = self.frozen.as_mut()?;
         if frozen.view.as_ptr() != Arc::as_ptr(&view.0) {
@@ -144,7 +147,7 @@ impl Slots {
         Some(kept.collect())
     }
 
-    /// What a slot holds, which is about to change.
+    /// Returns a slot for modification, after saving a copy if a snapshot still needs it.
     fn held(&mut self, key: SagaKey) -> Option<&mut Option<Box<Saga>>> {
         let slot = key.slot as usize;
         if self.frozen.is_some() {

@@ -1,4 +1,4 @@
-//! The whole state, to be kept and taken up again.
+//! Snapshots of the engine's state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use super::slots::{Slot, Slots, View};
 use super::timers::Timer;
 use crate::lang::{self, Digest, LoadError};
 
-/// The whole state, or what is to be written as it.
+/// Serializable state of the engine. `S` is the list of slots, or a substitute that serializes as
+/// one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Snapshot<S = Vec<Slot>> {
     config: Config,
@@ -25,7 +26,7 @@ pub struct Snapshot<S = Vec<Slot>> {
     free: Vec<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     logs: Option<u32>,
-    /// Of the log; one of the first version has none.
+    /// Feature version of the log. Omitted for version 1.
     #[serde(default = "first", skip_serializing_if = "is_first")]
     version: u32,
 }
@@ -51,39 +52,40 @@ struct Definition {
     text: Arc<str>,
 }
 
-/// Why a snapshot cannot be taken up.
+/// Reason why a snapshot cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// A machine does not load any more.
-    #[error("machine `{0}`: {1}")]
+    /// A saga definition no longer loads.
+    #[error("cannot load saga definition `{0}`: {1}")]
     Machine(String, LoadError),
-    /// A machine's text is not what it was.
-    #[error("machine `{0}` has another digest than when it was defined")]
+    /// The digest of a saga definition does not match its source.
+    #[error("saga definition `{0}` does not match the digest recorded when it was registered")]
     Digest(String),
-    /// A saga refers to something that is not there.
-    #[error("the snapshot does not hold together: {0}")]
+    /// The snapshot refers to data that it does not contain.
+    #[error("inconsistent saga snapshot: {0}")]
     Broken(&'static str),
 }
 
 impl Sagas {
-    /// The whole state.
+    /// Returns a snapshot of the whole state.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.with_slots(self.slots.all().to_vec())
     }
 
-    /// Freezes the sagas as they are, however many there are. [`Sagas::frozen`] hands them out while they go on.
+    /// Freezes the current sagas in constant time. [`Sagas::frozen`] reads them in chunks while the
+    /// engine keeps running.
     pub fn freeze(&mut self) -> View {
         self.slots.freeze()
     }
 
-    /// The next `count` slots as they were when the sagas were frozen; nothing at the end. None if they were frozen again since, or
-    /// replaced.
+    /// Returns the next `count` slots as they were when frozen, or an empty list at the end.
+    /// Returns `None` if the sagas were frozen again or replaced since.
     pub fn frozen(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
         self.slots.frozen(view, count)
     }
 
-    /// The whole state with something in the place of the sagas.
+    /// Returns a snapshot with `slots` in place of the sagas.
     pub fn with_slots<S>(&self, slots: S) -> Snapshot<S> {
         let definition = |defined: &super::sagas::Defined| Definition {
             tenant: Arc::clone(&defined.tenant),
@@ -104,9 +106,12 @@ impl Sagas {
         }
     }
 
-    /// Takes a state up again.
+    /// Restores an engine from a snapshot.
+    ///
     /// # Errors
-    /// A machine does not load as it did, or the snapshot does not hold together.
+    ///
+    /// Returns an error if a definition no longer loads or has changed, or if the snapshot is
+    /// inconsistent.
     pub fn restore(snapshot: Snapshot) -> Result<Self, RestoreError> {
         let mut sagas = Self::new(snapshot.config);
         sagas.world.now_ms = snapshot.now_ms;
@@ -126,7 +131,7 @@ impl Sagas {
             if let Some(saga) = saga {
                 let generation = *generation;
                 if saga.key != (SagaKey { slot, generation }) {
-                    return Err(RestoreError::Broken("a saga in another one's place"));
+                    return Err(RestoreError::Broken("a saga's key does not match its slot"));
                 }
                 sagas.check(saga)?;
                 sagas.by_id.insert(Arc::clone(&saga.id), saga.key);
@@ -144,18 +149,20 @@ impl Sagas {
         }
         if places != snapshot.free.iter().copied().collect() || places.len() != snapshot.free.len()
         {
-            return Err(RestoreError::Broken("free places"));
+            return Err(RestoreError::Broken(
+                "the free list does not match the empty slots",
+            ));
         }
         sagas.slots = Slots::restore(snapshot.slots, snapshot.free);
         sagas.logs = snapshot.logs;
         Ok(sagas)
     }
 
-    /// A saga only refers to what its machine and its history have.
+    /// Checks that a saga refers only to states and records that exist.
     pub(super) fn check(&self, saga: &Saga) -> Result<(), RestoreError> {
-        let machine = self
-            .machine(saga.machine)
-            .ok_or(RestoreError::Broken("a saga without its machine"))?;
+        let machine = self.machine(saga.machine).ok_or(RestoreError::Broken(
+            "a saga refers to a missing definition",
+        ))?;
         let is_record = |number: u32| (number as usize) < saga.records.len();
         let records = saga.records.iter().all(|record| {
             usize::from(record.state.0) < machine.states.len()
@@ -189,7 +196,9 @@ impl Sagas {
         if records && pending && undoing && members && forks && run {
             Ok(())
         } else {
-            Err(RestoreError::Broken("a saga without its history"))
+            Err(RestoreError::Broken(
+                "a saga refers to a missing state or history record",
+            ))
         }
     }
 }

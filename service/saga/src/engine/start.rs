@@ -1,4 +1,4 @@
-//! Machines are defined, sagas start.
+//! Registration of saga definitions and creation of sagas.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Sagas {
         }
         let id = match u32::try_from(self.machines.len()) {
             Ok(id) if self.machines.len() < most => MachineId(id),
-            _ => return Err(Refused::TooMuch("machines", most)),
+            _ => return Err(Refused::TooMuch("saga definitions", most)),
         };
         self.add_machine(tenant.into(), machine, id);
         Ok(id)
@@ -90,14 +90,14 @@ impl Sagas {
                 .saturating_add(bytes(value))
         });
         if size > most {
-            return Err(Refused::TooMuch("bytes of parameters", most));
+            return Err(Refused::TooMuch("size of the parameters in bytes", most));
         }
         Ok(())
     }
 
     #[allow(
         clippy::too_many_arguments,
-        reason = "they are what a saga starts with"
+        reason = "a new saga needs all these values"
     )]
     pub(super) fn create(
         &mut self,
@@ -151,7 +151,7 @@ impl Sagas {
         let start = self.machines[machine.0 as usize].machine.start;
         self.with(key, |step| {
             step.proceed(Flow::Next(start));
-            // It has a call by now, as a rule, whose time comes earlier.
+            // The first call usually has an earlier timer already, so this rarely adds one.
             if parent.is_none() {
                 step.world.arm(step.saga, deadline_ms);
             }
@@ -159,14 +159,14 @@ impl Sagas {
         Ok(key)
     }
 
-    /// A place for another saga.
+    /// Allocates a slot for a new saga.
     pub(super) fn place(&mut self) -> Result<SagaKey, Refused> {
         let most = self.world.config.sagas_max;
         if self.len() >= most {
-            return Err(Refused::TooMuch("living sagas", most));
+            return Err(Refused::TooMuch("live sagas", most));
         }
         self.slots
             .place()
-            .ok_or(Refused::TooMuch("living sagas", most))
+            .ok_or(Refused::TooMuch("live sagas", most))
     }
 }

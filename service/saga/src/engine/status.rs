@@ -1,10 +1,11 @@
-//! What became of a state or a saga (`apache/incubator-seata:saga/seata-saga-statelang`, `ExecutionStatus.java`).
+//! Execution status of states and sagas (`apache/incubator-seata:saga/seata-saga-statelang`,
+//! `ExecutionStatus.java`).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What became of a state or a saga; of what it did, or of its compensation.
+/// Status of the execution or compensation of a state or a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Status {
     /// Running.
@@ -13,19 +14,19 @@ pub enum Status {
     /// Succeeded.
     #[serde(rename = "SU")]
     Succeeded,
-    /// Failed, and nothing was done.
+    /// Failed without taking effect.
     #[serde(rename = "FA")]
     Failed,
-    /// Nobody knows whether something was done.
+    /// The outcome is unknown: the work may have taken effect.
     #[serde(rename = "UN")]
     Unknown,
-    /// Skipped by somebody.
+    /// Skipped by an operator.
     #[serde(rename = "SK")]
     Skipped,
 }
 
 impl Status {
-    /// The status that Seata calls so.
+    /// Parses Seata's two-letter status code.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Some(match name {
@@ -38,7 +39,7 @@ impl Status {
         })
     }
 
-    /// What Seata calls it.
+    /// Returns Seata's two-letter status code.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! A saga's way from state to state, until it waits or stops.
+//! Advances a saga from state to state until it waits or stops.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use super::timers::Timers;
 use crate::expr::Root;
 use crate::lang::{Choice, Machine, StateId, StateKind};
 
-/// What all sagas share.
+/// Engine state shared by all sagas.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub config: Config,
     pub now_ms: u64,
     /// Wall time minus `now_ms`.
     pub wall_offset_ms: i64,
-    /// The leadership of which commands are.
+    /// Leader epoch of the commands being applied.
     pub epoch: u64,
     pub effects: Vec<Effect>,
     pub timers: Timers,
@@ -36,63 +36,63 @@ impl Shared {
     }
 }
 
-/// What one saga wants of another one.
+/// Queued work between a parent saga and a child saga.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// A state has a saga started.
+    /// Starts a child saga.
     Start {
         parent: SagaKey,
         record: u32,
         machine: Arc<str>,
         params: Map<String, Value>,
     },
-    /// A state has its saga go forward.
+    /// Resumes a child saga.
     Forward {
         parent: SagaKey,
         record: u32,
         child: SagaKey,
         params: Map<String, Value>,
     },
-    /// A state has the saga of another one compensated.
+    /// Compensates a child saga.
     Compensate {
         parent: SagaKey,
         record: u32,
         child: SagaKey,
         params: Map<String, Value>,
     },
-    /// Nobody waits for a saga any more.
+    /// Stops a child saga whose parent no longer waits for it.
     Abandon(SagaKey),
-    /// A saga has stopped.
+    /// Handles a saga that has stopped.
     Stopped(SagaKey),
 }
 
-/// How a saga goes on.
+/// Next action of a saga.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// With a state.
+    /// Enter a state.
     Next(StateId),
-    /// With the next compensation.
+    /// Run the next compensation.
     Undo,
-    /// With the next element of a loop.
+    /// Start the next element of a loop.
     Repeat(StateId),
-    /// Not before something comes.
+    /// Wait for a result or a timer.
     Wait,
-    /// Not at all.
+    /// Stop running.
     Stop,
 }
 
-/// One saga on its way.
+/// Context for advancing one saga.
 pub(super) struct Step<'a> {
     pub saga: &'a mut Saga,
     pub machine: &'a Machine,
     pub world: &'a mut Shared,
-    /// Nobody asked for what it does.
+    /// Whether automatic recovery triggered this step.
     pub is_automatic: bool,
-    /// A saga that it started has called a credit, see [`super::recover`].
+    /// Whether a child saga has called a credit. See [`super::recover`].
     pub is_child_past_pivot: bool,
-    /// The state that it is at.
+    /// Current state.
     pub at: Option<StateId>,
-    /// Branches that go on when this one waits, the next one last.
+    /// Branches to run when the current one waits. The next one is last.
     pub ready: Vec<StateId>,
 }
 
@@ -117,7 +117,7 @@ impl Step<'_> {
         self.ready.clear();
         self.throw(
             Code::TooLarge,
-            "more states without waiting than are allowed",
+            "the saga exceeded the maximum number of consecutive states without waiting",
         );
     }
 
@@ -159,7 +159,8 @@ impl Step<'_> {
         }
     }
 
-    /// `ChoiceStateHandler.java`; a state's own `Next` goes before the choice (`TaskStateRouter.java`).
+    /// Evaluates a `Choice` state (`ChoiceStateHandler.java`). The state's own `Next` takes
+    /// precedence over the choice (`TaskStateRouter.java`).
     fn choose(&mut self, id: StateId, choice: &Choice) -> Flow {
         let state = self.machine.state(id);
         let root = Root::vars(&self.saga.vars);
@@ -188,7 +189,7 @@ impl Step<'_> {
         }
     }
 
-    /// `EngineUtils.endStateMachine`.
+    /// Ends the saga or the current branch, like Seata's `EngineUtils.endStateMachine`.
     pub fn end(&mut self) -> Flow {
         if let Some(fork) = self.branch() {
             return self.leave_branch(fork, None, None);
@@ -201,7 +202,7 @@ impl Step<'_> {
         self.stop()
     }
 
-    /// `EngineUtils.failStateMachine`.
+    /// Fails the saga or the current branch, like Seata's `EngineUtils.failStateMachine`.
     pub fn fail(&mut self, exception: Box<Exception>) -> Flow {
         if let Some(fork) = self.branch() {
             return self.leave_branch(fork, Some(exception), None);
@@ -211,7 +212,7 @@ impl Step<'_> {
         self.stop()
     }
 
-    /// The engine cannot go on; a saga above sees an exception, too.
+    /// Fails the saga with an engine error. A parent saga also receives the exception.
     #[cold]
     pub fn throw(&mut self, code: Code, message: impl Into<String>) -> Flow {
         self.saga.thrown = true;

@@ -1,5 +1,6 @@
-//! One task: what it is called with, and what its result means (`apache/incubator-seata:saga/seata-saga-engine`,
-//! `ServiceTaskHandlerInterceptor.java` and the handlers).
+//! Start of a task: evaluates its input and dispatches its work
+//! (`apache/incubator-seata:saga/seata-saga-engine`, `ServiceTaskHandlerInterceptor.java` and the
+//! handlers).
 
 use std::sync::Arc;
 
@@ -13,11 +14,11 @@ use super::step::{Flow, Step, Work as Errand};
 use crate::expr::{EvalError, Sequence, Template, Variable};
 use crate::lang::{StateId, Task, Work};
 
-/// An element of a loop: its index and itself.
+/// Index and value of a loop element.
 pub(super) type Element = (u32, Arc<Value>);
 
 impl Step<'_> {
-    /// Begins a task; as an element of a loop, or as the compensation of a record.
+    /// Starts a task, optionally for a loop element or as the compensation of a record.
     pub fn begin(
         &mut self,
         id: StateId,
@@ -27,7 +28,7 @@ impl Step<'_> {
         let machine = self.machine;
         let state = machine.state(id);
         let Some(task) = state.task() else {
-            return self.throw(Code::VariablesAssign, "a state that is no task");
+            return self.throw(Code::VariablesAssign, "the state to execute is not a task");
         };
         if self.saga.is_timed_out
             && !self.world.config.recovers
@@ -43,7 +44,12 @@ impl Step<'_> {
         // Compensation must not fail because forward states have filled the history.
         let records_max = self.world.config.records_max * if compensates.is_some() { 2 } else { 1 };
         if self.saga.records.len() >= records_max {
-            return self.begin_failed(id, element, Code::TooLarge, "the history is full".into());
+            return self.begin_failed(
+                id,
+                element,
+                Code::TooLarge,
+                "the saga's history has reached the maximum number of records".into(),
+            );
         }
         let over = self.variables_over(id, element.as_ref(), compensates);
         let mut sequence = Sequence {
@@ -71,7 +77,7 @@ impl Step<'_> {
         let business_key = sequence.first;
         if size > self.world.config.value_bytes_max {
             let message = format!(
-                "Task [{}]: the input is larger or deeper than allowed",
+                "Task [{}]: the input exceeds the size or nesting limit",
                 state.name
             );
             return self.begin_failed(id, element, Code::TooLarge, message);
@@ -90,7 +96,8 @@ impl Step<'_> {
         self.work(number, task)
     }
 
-    /// Seata forgets what goes wrong before a loop's element is called; here the saga ends after the loop.
+    /// Handles an error before a task's call. In a loop, the saga fails when the loop ends, whereas
+    /// Seata ignores the error.
     #[cold]
     fn begin_failed(
         &mut self,
@@ -112,8 +119,10 @@ impl Step<'_> {
         }
     }
 
-    /// The variables of an element. What is compensated has those of its own element and of its own output: Seata loses
-    /// them, so that a compensation does not know what it undoes.
+    /// Returns the variables of a loop element, which override the saga's.
+    ///
+    /// A compensation sees the element and the output of the record that it compensates. Seata
+    /// loses both, so its compensation cannot tell what to undo.
     fn variables_over(
         &self,
         id: StateId,
@@ -148,7 +157,7 @@ impl Step<'_> {
         over
     }
 
-    /// Has the task's work done.
+    /// Dispatches a task's work: a service call or an operation on a child saga.
     fn work(&mut self, number: u32, task: &Task) -> Flow {
         self.saga.run.last = Some(number);
         match &task.work {
@@ -194,7 +203,8 @@ impl Step<'_> {
                         };
                         self.wait_for_child(number, errand)
                     }
-                    // What never started did nothing; Seata fails here, for ever (issue 3324).
+                    // A child that never started needs no compensation. Seata fails permanently
+                    // here (apache/incubator-seata#3324).
                     None => self.settle(number, Result::default()),
                 }
             }
@@ -240,7 +250,7 @@ pub(super) fn outputs(
         .collect()
 }
 
-/// A machine's parameters are the first argument.
+/// Returns the first argument as an object. It holds the parameters of a child saga or script.
 pub(super) fn first_object(input: &[Arc<Value>]) -> Map<String, Value> {
     match input.first().map(|first| &**first) {
         Some(Value::Object(map)) => map.clone(),

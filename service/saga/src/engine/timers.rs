@@ -1,5 +1,7 @@
-//! When sagas are to be looked at. A saga has one timer, at the earliest time at which something may be due; what became of it
-//! meanwhile is found out then. So a call that is answered costs no timer.
+//! Saga timers.
+//!
+//! Each saga has one timer, set to the earliest time at which anything may be due. The saga is
+//! checked when the timer fires, so a call that gets a response needs no timer update.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -9,36 +11,37 @@ use super::saga::{Saga, Waits};
 use super::sagas::Sagas;
 use super::step::Shared;
 
-/// Timers that one [`super::Command::Tick`] serves; [`Sagas::due_ms`] tells whether there are more.
+/// Maximum number of timers that one [`super::Command::Tick`] fires. [`Sagas::due_ms`] shows
+/// whether more are due.
 const TIMERS_AT_ONCE: usize = 10_000;
 
-/// A saga is to be looked at.
+/// Time at which a saga must be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Timer {
     pub at_ms: u64,
     pub saga: SagaKey,
 }
 
-/// The timers of all sagas, at most one each. A timer that is taken away only counts no more, and leaves the heap later.
+/// Timers of all sagas, at most one each. A canceled timer is removed from the heap lazily.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// The first one counts.
+    /// Heap of timers. The top entry is never a canceled one.
     heap: BinaryHeap<Reverse<Armed>>,
-    /// By the saga's place, the timer that counts.
+    /// Active timer of each slot.
     armed: Vec<Option<Armed>>,
-    /// How many count.
+    /// Number of active timers.
     count: usize,
     serial: u64,
 }
 
-/// A timer, and which of all that there ever were: a saga may be given the same one twice.
+/// A timer with a unique serial number, because a saga may get an identical timer twice.
 type Armed = (Timer, u64);
 
-/// So many timers that count no more stay in any case.
+/// Number of canceled timers that the heap may always hold without being compacted.
 const IDLE_TIMERS: usize = 64;
 
 impl Timers {
-    /// The earliest one.
+    /// Returns the earliest timer.
     pub fn first(&self) -> Option<Timer> {
         self.heap.peek().map(|Reverse((timer, _))| *timer)
     }
@@ -71,7 +74,8 @@ impl Timers {
             let place = timer.0.0.saga.slot as usize;
             armed[place] == Some(timer.0)
         };
-        // At least as many have been taken away since the last time, so that it costs little for each.
+        // Compact only when canceled timers outnumber active ones, so the amortized cost is
+        // constant.
         if self.heap.len() > 2 * self.count + IDLE_TIMERS {
             self.heap.retain(counts);
         }
@@ -88,7 +92,7 @@ impl Timers {
 }
 
 impl Shared {
-    /// Has a saga looked at then, or earlier.
+    /// Ensures that the saga is checked at `at_ms` or earlier.
     pub fn arm(&mut self, saga: &mut Saga, at_ms: u64) {
         if saga.armed_ms.is_some_and(|armed_ms| armed_ms <= at_ms) {
             return;
@@ -108,7 +112,7 @@ impl Shared {
 }
 
 impl Saga {
-    /// The earliest time at which something is due.
+    /// Returns the earliest time at which the saga has something due.
     fn due_ms(&self) -> Option<u64> {
         let pending = self
             .pending
@@ -146,7 +150,7 @@ impl Sagas {
         }
     }
 
-    /// Does what is due of a saga.
+    /// Handles everything that is due for a saga and sets its next timer.
     fn look_at(&mut self, key: SagaKey) {
         let now_ms = self.world.now_ms;
         let Some(saga) = self.saga_mut(key) else {
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A saga of few is given a timer, or loses it; or the first timer comes up.
+    /// A test operation: set a timer, cancel a timer, or fire the earliest timer.
     #[derive(Clone, Debug)]
     enum Act {
         Arm(u32, u64),

@@ -1,4 +1,5 @@
-//! What operators make of values. Whole numbers do not wrap, and a result that JSON cannot hold is an error.
+//! Arithmetic and comparison operators. Integer overflow is an error, as is a result that JSON
+//! cannot represent.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -34,7 +35,7 @@ impl Num {
         }
     }
 
-    /// Both as decimals, if one of them is one.
+    /// Converts both operands to decimals if either is a decimal.
     fn decimals(self, other: Self) -> Option<Result<(Decimal, Decimal), EvalError>> {
         if !matches!(self, Self::Decimal(_)) && !matches!(other, Self::Decimal(_)) {
             return None;
@@ -44,7 +45,7 @@ impl Num {
     }
 }
 
-/// A number, also one of Java's if they are known.
+/// Reads a JSON number, or a Java numeric value if `has_java` is set.
 pub(super) fn number(value: &Value, has_java: bool) -> Option<Num> {
     let Value::Number(number) = value else {
         return match java::number(value).filter(|_| has_java)? {
@@ -88,7 +89,7 @@ pub(super) fn equal(left: &Value, right: &Value, has_java: bool) -> bool {
     }
 }
 
-/// Null is less than anything else.
+/// Compares two values. Null is less than any other value.
 pub(super) fn order(left: &Value, right: &Value, has_java: bool) -> Result<Ordering, EvalError> {
     match (left, right) {
         (Value::Null, Value::Null) => Ok(Ordering::Equal),
@@ -165,7 +166,7 @@ pub(super) fn calculate<'a>(
         }
         return whole(answer);
     }
-    // Money that came as JSON: 0.1 and 0.2 are 0.3.
+    // Use exact decimal arithmetic for JSON amounts, so that 0.1 + 0.2 is 0.3.
     if has_java && let Some((one, other)) = one.decimal().zip(other.decimal()) {
         let exact = match operator {
             Operator::Plus => one.plus(other),
@@ -188,7 +189,7 @@ pub(super) fn calculate<'a>(
     })
 }
 
-/// A value in a text.
+/// Converts a value to a string for concatenation.
 pub(super) fn plain(value: &Value, has_java: bool) -> String {
     if has_java && let Some(text) = java::text(value) {
         return text.into_owned();
@@ -199,12 +200,12 @@ pub(super) fn plain(value: &Value, has_java: bool) -> String {
     }
 }
 
-/// The methods of `java.lang.Number`.
+/// Implements the conversion methods of `java.lang.Number`.
 pub(super) fn converted<'a>(value: &Value, to: Method) -> Result2<'a> {
     let number = number(value, true).ok_or(EvalError::Type("this method", kind(value)))?;
     let truncated = match number {
         Num::Whole(number) => number,
-        // Casting saturates.
+        // The cast saturates.
         Num::Real(number) => number as i128,
         Num::Decimal(number) => number.truncated(),
     };

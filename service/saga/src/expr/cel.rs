@@ -1,8 +1,13 @@
-//! What the common expression language has of its own: literals of lists, `in`, `size(...)`, `has(...)`, and `&&` and `||` that an
-//! error on one side does not decide if the other side does. Macros over lists, conversions and regular expressions are not
-//! read. Names are entries of the root, which is also called `elContext`
-//! (`apache/incubator-seata-go:pkg/saga/statemachine/engine/expr/cel_expression.go`), and `return` and `#root`, as in seata-go's own machines.
-//! Whole and real numbers may be mixed: a machine's JSON does not tell them apart.
+//! Syntax and semantics specific to the Common Expression Language (CEL).
+//!
+//! Supported are list literals, `in`, `size(...)` and `has(...)`. `&&` and `||` ignore an error on
+//! one side if the other side decides the result. List macros, conversions and regular expressions
+//! are not supported.
+//!
+//! Names refer to entries of the root object. The root can be written as `elContext`
+//! (`apache/incubator-seata-go:pkg/saga/statemachine/engine/expr/cel_expression.go`), or as `return` or `#root`,
+//! as in seata-go's own definitions. Integers and floating-point numbers may be mixed, because JSON
+//! does not distinguish them.
 
 use std::borrow::Cow;
 
@@ -15,7 +20,8 @@ use super::node::{Method, Node, Operator};
 use super::parse::{Deep, Parser};
 
 impl Parser {
-    /// What only CEL begins so; `None` if it is none of it.
+    /// Parses a primary expression that exists only in CEL. Returns `None` if there is none at this
+    /// position.
     pub(super) fn cel_primary(&mut self, outer: usize) -> Result<Option<Deep>, ParseError> {
         if self.take("[") {
             let (parts, depth) = self.arguments(outer + 1, "]")?;
@@ -25,7 +31,7 @@ impl Parser {
             return if self.take_word("root") {
                 Ok(Some((Node::Root, 1)))
             } else {
-                Err(self.error("`#` is not of CEL"))
+                Err(self.error("in CEL, `#` is valid only in `#root`"))
             };
         }
         let Some(Token::Word(word)) = self.peek() else {
@@ -51,7 +57,7 @@ impl Parser {
             ("has", Some(Node::Property { of, name, .. }), true) => {
                 Ok(Some((Node::Has { of, name }, depth)))
             }
-            ("has", ..) => Err(self.error("`has` takes a member: `has(a.b)`")),
+            ("has", ..) => Err(self.error("`has` requires a field selection, such as `has(a.b)`")),
             (_, Some(of), true) => {
                 let node = Node::Call {
                     of: Box::new(of),
@@ -89,7 +95,7 @@ impl<'a> Scope<'a, '_> {
         Ok(Cow::Owned(has.into()))
     }
 
-    /// One side that decides is enough.
+    /// Evaluates `&&` or `||`. If one operand decides the result, an error in the other is ignored.
     pub(super) fn either_side(
         self,
         operator: Operator,
@@ -111,7 +117,7 @@ impl<'a> Scope<'a, '_> {
     }
 }
 
-/// `in`
+/// Evaluates the `in` operator.
 pub(super) fn is_in(one: &Value, of: &Value, has_java: bool) -> Result<bool, EvalError> {
     match (one, of) {
         (one, Value::Array(list)) => Ok(list.iter().any(|other| equal(other, one, has_java))),
@@ -120,13 +126,14 @@ pub(super) fn is_in(one: &Value, of: &Value, has_java: bool) -> Result<bool, Eva
     }
 }
 
-/// Where CEL knows no operator although Spring's language does.
+/// Rejects operand types that SpEL accepts but CEL does not.
 pub(super) fn check(operator: Operator, left: &Value, right: &Value) -> Result<(), EvalError> {
     let wrong = |what, value| Err(EvalError::Type(what, kind(value)));
     match operator {
-        Operator::Plus if left.is_string() != right.is_string() => {
-            wrong("+ with a text", if left.is_string() { right } else { left })
-        }
+        Operator::Plus if left.is_string() != right.is_string() => wrong(
+            "string concatenation",
+            if left.is_string() { right } else { left },
+        ),
         Operator::Less | Operator::LessOrEqual | Operator::Greater | Operator::GreaterOrEqual
             if left.is_null() || right.is_null() =>
         {

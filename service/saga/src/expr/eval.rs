@@ -1,5 +1,5 @@
-//! What expressions come to: the rules of Spring's expression language, without Java's types. Whole numbers do not wrap, and
-//! a result that JSON cannot hold is an error.
+//! Expression evaluation, following the Spring Expression Language (SpEL) without Java's type
+//! system. Integer overflow is an error, as is a result that JSON cannot represent.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -14,38 +14,38 @@ use super::node::{Method, Node, Operator, Which};
 use super::vars::Root;
 use super::{Dialect, Language, RESULT_BYTES_MAX, STEPS_MAX, cel};
 
-/// Why an expression comes to nothing.
+/// Reason why an expression cannot be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
-    /// A property of something that has none such.
+    /// The value has no such property.
     #[error("property or field `{0}` cannot be found")]
     NoProperty(String),
-    /// A name that a script does not know.
+    /// The variable is not defined.
     #[error("no such variable: {0}")]
     NoVariable(String),
-    /// An index into null, a property or method of null.
-    #[error("{0} of null")]
+    /// An index, property, method or other operation was applied to null.
+    #[error("{0} cannot be applied to null")]
     OfNull(&'static str),
-    /// A map has no such key, which CEL does not take for null.
+    /// The map has no such key, which is an error in CEL.
     #[error("no such key")]
     NoEntry,
-    /// A list is shorter.
-    #[error("index {0} is beyond a list of {1}")]
+    /// The index (first field) is out of bounds for the length (second field).
+    #[error("index {0} is out of bounds for length {1}")]
     Beyond(i64, usize),
-    /// An operation on types that it does not know.
-    #[error("{0} does not apply to {1}")]
+    /// An operation was applied to a value of the wrong type.
+    #[error("{0} cannot be applied to {1}")]
     Type(&'static str, &'static str),
     /// A division by zero.
     #[error("division by zero")]
     DivisionByZero,
-    /// A number that JSON cannot hold.
+    /// The result is a number that JSON cannot represent.
     #[error("the number is too large")]
     TooLarge,
-    /// More steps than [`STEPS_MAX`].
-    #[error("more than {STEPS_MAX} steps")]
+    /// Evaluation took more than [`STEPS_MAX`] steps.
+    #[error("evaluation exceeded the limit of {STEPS_MAX} steps")]
     TooManySteps,
-    /// A longer text than [`RESULT_BYTES_MAX`].
-    #[error("a text of more than {RESULT_BYTES_MAX} bytes")]
+    /// The result is a string longer than [`RESULT_BYTES_MAX`].
+    #[error("the resulting string exceeds {RESULT_BYTES_MAX} bytes")]
     TooLong,
 }
 
@@ -64,14 +64,14 @@ pub(super) fn eval<'a>(node: &'a Node, root: Root<'a>, language: Language) -> Re
     .eval(node)
 }
 
-/// What bare names are.
+/// Rule for resolving a bare name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Names {
-    /// Properties of `#this`.
+    /// Names are properties of `#this`.
     Properties,
-    /// Entries of the root.
+    /// Names are entries of the root.
     Variables,
-    /// The same in CEL, whose rules are stricter.
+    /// Names are entries of the root, with CEL's stricter rules.
     Members,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Scope<'a, 's> {
     pub root: Root<'a>,
     pub this: Option<&'a Value>,
     pub names: Names,
-    /// Values of Java are seen as what they are, see [`super::Language`].
+    /// Whether tagged Java values are interpreted. See [`super::Language`].
     pub has_java: bool,
     pub steps: &'s Cell<u32>,
 }
@@ -104,7 +104,7 @@ impl<'a> Scope<'a, '_> {
                     let found = self.entry(name)?.map(Cow::Borrowed);
                     return found.ok_or_else(|| EvalError::NoProperty(name.to_string()));
                 }
-                // The root's entries are no properties, whatever way the root is written.
+                // Saga variables are map entries, not properties, however the root is written.
                 if self.is_root(of) && matches!(self.root, Root::Vars { .. }) {
                     return Err(EvalError::NoProperty(name.to_string()));
                 }
@@ -135,7 +135,7 @@ impl<'a> Scope<'a, '_> {
                 Some(Num::Whole(number)) => whole(-number),
                 Some(Num::Real(number)) => real(-number),
                 Some(Num::Decimal(number)) => number.negated(),
-                None => Err(EvalError::Type("-", "what is no number")),
+                None => Err(EvalError::Type("-", "a non-numeric value")),
             },
             Node::Binary(operator, left, right) => self.binary(*operator, left, right),
             Node::Either(parts) => {
@@ -161,7 +161,7 @@ impl<'a> Scope<'a, '_> {
             return if safe {
                 Ok(Cow::Borrowed(NULL))
             } else {
-                Err(EvalError::OfNull("a method"))
+                Err(EvalError::OfNull("a method call"))
             };
         }
         if let (Names::Members, Method::Size, Value::String(text)) = (self.names, method, &*of) {
@@ -190,7 +190,8 @@ impl<'a> Scope<'a, '_> {
             Value::Null => Err(EvalError::OfNull("a pattern")),
             value => {
                 let text = java::text(value).ok_or(EvalError::Type("matches", kind(value)))?;
-                // Each character may be looked at by every part of the pattern.
+                // The cost is higher than one pass, because each character may be tested by several
+                // parts of the pattern.
                 self.spend(text.len().saturating_mul(4))?;
                 Ok(Cow::Owned(pattern.is_match(&text).into()))
             }
@@ -204,7 +205,7 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
-    /// Evaluation may not run for long, however large its input is.
+    /// Charges `steps` to the evaluation budget, which bounds the run time for any input.
     pub fn spend(self, steps: usize) -> Result<(), EvalError> {
         let spent = usize::try_from(self.steps.get())
             .unwrap_or(usize::MAX)
@@ -218,7 +219,7 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
-    /// Whether a condition holds.
+    /// Converts a value to the boolean result of a condition.
     pub fn truth(self, value: &Value) -> Result<bool, EvalError> {
         match value {
             Value::Bool(_) => truth(value),
@@ -250,7 +251,7 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
-    /// An entry of the root.
+    /// Returns an entry of the root.
     pub fn entry(self, key: &str) -> Result<Option<&'a Value>, EvalError> {
         match self.root {
             Root::Vars { vars, over } => Ok(over
@@ -287,18 +288,18 @@ impl<'a> Scope<'a, '_> {
     fn index(self, of: &'a Node, index: &'a Node) -> Result2<'a> {
         let is_map = match self.root {
             Root::Vars { .. } => true,
-            // Maps of Java's, and objects, are looked at below.
+            // Tagged Java maps and objects are handled below.
             Root::Value(value @ Value::Object(_)) => !self.has_java || java::is_plain_map(value),
             Root::Value(_) => false,
         };
         if self.is_root(of) && is_map {
-            // Without making an object of all variables.
+            // Look up the entry directly, without building an object of all variables.
             let found = match index {
                 Node::Name(key) if self.names == Names::Properties => self.entry(key)?,
                 index => match &*self.eval(index)? {
                     Value::String(key) => self.entry(key)?,
                     Value::Number(key) => self.entry(&key.to_string())?,
-                    other => return Err(EvalError::Type("an index of a map", kind(other))),
+                    other => return Err(EvalError::Type("a map index", kind(other))),
                 },
             };
             if found.is_none() && self.names == Names::Members {
@@ -355,7 +356,7 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
-    /// What an expression comes to about an element.
+    /// Evaluates `node` with `#this` bound to `value`, and passes the result to `then`.
     fn about<T>(
         self,
         value: &Value,
@@ -399,10 +400,15 @@ impl<'a> Scope<'a, '_> {
 
     fn select(self, of: &Value, predicate: &Node, which: Which) -> Result2<'a> {
         if which != Which::All {
-            // Of none it is null, as in Spring.
+            // As in SpEL, the result is null if no element matches.
             let mut kept = match self.select(of, predicate, Which::All)?.into_owned() {
                 Value::Array(kept) => kept,
-                other => return Err(EvalError::Type("the first or last", kind(&other))),
+                other => {
+                    return Err(EvalError::Type(
+                        "selection of the first or last element",
+                        kind(&other),
+                    ));
+                }
             };
             let one = match which {
                 Which::First => (!kept.is_empty()).then(|| kept.swap_remove(0)),
@@ -440,7 +446,7 @@ impl<'a> Scope<'a, '_> {
             Value::Object(map) => {
                 let mut kept = serde_json::Map::new();
                 for (key, value) in map {
-                    // An entry has a key and a value, as Java's have.
+                    // The predicate sees a `key` and a `value`, as with Java's `Map.Entry`.
                     let entry = serde_json::json!({"key": key, "value": value});
                     self.spend(weight(value))?;
                     if keep(&entry)? {
@@ -468,7 +474,7 @@ impl<'a> Scope<'a, '_> {
             _ => {}
         }
         let right = self.eval(right)?;
-        // Comparing and writing go through all of a value.
+        // Comparison and concatenation traverse the whole value, so charge for its size.
         self.spend(weight(&left).saturating_add(weight(&right)))?;
         if self.names == Names::Members {
             cel::check(operator, &left, &right)?;
@@ -487,16 +493,16 @@ impl<'a> Scope<'a, '_> {
     }
 }
 
-/// Where an index leads in a list.
+/// Converts a number to a list index and checks its bounds.
 pub(super) fn place(list: &[Value], index: &Number) -> Result<usize, EvalError> {
     let at = index
         .as_i64()
-        .ok_or(EvalError::Type("an index", "a real number"))?;
+        .ok_or(EvalError::Type("an index", "a floating-point number"))?;
     let place = usize::try_from(at).ok().filter(|at| *at < list.len());
     place.ok_or(EvalError::Beyond(at, list.len()))
 }
 
-/// A part of a value, without copying what is borrowed.
+/// Returns a part of a value. A borrowed value is not copied.
 pub(super) fn take<'a>(
     of: Cow<'a, Value>,
     part: impl Fn(&Value) -> Option<&Value>,
@@ -510,7 +516,7 @@ pub(super) fn take<'a>(
 fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
     match &*of {
         Value::Object(map) if map.contains_key(name) => Ok(take(of, |of| of.get(name))),
-        Value::Null => Err(EvalError::OfNull("a property")),
+        Value::Null => Err(EvalError::OfNull("a property access")),
         _ => Err(EvalError::NoProperty(name.into())),
     }
 }
@@ -555,7 +561,7 @@ fn call<'a>(of: Cow<'a, Value>, method: Method, argument: &Value, has_java: bool
     Ok(Cow::Owned(answer))
 }
 
-/// What going through a value costs.
+/// Returns the cost of traversing a value, in evaluation steps.
 pub(super) fn weight(value: &Value) -> usize {
     match value {
         Value::String(text) => 1 + text.len() / 64,
@@ -573,13 +579,13 @@ pub(super) fn kind(value: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     }
 }
 
-/// Spring takes these words for booleans, too.
+/// Converts a value to a boolean. Like Spring, it also accepts strings such as `yes` and `off`.
 fn truth(value: &Value) -> Result<bool, EvalError> {
     match value {
         Value::Bool(truth) => Ok(*truth),

@@ -1,6 +1,9 @@
-//! Java's values as JSON holds them: an object with one key that begins with `$`, `{"$decimal": "1.50"}`, `{"$date": 1600000000123}`.
-//! They come from participants, and go back to them as what they were. A map whose keys are not all texts is `{"$map": [[key, value], ..]}`,
-//! and an object has its class in `$class`.
+//! Java values in their tagged JSON form.
+//!
+//! A tagged value is an object with one key that starts with `$`, such as `{"$decimal": "1.50"}` or
+//! `{"$date": 1600000000123}`. The tag preserves the Java type from one participant call to the
+//! next. A map with non-string keys is `{"$map": [[key, value], ..]}`. An object stores its class
+//! in `$class`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,29 +14,29 @@ use super::arithmetic::{equal, order};
 use super::eval::{EvalError, Result2, kind, place, take};
 use super::node::Method;
 
-/// The key without its `$`, and what it is of.
+/// Returns the tag of a tagged value, without the `$`, and its content.
 fn marked(value: &Value) -> Option<(&str, &Value)> {
     let Value::Object(map) = value else {
         return None;
     };
     let (key, inner) = map.iter().next()?;
     let name = key.strip_prefix('$').filter(|name| *name != "class")?;
-    // Of several classes that are one kind of value the class is said, too.
+    // A `$class` key is also present if several classes share one tag.
     let is_alone = map.len() == 1 || map.len() == 2 && map.contains_key("$class");
     is_alone.then_some((name, inner))
 }
 
-/// An object of a class, which has fields and no entries.
+/// Returns whether a value is an instance of a Java class, which has fields instead of map entries.
 pub(super) fn is_object(value: &Value) -> bool {
     value.get("$class").is_some_and(Value::is_string) && marked(value).is_none()
 }
 
-/// An object of JSON without a meaning of its own, whose entries are entries.
+/// Returns whether a JSON object has neither a tag nor a class, and is therefore a plain map.
 pub(super) fn is_plain_map(value: &Value) -> bool {
     value.get("$class").is_none() && marked(value).is_none()
 }
 
-/// What a look into a value costs: the entries of such a map are gone through, as are texts.
+/// Returns the cost of a lookup in a value. Tagged maps and strings are scanned linearly.
 pub(super) fn cost(value: &Value) -> usize {
     match value {
         Value::String(text) => 1 + text.len() / 64,
@@ -41,7 +44,7 @@ pub(super) fn cost(value: &Value) -> usize {
     }
 }
 
-/// The entries of a map whose keys are not all texts.
+/// Returns the entries of a tagged `$map`.
 pub(super) fn pairs(value: &Value) -> Option<&Vec<Value>> {
     match marked(value)? {
         ("map", Value::Array(pairs)) => Some(pairs),
@@ -49,7 +52,7 @@ pub(super) fn pairs(value: &Value) -> Option<&Vec<Value>> {
     }
 }
 
-/// The number that a number's object holds.
+/// Content of a tagged numeric value.
 pub(super) enum JavaNumber<'a> {
     Number(&'a Value),
     Decimal(Decimal),
@@ -77,7 +80,8 @@ fn date_ms(value: &Value) -> Option<i64> {
     }
 }
 
-/// The name of an enum's constant: the wire has it as an object with nothing but a name.
+/// Returns the name of an enum constant, which is encoded as an object with only a class and a
+/// `name`.
 fn constant(value: &Value) -> Option<&str> {
     match value {
         Value::Object(map) if map.len() == 2 && map.contains_key("$class") => {
@@ -87,7 +91,7 @@ fn constant(value: &Value) -> Option<&str> {
     }
 }
 
-/// What Java's `toString` says of what has a text of its own.
+/// Returns the equivalent of Java's `toString` for values that have a string form.
 pub(super) fn text(value: &Value) -> Option<Cow<'_, str>> {
     if let Value::String(text) = value {
         return Some(Cow::Borrowed(text));
@@ -113,7 +117,7 @@ fn instant(ms: i64) -> String {
     format!("{}T{}Z", at.date, at.time())
 }
 
-/// Kinds of texts whose order is that of what they mean.
+/// Tags whose string form sorts in chronological order.
 const ORDERED: &[&str] = &[
     "localDate",
     "localDateTime",
@@ -123,7 +127,7 @@ const ORDERED: &[&str] = &[
     "yearMonth",
 ];
 
-/// The order of two values that are no numbers; `None` if they have none.
+/// Compares two non-numeric values. Returns `None` if they have no order.
 pub(super) fn compare(left: &Value, right: &Value) -> Option<std::cmp::Ordering> {
     if let (Some(left), Some(right)) = (date_ms(left), date_ms(right)) {
         return Some(left.cmp(&right));
@@ -132,17 +136,18 @@ pub(super) fn compare(left: &Value, right: &Value) -> Option<std::cmp::Ordering>
         ((of, Value::String(left)), (other, Value::String(right)))
             if of == other && (ORDERED.contains(&of) || left == right) =>
         {
-            // A fraction of a second is a longer text: compared without what ends it.
+            // Strip the trailing `Z`, so that a time with fractional seconds sorts after one
+            // without.
             Some(left.trim_end_matches('Z').cmp(right.trim_end_matches('Z')))
         }
         _ => None,
     }
 }
 
-/// A property, or the getter of one.
+/// Reads a property or getter of a value.
 pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
     if of.is_null() {
-        return Err(EvalError::OfNull("a property"));
+        return Err(EvalError::OfNull("a property access"));
     }
     if let Some(ms) = date_ms(&of)
         && name == "time"
@@ -172,7 +177,7 @@ pub(super) fn property<'a>(of: Cow<'a, Value>, name: &str) -> Result2<'a> {
     if is_it(name) && marked(&of).is_none() {
         return Ok(take(of, |of| of.get(name)));
     }
-    // The field of `isPaid()` may be called so itself.
+    // The field behind `isPaid()` may itself be named `isPaid`.
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     let flag = format!("is{}{}", first.unwrap_or_default(), letters.as_str());
@@ -188,7 +193,8 @@ fn entry<'a>(pairs: &'a [Value], key: &Value) -> Option<&'a Value> {
     pairs.iter().find(is)?.get(1)
 }
 
-/// What stands at an index: null for a key that a map has not, an error for a field that an object has not.
+/// Evaluates an index operation. A missing map key yields null, and a missing object field is an
+/// error.
 pub(super) fn at<'a>(of: Cow<'a, Value>, index: &Value) -> Result2<'a> {
     if pairs(&of).is_some() {
         return Ok(take(of, |of| entry(pairs(of)?, index)));
@@ -202,7 +208,7 @@ pub(super) fn at<'a>(of: Cow<'a, Value>, index: &Value) -> Result2<'a> {
         (Value::Object(_), Value::String(key)) => Ok(take(of, |of| of.get(key))),
         (Value::Object(_), Value::Null) => Ok(Cow::Owned(Value::Null)),
         (Value::Object(_), key) => {
-            let key = text(key).ok_or(EvalError::Type("an index of a map", kind(key)))?;
+            let key = text(key).ok_or(EvalError::Type("a map index", kind(key)))?;
             Ok(take(of, |of| of.get(&*key)))
         }
         (Value::Array(list), Value::Number(at)) => {
@@ -213,7 +219,7 @@ pub(super) fn at<'a>(of: Cow<'a, Value>, index: &Value) -> Result2<'a> {
     }
 }
 
-/// The methods that values of Java have; `None` where the method is one of JSON's own.
+/// Calls a method on a Java value. Returns `None` if the plain JSON implementation applies.
 pub(super) fn call<'a>(
     of: &Cow<'a, Value>,
     method: Method,
@@ -254,7 +260,7 @@ pub(super) fn call<'a>(
         Method::IntValue | Method::LongValue | Method::DoubleValue | Method::Signum => {
             Some(super::arithmetic::converted(of, method))
         }
-        // A getter, or what a record calls so.
+        // On an object these are getters or record accessors.
         Method::Size | Method::IsEmpty | Method::Length if is_object(of) => {
             let name = match method {
                 Method::Size => "size",
@@ -278,7 +284,7 @@ pub(super) fn call<'a>(
     }
 }
 
-/// Methods of texts; places count as Java's do, in units of UTF-16.
+/// Calls a string method. As in Java, indexes count UTF-16 code units.
 fn of_text<'a>(text: &str, method: Method, arguments: &[Cow<'_, Value>]) -> Result2<'a> {
     let argument = arguments.first().map_or(&Value::Null, |one| &**one);
     let answer: Value = match (method, argument) {
@@ -314,18 +320,18 @@ fn of_text<'a>(text: &str, method: Method, arguments: &[Cow<'_, Value>]) -> Resu
     Ok(Cow::Owned(answer))
 }
 
-/// A number with its places after the point, as `BigDecimal`: money is not rounded.
+/// A decimal number with a scale, like Java's `BigDecimal`, for exact arithmetic on money.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decimal {
     digits: i128,
     places: u32,
 }
 
-/// More digits than an `i128` has anyway.
+/// Maximum scale. An `i128` holds only 38 full decimal digits.
 const PLACES_MAX: u32 = 38;
 
 impl Decimal {
-    /// `-12.50`, `1E+3`.
+    /// Parses a decimal such as `-12.50` or `1E+3`.
     pub fn read(text: &str) -> Option<Self> {
         let (number, exponent) = match text.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, exponent.parse::<i32>().ok()?),
@@ -355,7 +361,7 @@ impl Decimal {
         Self { digits, places: 0 }
     }
 
-    /// As Java converts a double: by its text.
+    /// Converts a double through its decimal string, as Java does.
     pub fn of_real(number: f64) -> Option<Self> {
         Self::read(&format!("{number}"))
     }
@@ -364,7 +370,7 @@ impl Decimal {
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
-    /// Without its places.
+    /// Returns the integer part.
     pub fn truncated(self) -> i128 {
         self.digits / 10_i128.pow(self.places)
     }
@@ -378,7 +384,7 @@ impl Decimal {
             .checked_mul(10_i128.checked_pow(places.checked_sub(self.places)?)?)
     }
 
-    /// The digits of both with as many places.
+    /// Returns the unscaled digits of both numbers at a common scale, and that scale.
     fn aligned(self, other: Self) -> Option<(i128, i128, u32)> {
         let places = self.places.max(other.places);
         Some((
@@ -415,7 +421,8 @@ impl Decimal {
         (places <= PLACES_MAX).then_some(Self { digits, places })
     }
 
-    /// With as many places as the operand that has more, half to even, as Spring divides (`OpDivide.java`).
+    /// Divides as Spring does (`OpDivide.java`): the result has the larger scale of the operands
+    /// and is rounded half to even.
     pub fn divided(self, by: Self) -> Option<Self> {
         let places = self.places.max(by.places);
         let one = self.with_places(places)?;

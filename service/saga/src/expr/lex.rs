@@ -1,14 +1,14 @@
-//! Text into tokens.
+//! Tokenizer for expressions.
 
 use super::TEXT_BYTES_MAX;
 
-/// Why a text is no expression.
+/// Syntax error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {at}: {why}")]
 pub struct ParseError {
-    /// Where in the text.
+    /// Byte offset of the error.
     pub at: usize,
-    /// What is wrong there.
+    /// Description of the error.
     pub why: String,
 }
 
@@ -22,10 +22,7 @@ impl ParseError {
 
     pub(super) fn kind(kind: &str) -> Self {
         let kind: String = kind.chars().take(40).collect();
-        Self::new(
-            0,
-            format!("there are no expressions of the type `${kind}` here"),
-        )
+        Self::new(0, format!("unsupported expression type `${kind}`"))
     }
 }
 
@@ -39,16 +36,19 @@ pub(super) enum Token {
     Symbol(&'static str),
 }
 
-/// Longer ones before those that they start with.
+/// All symbols. A longer symbol must come before any symbol that is its prefix.
 const SYMBOLS: &[&str] = &[
     "?.", "?:", ".?[", ".![", ".^[", ".$[", "==", "!=", "<=", ">=", "&&", "||", "<", ">", "!", "+",
     "-", "*", "/", "%", "(", ")", "[", "]", "{", "}", ".", ",", "?", ":", "#", ";", "=",
 ];
 
-/// Tokens, each with the byte it starts at.
+/// Splits an expression into tokens, each with its byte offset.
 pub(super) fn tokens(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
-        let why = format!("{} bytes; {TEXT_BYTES_MAX} are allowed", text.len());
+        let why = format!(
+            "the expression has {} bytes, but the maximum is {TEXT_BYTES_MAX}",
+            text.len()
+        );
         return Err(ParseError::new(0, why));
     }
     let mut tokens = Vec::new();
@@ -68,12 +68,12 @@ pub(super) fn tokens(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, Pa
         } else if is_cel && matches!(first, '\'' | '"') {
             escaped(rest, first).map_err(|why| ParseError::new(at, why))?
         } else if first == '\'' || first == '"' {
-            quoted(rest, first).ok_or_else(|| ParseError::new(at, "the text does not end"))?
+            quoted(rest, first).ok_or_else(|| ParseError::new(at, "unterminated string"))?
         } else if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
             (Token::Symbol(symbol), symbol.len())
         } else {
             let hint = match first {
-                '@' => ": beans cannot be called here, a ServiceTask calls one",
+                '@' => ": bean references are not supported, use a ServiceTask to call a bean",
                 _ => "",
             };
             return Err(ParseError::new(at, format!("unexpected `{first}`{hint}")));
@@ -105,7 +105,7 @@ fn number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
     }
     let text = &rest[..end];
     let token = if real {
-        let number: f64 = text.parse().map_err(|_| "not a number")?;
+        let number: f64 = text.parse().map_err(|_| "invalid number")?;
         if !number.is_finite() {
             return Err("the number is too large");
         }
@@ -113,22 +113,22 @@ fn number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
     } else {
         Token::Whole(text.parse().map_err(|_| "the number is too large")?)
     };
-    // Java's suffixes: a long is a whole number, a float or double is a real one.
+    // Java's suffixes: `L` marks an integer, and `F` or `D` a floating-point number.
     match (rest[end..].chars().next(), token) {
-        // CEL has but one, of whole numbers without a sign.
+        // CEL has only the suffix `u`, for unsigned integers.
         (Some('u' | 'U'), Token::Whole(number)) if is_cel => Ok((Token::Whole(number), end + 1)),
-        (Some(c), _) if is_cel && c.is_alphanumeric() => Err("a number runs into a word"),
+        (Some(c), _) if is_cel && c.is_alphanumeric() => Err("invalid suffix after a number"),
         (Some('l' | 'L'), Token::Whole(number)) => Ok((Token::Whole(number), end + 1)),
         (Some('f' | 'F' | 'd' | 'D'), Token::Whole(number)) => {
             Ok((Token::Real(number as f64), end + 1))
         }
         (Some('f' | 'F' | 'd' | 'D'), token) => Ok((token, end + 1)),
-        (Some(c), _) if c.is_alphanumeric() => Err("a number runs into a word"),
+        (Some(c), _) if c.is_alphanumeric() => Err("invalid suffix after a number"),
         (_, token) => Ok((token, end)),
     }
 }
 
-/// A quotation mark within is written twice; scripts also write it after a backslash.
+/// Reads a quoted string. A quote is escaped by doubling it or, as in scripts, with a backslash.
 fn quoted(rest: &str, mark: char) -> Option<(Token, usize)> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1).peekable();
@@ -152,14 +152,14 @@ fn quoted(rest: &str, mark: char) -> Option<(Token, usize)> {
     None
 }
 
-/// A text of CEL: what a backslash means is said by the character after it.
+/// Reads a CEL string with backslash escapes.
 fn escaped(rest: &str, mark: char) -> Result<(Token, usize), &'static str> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1);
     while let Some((at, c)) = chars.next() {
         match c {
             _ if c == mark && at == 1 && rest[2..].starts_with(mark) => {
-                return Err("texts in three quotation marks are not supported");
+                return Err("triple-quoted strings are not supported");
             }
             _ if c == mark => return Ok((Token::Text(text), at + 1)),
             '\n' | '\r' => break,
@@ -172,12 +172,13 @@ fn escaped(rest: &str, mark: char) -> Result<(Token, usize), &'static str> {
                     let digits: String = chars.by_ref().take(4).map(|(_, c)| c).collect();
                     let is_hex = digits.len() == 4 && digits.chars().all(|c| c.is_ascii_hexdigit());
                     let code = u32::from_str_radix(&digits, 16).ok().filter(|_| is_hex);
-                    code.and_then(char::from_u32).ok_or("no such character")?
+                    code.and_then(char::from_u32)
+                        .ok_or("invalid Unicode escape")?
                 }
-                _ => return Err("this escape is not supported"),
+                _ => return Err("unsupported escape sequence"),
             }),
             c => text.push(c),
         }
     }
-    Err("the text does not end")
+    Err("unterminated string")
 }

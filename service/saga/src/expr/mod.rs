@@ -1,6 +1,9 @@
-//! Expressions: the parts of the Spring expression language that Seata's machines use, and of CEL, which seata-go's use, with
-//! bounds on text, depth and steps; and groovy scripts as far as they are expressions, conditions and exceptions. Nothing here
-//! reaches outside its input.
+//! Expressions in saga definitions.
+//!
+//! Supported are the subset of the Spring Expression Language (SpEL) that Seata definitions use,
+//! the subset of CEL that seata-go definitions use, and Groovy scripts made of expressions,
+//! conditions and `throw` statements. Length, nesting depth and evaluation steps are limited. An
+//! expression can access nothing but its input.
 
 mod arithmetic;
 mod cel;
@@ -25,39 +28,39 @@ pub use script::{Program, Thrown};
 pub use template::{Parts, Sequence, Template};
 pub use vars::{Root, Variable, Vars};
 
-/// The longest expression.
+/// Maximum length of an expression, in bytes.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
-/// The deepest nesting, chains of operators included.
+/// Maximum nesting depth of an expression. Each operator in a chain adds a level.
 pub const DEPTH_MAX: usize = 128;
-/// The steps of one evaluation.
+/// Maximum number of steps in one evaluation.
 pub const STEPS_MAX: u32 = 100_000;
-/// The longest text that an evaluation makes.
+/// Maximum length of a string that an evaluation produces, in bytes.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
 
-/// What a machine's expressions are written in.
+/// Expression language of a saga definition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// Spring's expression language, as of Seata for Java.
+    /// The Spring Expression Language, as in Seata for Java.
     #[default]
     Spring,
-    /// The common expression language, as of seata-go.
+    /// The Common Expression Language, as in seata-go.
     Cel,
 }
 
-/// The version of a saga's log from which on machines are read and expressions come to what is said at [`Language`].
+/// Feature version of the saga log that enables the extended language described at [`Language`].
 pub(crate) const VERSION: u32 = 2;
 
-/// A dialect, as a log's version has it. Commands of one version must come to the same on every replica, whatever release
-/// carries them out.
+/// A dialect at a given feature version of the log. A command must give the same result on every
+/// replica, whichever release applies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Language {
     pub dialect: Dialect,
-    /// From version 2 of the log on values of Java are seen as what they are (`{"$decimal": "1.50"}` is a number), and the
-    /// language is larger.
+    /// Whether tagged Java values are interpreted (`{"$decimal": "1.50"}` is a number) and the
+    /// extended syntax is enabled. True from log version 2.
     pub has_java: bool,
 }
 
-/// The newest version.
+/// Selects the newest version of the dialect.
 impl From<Dialect> for Language {
     fn from(dialect: Dialect) -> Self {
         Self {
@@ -67,7 +70,7 @@ impl From<Dialect> for Language {
     }
 }
 
-/// An expression that has been read.
+/// A parsed expression.
 #[derive(Debug)]
 pub struct Expr {
     language: Language,
@@ -76,23 +79,29 @@ pub struct Expr {
 }
 
 impl Expr {
-    /// Reads an expression of Spring's language, with or without the `$.` that Input and Output want
-    /// (`apache/incubator-seata:saga/seata-saga-engine`, `DefaultExpressionResolver.java`). One that starts with `$CEL.` or `$el.`
-    /// is of CEL (`apache/incubator-seata-go:pkg/saga/statemachine/engine/config/default_statemachine_config.go`).
+    /// Parses a SpEL expression, with or without the `$.` prefix that `Input` and `Output` require
+    /// (`apache/incubator-seata:saga/seata-saga-engine`, `DefaultExpressionResolver.java`).
+    ///
+    /// An expression that starts with `$CEL.` or `$el.` is parsed as CEL
+    /// (`apache/incubator-seata-go:pkg/saga/statemachine/engine/config/default_statemachine_config.go`).
+    ///
     /// # Errors
-    /// It is not one of the language, or beyond its bounds.
+    ///
+    /// Returns an error if the syntax is invalid or unsupported, or if a limit is exceeded.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         Self::parse_in(Dialect::Spring, text)
     }
 
-    /// The same for a machine whose expressions are of a dialect, if nothing else is said.
+    /// Parses an expression in `dialect`, unless its prefix selects another one.
+    ///
     /// # Errors
-    /// As of [`Expr::parse`].
+    ///
+    /// See [`Expr::parse`].
     pub fn parse_in(dialect: Dialect, text: &str) -> Result<Self, ParseError> {
         Self::read(dialect.into(), text)
     }
 
-    /// The same as a version of a log has it.
+    /// Parses an expression in a specific version of a dialect.
     pub(crate) fn read(mut language: Language, text: &str) -> Result<Self, ParseError> {
         let body = match template::split(text)? {
             Some(("", body)) => body,
@@ -124,26 +133,32 @@ impl Expr {
         })
     }
 
-    /// What it comes to.
+    /// Evaluates the expression.
+    ///
     /// # Errors
-    /// A type does not fit, something is not there, or a bound is reached.
+    ///
+    /// Returns an error on a type mismatch, a missing value or an exceeded limit.
     pub fn eval<'a>(&'a self, root: Root<'a>) -> Result<Cow<'a, Value>, EvalError> {
         eval::eval(&self.node, root, self.language)
     }
 
-    /// Whether it is all of its root.
+    /// Returns whether the expression is just the root object.
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.node, node::Node::Root | node::Node::This)
     }
 
-    /// The variable that it is, `[name]` or CEL's `name`: in a template it is null if there is none.
+    /// Returns the variable's name if the expression is just `[name]`, or `name` in CEL. In a
+    /// template, a missing variable yields null.
     pub(crate) fn as_variable(&self) -> Option<&str> {
         self.variable.as_deref()
     }
 
-    /// Whether it comes to true, and not to anything else.
+    /// Returns whether the expression evaluates to the boolean `true`. Any other value counts as
+    /// false.
+    ///
     /// # Errors
-    /// As of [`Expr::eval`].
+    ///
+    /// See [`Expr::eval`].
     pub fn holds(&self, root: Root<'_>) -> Result<bool, EvalError> {
         Ok(*self.eval(root)? == Value::Bool(true))
     }

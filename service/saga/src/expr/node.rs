@@ -1,4 +1,4 @@
-//! What expressions are made of.
+//! Syntax tree of expressions.
 
 use std::sync::Arc;
 
@@ -10,9 +10,10 @@ pub(super) enum Node {
     Literal(Value),
     /// `#root`
     Root,
-    /// `#this`: the element of a selection, else the root; what bare names and indices are about.
+    /// `#this`: the current element of a selection, or else the root. Bare names and indexes apply
+    /// to it.
     This,
-    /// `name`: a property of `#this`; in a script, a variable.
+    /// `name`: a property of `#this`, or a variable in a script.
     Name(Arc<str>),
     /// `.name`, `?.name`
     Property {
@@ -20,7 +21,7 @@ pub(super) enum Node {
         name: Arc<str>,
         safe: bool,
     },
-    /// `[index]`; a bare name in it is a key of a map.
+    /// `[index]`. A bare name between the brackets is a map key.
     Index {
         of: Box<Node>,
         index: Box<Node>,
@@ -32,7 +33,8 @@ pub(super) enum Node {
         arguments: Vec<Node>,
         safe: bool,
     },
-    /// `.?[predicate]`, and `.^[predicate]` and `.$[predicate]` for one of them
+    /// `.?[predicate]` for all matches, `.^[predicate]` for the first and `.$[predicate]` for the
+    /// last.
     Select {
         of: Box<Node>,
         predicate: Box<Node>,
@@ -43,16 +45,16 @@ pub(super) enum Node {
         of: Box<Node>,
         expression: Box<Node>,
     },
-    /// `text matches 'pattern'`, all of it
+    /// `text matches 'pattern'`. The pattern must match the whole string.
     Matches {
         of: Box<Node>,
         pattern: Box<Regex>,
     },
     /// `value ?: otherwise`
     Elvis(Box<[Node; 2]>),
-    /// `{a, b}`, in CEL `[a, b]`.
+    /// A list literal: `{a, b}` in SpEL, `[a, b]` in CEL.
     List(Vec<Node>),
-    /// `has(of.name)` of CEL.
+    /// CEL's `has(of.name)`.
     Has {
         of: Box<Node>,
         name: Arc<str>,
@@ -64,7 +66,7 @@ pub(super) enum Node {
     Either(Box<[Node; 3]>),
 }
 
-/// Which elements a selection keeps.
+/// Matching elements that a selection keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Which {
     All,
@@ -82,7 +84,7 @@ pub(super) enum Operator {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-    /// An element of a list, or a key of a map.
+    /// Tests for an element of a list or a key of a map.
     In,
     Plus,
     Minus,
@@ -91,7 +93,7 @@ pub(super) enum Operator {
     Modulo,
 }
 
-/// The methods that values have.
+/// Methods that expressions can call on values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Size,
@@ -121,7 +123,7 @@ pub(super) enum Method {
 }
 
 impl Method {
-    /// The method of a name that takes this many arguments.
+    /// Returns the method with this name and number of arguments.
     pub fn named(name: &str, arguments: usize) -> Option<Self> {
         let (method, wanted) = match name {
             "size" => (Self::Size, 0),
@@ -138,7 +140,7 @@ impl Method {
         (wanted == arguments).then_some(method)
     }
 
-    /// The methods that came with Java's values, see [`super::Language`].
+    /// Looks up a method of the extended language. See [`super::Language`].
     pub fn of_values(name: &str, arguments: usize) -> Option<Self> {
         Some(match (name, arguments) {
             ("compareTo", 1) => Self::CompareTo,
@@ -160,7 +162,7 @@ impl Method {
         })
     }
 
-    /// The same of CEL.
+    /// Looks up a method that is available in CEL.
     pub fn named_in_cel(name: &str, arguments: usize) -> Option<Self> {
         let is_known = matches!(name, "size" | "contains" | "startsWith" | "endsWith");
         Self::named(name, arguments).filter(|_| is_known)

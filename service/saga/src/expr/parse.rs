@@ -1,4 +1,7 @@
-//! Tokens into a tree. Every path of recursion counts its depth, and so does every chain: `a + a + ...` is deep to the left.
+//! Recursive-descent parser for expressions.
+//!
+//! Every recursion counts toward the depth limit. So do operator chains, because `a + a + ...`
+//! builds a left-deep tree.
 
 use super::lex::{ParseError, Token, tokens};
 use super::node::{Method, Node, Operator, Which};
@@ -17,7 +20,7 @@ pub(super) fn expression(text: &str, language: Language) -> Result<Node, ParseEr
     Ok(node)
 }
 
-/// Where an expression stands.
+/// Syntax that the parser accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Spring,
@@ -30,11 +33,11 @@ pub(super) struct Parser {
     next: usize,
     end: usize,
     mode: Mode,
-    /// The language is the larger one, see [`Language`].
+    /// Whether the extended syntax is enabled. See [`Language`].
     has_java: bool,
 }
 
-/// A node and how deep it is.
+/// A node and the depth of its subtree.
 pub(super) type Deep = (Node, usize);
 
 impl Parser {
@@ -64,7 +67,7 @@ impl Parser {
         if self.is_at_end() {
             return Ok(());
         }
-        Err(self.error("the expression should end here"))
+        Err(self.error("expected the end of the expression"))
     }
 
     pub fn error(&self, why: impl Into<String>) -> ParseError {
@@ -86,7 +89,7 @@ impl Parser {
         if self.take(symbol) {
             return Ok(());
         }
-        Err(self.error(format!("`{symbol}` is missing")))
+        Err(self.error(format!("expected `{symbol}`")))
     }
 
     pub fn take_word(&mut self, word: &str) -> bool {
@@ -97,7 +100,7 @@ impl Parser {
 
     pub fn word(&mut self) -> Result<String, ParseError> {
         let Some(Token::Word(word)) = self.peek() else {
-            return Err(self.error("a name is missing"));
+            return Err(self.error("expected a name"));
         };
         let word = word.clone();
         self.next += 1;
@@ -106,13 +109,13 @@ impl Parser {
 
     pub(super) fn check(&self, depth: usize) -> Result<usize, ParseError> {
         if depth > DEPTH_MAX {
-            let why = format!("more than {DEPTH_MAX} levels deep");
+            let why = format!("the expression is nested more than {DEPTH_MAX} levels deep");
             return Err(self.error(why));
         }
         Ok(depth)
     }
 
-    /// `outer` is how many levels are open.
+    /// Parses a conditional expression. `outer` is the current nesting depth.
     pub fn either(&mut self, outer: usize) -> Result<Deep, ParseError> {
         self.check(outer)?;
         let (condition, depth) = self.binary(outer + 1, 0)?;
@@ -150,14 +153,17 @@ impl Parser {
         }
     }
 
-    /// What follows a value as a word.
+    /// Parses a relational keyword, such as `matches`, after an operand.
     fn relation(&mut self, left: Node, depth: usize) -> Result<Deep, ParseError> {
         if self.take_word("matches") {
             return Ok((self.matches(left)?, self.check(depth + 1)?));
         }
         for (word, instead) in [
             ("between", "write `x >= 1 and x <= 5`"),
-            ("instanceof", "compare a property that tells them apart"),
+            (
+                "instanceof",
+                "compare a property that distinguishes the types",
+            ),
         ] {
             if matches!(self.peek(), Some(Token::Word(next)) if next == word) {
                 return Err(self.error(format!("`{word}` is not supported: {instead}")));
@@ -166,19 +172,20 @@ impl Parser {
         Ok((left, depth))
     }
 
-    /// The pattern is a text, so that a machine with one that cannot be read does not load. Matching takes time in proportion to the
-    /// text, whatever the pattern.
+    /// Parses the pattern of `matches`. It must be a string literal, so that an invalid pattern
+    /// fails when the definition is loaded. Matching takes time linear in the input.
     fn matches(&mut self, of: Node) -> Result<Node, ParseError> {
         let Some(Token::Text(pattern)) = self.peek() else {
-            return Err(self.error("`matches` takes a pattern in quotation marks"));
+            return Err(self.error("`matches` requires a quoted pattern"));
         };
-        // As of Java's `Matcher.matches`: all of the text.
+        // Anchor the pattern, because Java's `Matcher.matches` matches the whole string.
         let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
             .size_limit(PATTERN_BYTES_MAX)
             .build()
             .map_err(|why| {
                 self.error(format!(
-                    "this pattern is not supported (looking ahead or back, references and very large ones are not): {why}"
+                    "unsupported pattern (lookaround, backreferences and very large patterns \
+                     are not supported): {why}"
                 ))
             })?;
         self.next += 1;
@@ -206,7 +213,9 @@ impl Parser {
             return Ok(None);
         };
         if self.mode == Mode::Groovy && *operator == Operator::Divided {
-            return Err(self.error("division in groovy makes decimals, which this engine has not"));
+            return Err(self.error(
+                "division is not supported in Groovy scripts, where it produces a BigDecimal",
+            ));
         }
         self.next += 1;
         Ok(Some(*operator))
@@ -275,11 +284,11 @@ impl Parser {
             } else if is_method || matches!(self.peek(), Some(Token::Symbol("." | "?."))) {
                 let safe = self.peek() == Some(&Token::Symbol("?."));
                 if safe && self.mode == Mode::Cel {
-                    return Err(self.error("`?.` is not of CEL"));
+                    return Err(self.error("`?.` is not valid in CEL"));
                 }
                 self.next += usize::from(!std::mem::take(&mut is_method));
                 if self.mode == Mode::Spring && self.take("[") {
-                    return Err(self.error("`.[` is not of the language; write `[`"));
+                    return Err(self.error("`.[` is not valid here: write `[`"));
                 }
                 let name = self.word()?;
                 if self.take("(") {
@@ -317,7 +326,7 @@ impl Parser {
         }
     }
 
-    /// `isSuccess()` is a method of what the expression is about.
+    /// Returns whether a bare call such as `isSuccess()` follows, which is a method of `#this`.
     fn begins_with_method(&self) -> bool {
         let name =
             |token: &Token| matches!(token, Token::Word(word) if word != "new" && word != "T");
@@ -338,16 +347,16 @@ impl Parser {
             let instead = match (arguments, name) {
                 (0, "getClass") => String::new(),
                 _ if self.mode == Mode::Cel => String::new(),
-                (0, name) => format!("; a field is read as `.{name}`"),
-                _ => "; let a ServiceTask call it, and keep its Output".to_owned(),
+                (0, name) => format!("; to read a field, write `.{name}`"),
+                _ => "; call it from a ServiceTask and use the task's Output".to_owned(),
             };
             self.error(format!(
-                "no method `{name}` with {arguments} arguments is known{instead}"
+                "unknown method `{name}` with {arguments} arguments{instead}"
             ))
         })
     }
 
-    /// `.?[`, `.^[` and `.$[`
+    /// Parses the start of a selection: `.?[`, `.^[` or `.$[`.
     fn selection(&mut self) -> Option<Which> {
         if self.mode == Mode::Cel {
             return None;
@@ -362,7 +371,7 @@ impl Parser {
         (is_larger && self.take(".$[")).then_some(Which::Last)
     }
 
-    /// The property that a getter is of: `getCode()`, `isSuccess()`.
+    /// Returns the property that a getter such as `getCode()` or `isSuccess()` reads.
     fn getter(&self, name: &str, arguments: usize) -> Option<String> {
         let is_known = Method::named(name, arguments).is_some() || name == "getClass";
         if !self.has_java || self.mode == Mode::Cel || arguments > 0 || is_known {
@@ -373,7 +382,7 @@ impl Parser {
             .or_else(|| name.strip_prefix("is"))?;
         let mut letters = rest.chars();
         let first = letters.next().filter(|first| first.is_uppercase())?;
-        // As `Introspector.decapitalize` has it: `getURL` is of `URL`.
+        // As in `Introspector.decapitalize`, `getURL` reads `URL`.
         if letters.clone().next().is_some_and(char::is_uppercase) {
             return Some(rest.to_owned());
         }
@@ -420,7 +429,7 @@ impl Parser {
             let node = match self.word()?.as_str() {
                 "root" => Node::Root,
                 "this" => Node::This,
-                // Seata defines no others, and Spring takes an undefined one as null.
+                // Seata defines no other variables, and Spring evaluates an undefined one to null.
                 _ => Node::Literal(Value::Null),
             };
             return Ok((node, 1));
@@ -437,7 +446,7 @@ impl Parser {
                 "false" => Node::Literal(false.into()),
                 "null" => Node::Literal(Value::Null),
                 "new" | "T" => {
-                    let instead = "write the value itself, `1.50` or `'PAID'`";
+                    let instead = "write a literal such as `1.50` or `'PAID'`";
                     return Err(self.error(format!("`{word}` is not supported: {instead}")));
                 }
                 "instanceof" | "matches" | "between" => {
@@ -448,7 +457,7 @@ impl Parser {
             Some(Token::Symbol(symbol)) => {
                 return Err(self.error(format!("unexpected `{symbol}`")));
             }
-            None => return Err(self.error("the expression ends too early")),
+            None => return Err(self.error("unexpected end of the expression")),
         };
         self.next += 1;
         if matches!(
@@ -461,13 +470,14 @@ impl Parser {
     }
 }
 
-/// The largest pattern, as it is compiled: matching takes its size times the text's.
+/// Maximum size of a compiled pattern. Matching time is proportional to this size times the input
+/// length.
 const PATTERN_BYTES_MAX: usize = 1 << 16;
-/// How many operators the level of comparisons has, where CEL's `in` stands, too.
+/// Number of comparison operators. It identifies their precedence level, which CEL's `in` shares.
 const RELATIONS: usize = 6;
 const IN: &[(&str, &str, Operator)] = &[("", "in", Operator::In)];
 
-/// By how weakly they bind, with the words that Spring also knows them by.
+/// Binary operators from lowest to highest precedence, each with its symbol and its SpEL keyword.
 const LEVELS: &[&[(&str, &str, Operator)]] = &[
     &[("||", "or", Operator::Or)],
     &[("&&", "and", Operator::And)],

@@ -1,4 +1,5 @@
-//! What an expression is about: which entries of its root it reads, and which values it compares them with.
+//! Static analysis of expressions: the root entries that they read and the literals that they
+//! contain.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,14 +10,15 @@ use super::Expr;
 use super::node::Node;
 
 impl Expr {
-    /// The entries of its root that it reads; `None` if it needs the whole of it.
+    /// Returns the root entries that the expression reads, or `None` if it depends on the whole
+    /// root.
     #[must_use]
     pub fn reads(&self) -> Option<BTreeSet<Arc<str>>> {
         let mut keys = BTreeSet::new();
         reads(&self.node, &mut keys).then_some(keys)
     }
 
-    /// The literals in it.
+    /// Returns the literals in the expression.
     #[must_use]
     pub fn literals(&self) -> Vec<Value> {
         let mut found = Vec::new();
@@ -29,7 +31,7 @@ fn is_root(node: &Node) -> bool {
     matches!(node, Node::Root | Node::This)
 }
 
-/// Whether all of it is about entries of the root.
+/// Collects the root entries that `node` reads. Returns false if it depends on more than those.
 fn reads(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
     match node {
         Node::Literal(_) => true,

@@ -1,4 +1,5 @@
-//! Scripts, as far as the corpus has them: conditions, exceptions and expressions of groovy.
+//! The subset of Groovy that the corpus of real definitions uses: conditions, `throw` statements
+//! and expressions.
 
 use std::cell::Cell;
 
@@ -13,7 +14,7 @@ use super::parse::{Mode, Parser};
 use super::vars::{Root, Vars};
 use super::{DEPTH_MAX, Dialect, Language};
 
-/// A script that has been read.
+/// A parsed script.
 #[derive(Debug)]
 pub struct Program {
     statements: Vec<Statement>,
@@ -28,12 +29,12 @@ enum Statement {
     Value(Node),
 }
 
-/// A script threw.
+/// An exception thrown by a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Thrown {
-    /// The exception's class.
+    /// Fully qualified class name.
     pub class: String,
-    /// Its message.
+    /// Exception message.
     pub message: String,
 }
 
@@ -44,14 +45,17 @@ enum Flow {
 }
 
 impl Program {
-    /// Reads a script.
+    /// Parses a script.
+    ///
     /// # Errors
-    /// It has something that cannot be translated.
+    ///
+    /// Returns an error if the script uses invalid or unsupported syntax.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         Self::read(Dialect::Spring.into(), text)
     }
 
-    /// The same as a version of a log has it; a script is in Groovy whatever the expressions' dialect is.
+    /// Parses a script for a specific log version. Scripts are always Groovy, regardless of the
+    /// expression dialect.
     pub(crate) fn read(language: Language, text: &str) -> Result<Self, ParseError> {
         let has_java = language.has_java;
         let mut parser = Parser::new(text, Mode::Groovy, has_java)?;
@@ -66,9 +70,12 @@ impl Program {
         })
     }
 
-    /// Runs it; the last expression is its result.
+    /// Runs the script and returns the value of its last expression.
+    ///
     /// # Errors
-    /// As of an expression. A [`Thrown`] is none.
+    ///
+    /// Returns an error if an expression cannot be evaluated. An exception from the script is
+    /// returned as the inner [`Thrown`] instead.
     pub fn run(&self, vars: &Vars) -> Result<Result<Value, Thrown>, EvalError> {
         let steps = Cell::new(0);
         let scope = Scope {
@@ -87,7 +94,9 @@ impl Program {
 
 fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError> {
     if depth > DEPTH_MAX {
-        return Err(parser.error(format!("more than {DEPTH_MAX} levels deep")));
+        return Err(parser.error(format!(
+            "the script is nested more than {DEPTH_MAX} levels deep"
+        )));
     }
     if parser.take_word("if") {
         parser.expect("(")?;
@@ -104,7 +113,7 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
     }
     if parser.take_word("throw") {
         if !parser.take_word("new") {
-            return Err(parser.error("`new` is missing"));
+            return Err(parser.error("expected `new` after `throw`"));
         }
         let mut class = parser.word()?;
         while parser.take(".") {
@@ -145,7 +154,7 @@ fn statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError>
                 | "do"
         )
     {
-        let why = format!("`{word}` cannot be translated");
+        let why = format!("`{word}` is not supported in scripts");
         return Err(parser.error(why));
     }
     Ok(Statement::Value(parser.either(0)?.0))
@@ -199,7 +208,7 @@ fn block<'a>(statements: &'a [Statement], scope: Scope<'a, '_>) -> Result<Flow, 
     Ok(Flow::On(last))
 }
 
-/// Groovy takes anything for a condition.
+/// Converts any value to a boolean by Groovy's truth rules.
 fn groovy_truth(value: &Value, has_java: bool) -> bool {
     match value {
         Value::Object(_) if has_java && number(value, true).is_some() => {

@@ -1,5 +1,5 @@
-//! Values of Input and Output: literals with expressions in them (`apache/incubator-seata:saga/seata-saga-engine`,
-//! `ParameterUtils.java`).
+//! Templates for `Input` and `Output`: JSON values that contain expressions
+//! (`apache/incubator-seata:saga/seata-saga-engine`, `ParameterUtils.java`).
 
 use std::sync::Arc;
 
@@ -10,36 +10,36 @@ use super::lex::ParseError;
 use super::vars::{Root, Variable, Vars};
 use super::{Dialect, Expr, Language, TEXT_BYTES_MAX};
 
-/// A value with expressions in it.
+/// A JSON value that may contain expressions.
 #[derive(Debug)]
 pub enum Template {
-    /// A value without.
+    /// A constant value.
     Literal(Value),
     /// `$.expression`
     Expr(Expr),
-    /// `$Sequence.ENTITY|RULE`: something that no other has.
+    /// `$Sequence.ENTITY|RULE`: a generated unique value.
     Sequence {
-        /// What for.
+        /// Entity for which the value is generated.
         entity: String,
-        /// How; Seata's generator ignores it.
+        /// Generation rule, which Seata's generator ignores.
         rule: String,
     },
-    /// An object; entries that come to null are left out.
+    /// An object. Entries that evaluate to null are omitted.
     Map(Parts),
-    /// A list; null stays.
+    /// A list. Null elements are kept.
     List(Vec<Template>),
 }
 
-/// The entries of an object.
+/// The entries of an object template.
 #[derive(Debug)]
 pub struct Parts {
     list: Vec<(String, Template)>,
-    /// The object with nulls for values: to clone it hashes no key.
+    /// The object with all values set to null. Cloning it avoids rehashing the keys.
     blank: Map<String, Value>,
 }
 
 impl Parts {
-    /// The names of the entries.
+    /// Iterates over the names of the entries.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.list.iter().map(|(name, _)| &**name)
     }
@@ -65,14 +65,14 @@ impl Parts {
     }
 }
 
-/// Makes what `$Sequence` stands for: the saga's id and a number.
+/// Generator of `$Sequence` values, which consist of the saga ID and a counter.
 #[derive(Debug)]
 pub struct Sequence<'a> {
-    /// The saga.
+    /// Saga ID.
     pub saga: &'a str,
-    /// The saga's next number.
+    /// Next value of the saga's counter.
     pub next: &'a mut u32,
-    /// The first one that was made: the business key of its state.
+    /// First generated value, which becomes the business key of the state.
     pub first: Option<String>,
 }
 
@@ -86,21 +86,25 @@ impl Sequence<'_> {
 }
 
 impl Template {
-    /// Reads a text that starts with `$`.
+    /// Parses a string. It is an expression if it starts with `$`, and a literal otherwise.
+    ///
     /// # Errors
-    /// It is no expression.
+    ///
+    /// Returns an error if the expression is invalid.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         Self::parse_in(Dialect::Spring, text)
     }
 
-    /// The same for a machine whose expressions are of a dialect, if nothing else is said.
+    /// Parses a string, using `dialect` unless the expression's prefix selects another one.
+    ///
     /// # Errors
-    /// As of [`Template::parse`].
+    ///
+    /// See [`Template::parse`].
     pub fn parse_in(dialect: Dialect, text: &str) -> Result<Self, ParseError> {
         Self::read(dialect.into(), text)
     }
 
-    /// The same as a version of a log has it.
+    /// Parses a string in a specific version of a dialect.
     pub(crate) fn read(language: Language, text: &str) -> Result<Self, ParseError> {
         match split(text)? {
             Some(("Sequence" | "SEQUENCE" | "SEQ", body)) => {
@@ -121,7 +125,7 @@ impl Template {
         }
     }
 
-    /// An object of parts, each with a name of its own.
+    /// Creates an object template. The names must be unique.
     #[must_use]
     pub(crate) fn map(parts: Vec<(String, Self)>) -> Self {
         if parts
@@ -140,7 +144,7 @@ impl Template {
         Self::Map(Parts { list: parts, blank })
     }
 
-    /// A list of parts.
+    /// Creates a list template.
     #[must_use]
     pub fn list(parts: Vec<Self>) -> Self {
         if parts.iter().all(|part| matches!(part, Self::Literal(_))) {
@@ -153,9 +157,12 @@ impl Template {
         Self::List(parts)
     }
 
-    /// What it comes to about a value; the value itself is shared.
+    /// Evaluates the template with `value` as its root. If the template is just the root, the value
+    /// is shared instead of copied.
+    ///
     /// # Errors
-    /// As of [`Template::eval`].
+    ///
+    /// See [`Template::eval`].
     pub fn of_value(
         &self,
         value: &Arc<Value>,
@@ -167,9 +174,12 @@ impl Template {
         }
     }
 
-    /// What it comes to about a saga's variables; a variable itself is shared.
+    /// Evaluates the template on a saga's variables. If the template is just a variable, its value
+    /// is shared instead of copied.
+    ///
     /// # Errors
-    /// As of [`Template::eval`].
+    ///
+    /// See [`Template::eval`].
     pub fn of_vars(
         &self,
         vars: &Vars,
@@ -186,7 +196,8 @@ impl Template {
         }))
     }
 
-    /// The variable that it is, if there is one; `None` if it is something else.
+    /// If the template is just a variable, returns its value, which may be missing. Returns `None`
+    /// for other templates.
     #[inline]
     fn variable<'a>(&self, root: Root<'a>) -> Option<Option<&'a Arc<Value>>> {
         match (self, root) {
@@ -200,9 +211,11 @@ impl Template {
         }
     }
 
-    /// What it comes to.
+    /// Evaluates the template.
+    ///
     /// # Errors
-    /// An expression in it comes to nothing.
+    ///
+    /// Returns an error if one of its expressions cannot be evaluated.
     pub fn eval(&self, root: Root<'_>, sequence: &mut Sequence<'_>) -> Result<Value, EvalError> {
         match self {
             Self::Literal(value) => Ok(value.clone()),
@@ -221,10 +234,14 @@ impl Template {
     }
 }
 
-/// The type and the body of `$type.body` and `$type{body}`; `None` of a text without `$`.
+/// Splits `$type.body` or `$type{body}` into type and body. Returns `None` if the string does not
+/// start with `$`.
 pub(super) fn split(text: &str) -> Result<Option<(&str, &str)>, ParseError> {
     if text.len() > TEXT_BYTES_MAX {
-        let why = format!("{} bytes; {TEXT_BYTES_MAX} are allowed", text.len());
+        let why = format!(
+            "the expression has {} bytes, but the maximum is {TEXT_BYTES_MAX}",
+            text.len()
+        );
         return Err(ParseError::new(0, why));
     }
     let Some(rest) = text.strip_prefix('$') else {
@@ -233,7 +250,7 @@ pub(super) fn split(text: &str) -> Result<Option<(&str, &str)>, ParseError> {
     let Some(end) = rest.find(['.', '{']) else {
         return Err(ParseError::new(
             0,
-            "the type is not closed: `.` or `{` is missing",
+            "expected `.` or `{` after the expression type",
         ));
     };
     let (kind, body) = (&rest[..end], &rest[end + 1..]);
@@ -242,6 +259,6 @@ pub(super) fn split(text: &str) -> Result<Option<(&str, &str)>, ParseError> {
     }
     let close = body
         .find('}')
-        .ok_or_else(|| ParseError::new(text.len(), "`}` is missing"))?;
+        .ok_or_else(|| ParseError::new(text.len(), "expected `}`"))?;
     Ok(Some((kind, &body[..close])))
 }

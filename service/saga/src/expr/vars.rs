@@ -1,4 +1,4 @@
-//! What an expression is about.
+//! Saga variables and the root object of expressions.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use serde_json::{Map, Value};
 /// A name and its value.
 pub type Variable = (Arc<str>, Arc<Value>);
 
-/// The variables of a saga, in the order in which they came. There are few of them, so they are searched one by one. A value
+/// The variables of a saga, in insertion order. Lookups are linear, because there are few. Values
 /// may be shared with the history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Vars(Vec<Variable>);
 
-/// The variables that there is room for besides those that a saga starts with.
+/// Extra capacity reserved beyond a saga's initial variables.
 const ROOM: usize = 4;
 
 impl Vars {
-    /// A variable's value.
+    /// Returns the value of a variable.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.shared(name).map(|value| &**value)
@@ -29,7 +29,7 @@ impl Vars {
             .map(|(_, value)| value)
     }
 
-    /// Gives a variable a value; null takes it away, as Seata's maps hold no null.
+    /// Sets a variable. Null removes it, because Seata's maps cannot hold null.
     pub fn set(&mut self, name: &Arc<str>, value: impl Into<Arc<Value>>) {
         let value = value.into();
         let known = self.0.iter_mut().find(|(known, _)| known == name);
@@ -41,38 +41,38 @@ impl Vars {
         }
     }
 
-    /// Makes a variable known that has no value.
+    /// Defines a variable as null unless it already exists.
     pub(crate) fn bind(&mut self, name: &str) {
         if self.get(name).is_none() {
             self.0.push((name.into(), Value::Null.into()));
         }
     }
 
-    /// Gives variables the values of an object's entries.
+    /// Sets one variable for each entry of an object.
     pub fn extend(&mut self, values: Map<String, Value>) {
         for (name, value) in values {
             self.set(&name.into(), value);
         }
     }
 
-    /// How many there are.
+    /// Returns the number of variables.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no variables.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// Iterates over the names and values.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Value)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// All of them as an object.
+    /// Returns the variables as a JSON object.
     #[must_use]
     pub fn to_map(&self) -> Map<String, Value> {
         self.0
@@ -82,10 +82,10 @@ impl Vars {
     }
 }
 
-/// Null stands for no variable.
+/// Entries whose value is null are omitted.
 impl From<Map<String, Value>> for Vars {
     fn from(values: Map<String, Value>) -> Self {
-        // Most sagas learn something on their way.
+        // Most sagas add a few variables while they run.
         let mut vars = Vec::with_capacity(values.len() + ROOM);
         let given = values.into_iter().filter(|(_, value)| !value.is_null());
         vars.extend(given.map(|(name, value)| (name.into(), value.into())));
@@ -93,7 +93,7 @@ impl From<Map<String, Value>> for Vars {
     }
 }
 
-/// Of the same name the last one counts. Many sagas may share their names.
+/// The last value of a name wins. The name strings can be shared among many sagas.
 impl FromIterator<Variable> for Vars {
     fn from_iter<I: IntoIterator<Item = Variable>>(variables: I) -> Self {
         let mut vars = Self::default();
@@ -104,7 +104,7 @@ impl FromIterator<Variable> for Vars {
     }
 }
 
-/// Written and read as one object.
+/// Serializes variables as one JSON object.
 pub(crate) mod as_object {
     use serde::{Deserialize as _, Deserializer, Serializer};
     use serde_json::{Map, Value};
@@ -120,22 +120,23 @@ pub(crate) mod as_object {
     }
 }
 
-/// What `#root` is.
+/// Root object of an expression (`#root`).
 #[derive(Clone, Copy, Debug)]
 pub enum Root<'a> {
-    /// A saga's variables, and before them those of a loop. Like Java's maps they have entries but no properties.
+    /// A saga's variables, overlaid by those of a loop. Like a Java map, they have entries but no
+    /// properties.
     Vars {
-        /// The saga's.
+        /// Variables of the saga.
         vars: &'a Vars,
-        /// The loop's.
+        /// Variables of the loop, which take precedence.
         over: &'a [Variable],
     },
-    /// What a participant returned.
+    /// A single value, such as the result of a participant call.
     Value(&'a Value),
 }
 
 impl<'a> Root<'a> {
-    /// A saga's variables alone.
+    /// Creates a root from a saga's variables, without loop variables.
     #[must_use]
     pub fn vars(vars: &'a Vars) -> Self {
         Self::Vars { vars, over: &[] }

@@ -180,7 +180,7 @@ async fn start(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
         request.params.insert(TRACE.to_owned(), trace.into());
     }
     if request.id.is_empty() {
-        return Err(ApiError::invalid("a saga needs an id"));
+        return Err(ApiError::invalid("the saga ID must not be empty"));
     }
     let timeout = Duration::from_millis(request.wait_ms.min(WAIT_MS_MAX));
     let start = Start {
@@ -276,10 +276,12 @@ async fn list(hosts: Hosts, call: Call) -> Reply<SagaList> {
 /// Returns the [`api::SagaDrawing`] of the definition that a saga runs.
 async fn drawing(hosts: Hosts, call: Call) -> Reply<Value> {
     if call.path("operation") != "drawing" {
-        return Err(ApiError::not_found("only a drawing can be read"));
+        return Err(ApiError::not_found(
+            "not found: only `drawing` can be requested with GET",
+        ));
     }
     let id = call.path("id");
-    let missing = || ApiError::not_found(format!("there is no saga {id}, or its machine is gone"));
+    let missing = || ApiError::not_found(format!("saga {id} or its definition does not exist"));
     hosts.drawing(id).await?.map(Json).ok_or_else(missing)
 }
 
@@ -287,7 +289,7 @@ async fn show(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
     let id = call.path("id");
     hosts.find(id).await?.map(details).ok_or_else(|| {
         ApiError::not_found(format!(
-            "there is no saga {id}, nor is it in this node's archive"
+            "saga {id} is neither live nor in this node's archive"
         ))
     })
 }
@@ -295,7 +297,11 @@ async fn show(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
 async fn operate(hosts: Hosts, call: Call) -> Reply<SagaId> {
     let (id, operation) = (call.path("id").to_owned(), call.path("operation"));
     let params: Map<String, Value> = call.json_or_default()?;
-    tracing::info!(saga = id, operation, "an operator decides");
+    tracing::info!(
+        saga = id,
+        operation,
+        "an operator requested an operation on a saga"
+    );
     let host = hosts.with(&id).await?;
     match operation {
         "forward" => host.forward(id.clone(), params, false).await?,

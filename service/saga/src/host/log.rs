@@ -1,4 +1,4 @@
-//! The engine as a log drives it: commands come in batches, each batch one entry.
+//! Adapter between the engine and the replicated log. Each log entry is a batch of commands.
 
 use std::io::{self, Read, Write};
 use std::ops::ControlFlow;
@@ -16,19 +16,19 @@ use tokio::sync::mpsc;
 use crate::engine::{Call, Command, Config, Effect, Refused, Saga, Sagas, Snapshot, View};
 use crate::expr::VERSION;
 
-/// What the host is told, on the log's thread.
+/// Notification from the log's thread to the host.
 #[derive(Debug)]
 pub enum Signal {
-    /// This node leads: it makes the calls.
+    /// This node has become the leader and now calls the participants.
     Leads {
-        /// Its leadership: calls made before it are to be made again.
+        /// Leader epoch. Outstanding calls from earlier epochs must be resent.
         epoch: u64,
     },
-    /// It does not.
+    /// This node is not the leader.
     Follows,
-    /// Calls to be made by the node that leads.
+    /// Calls that the leader must send.
     Calls(Vec<Call>),
-    /// Sagas that stopped or left, by their ids; on every node.
+    /// IDs of sagas that stopped or were removed. Sent on every node.
     Stopped(Vec<Arc<str>>),
 }
 
@@ -54,18 +54,18 @@ impl From<Signal> for diwan_service_host::Signal<Sagas> {
     }
 }
 
-/// The answer to a command.
+/// Result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandResult {
-    /// Why it does nothing.
+    /// Reason for the rejection, if the command was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// Because the saga is there already.
+    /// Whether the command was rejected because the saga already exists.
     #[serde(default)]
     pub exists: bool,
 }
 
-/// The sagas, between the log that changes them and the host that looks at them.
+/// Engine state shared between the log, which modifies it, and the host, which reads it.
 #[derive(Clone)]
 pub struct Shared {
     pub(super) state: State<Sagas>,
@@ -73,20 +73,21 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// None yet. Those that have left go to the archive, if there is one.
+    /// Creates an empty state and its signal channel. Ended sagas are written to `archive`, if
+    /// given.
     #[must_use]
     pub fn new(
         config: Config,
         archive: Option<Archive>,
     ) -> (Self, mpsc::UnboundedReceiver<Signal>) {
         let (signals, receiver) = mpsc::unbounded_channel();
-        // Nobody listens once the node stops.
+        // The receiver is dropped when the node shuts down.
         let signal = move |signal| drop(signals.send(Signal::from(signal)));
         let state = State::with_signals(Sagas::new(config.clone()), archive, signal);
         (Self { state, config }, receiver)
     }
 
-    /// The sagas, as of the last batch.
+    /// Locks the engine, which reflects the last applied batch.
     pub fn lock(&self) -> MutexGuard<'_, Sagas> {
         self.state.lock()
     }
@@ -112,49 +113,50 @@ impl Shared {
         }
     }
 
-    /// Whether all members of the log know Java's values for what they are, `{"$integer": "5"}` among them; until then a call's outcome has
-    /// forms that older releases can hand on.
+    /// Returns whether all members of the log support tagged Java values such as
+    /// `{"$integer": "5"}`. Until then, call outcomes must use forms that older releases can pass
+    /// on.
     #[must_use]
     pub fn knows_java(&self) -> bool {
         self.lock().version() >= VERSION
     }
 
-    /// Where sagas are that have left.
+    /// Returns the archive of ended sagas.
     #[must_use]
     pub fn archive(&self) -> Option<&Archive> {
         self.state.archive()
     }
 
-    /// The replica that the log drives.
+    /// Returns the state machine to attach to the replicated log.
     #[must_use]
     pub fn machine(&self) -> Box<dyn StateMachine> {
         self.state.machine()
     }
 
-    /// The bounds and defaults.
+    /// Returns the engine's limits and defaults.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
     }
 }
 
-/// A batch as it stands in the log: JSON, so that a log can be read.
+/// Encodes commands as one log entry. The format is JSON, so that operators can read the log.
 pub fn batch(commands: &[Command]) -> Bytes {
     json::encode(commands)
 }
 
-/// The sagas as they were at a moment, copied and written a few at a time while they go on.
+/// A frozen view of the sagas, serialized in chunks while the engine keeps running.
 struct Frozen {
     view: View,
     state: State<Sagas>,
 }
 
-/// Sagas that are copied at once: nobody else gets at them for some 0.3 ms.
+/// Number of sagas copied per lock acquisition, which holds the lock for about 0.3 ms.
 const COPIED_AT_ONCE: usize = 128;
 /// The number of slots that a scan visits while it holds the state lock.
 const SCAN_CHUNK: usize = 2_048;
 const SCAN_PAUSE: Duration = Duration::from_micros(50);
-/// Sagas whose calls a new leader looks for at once.
+/// Number of slots per chunk when a new leader scans for outstanding calls.
 const TAKEN_AT_ONCE: usize = 1_000;
 
 impl Serialize for Frozen {
@@ -162,8 +164,9 @@ impl Serialize for Frozen {
         let mut slots = serializer.serialize_seq(None)?;
         loop {
             let next = self.state.lock().frozen(&self.view, COPIED_AT_ONCE);
-            let next =
-                next.ok_or_else(|| S::Error::custom("other sagas have taken their place"))?;
+            let next = next.ok_or_else(|| {
+                S::Error::custom("the saga snapshot was superseded while it was being written")
+            })?;
             if next.is_empty() {
                 return slots.end();
             }
@@ -181,7 +184,7 @@ impl Service for Sagas {
     type Command = Command;
     type Response = CommandResult;
     type Effect = Call;
-    /// The id of a saga that stopped or left.
+    /// ID of a saga that stopped or was removed.
     type Event = Arc<str>;
 
     const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
@@ -224,7 +227,8 @@ impl Service for Sagas {
                     output.event(Arc::clone(&ended.saga.id));
                     output.ended(diwan_service_host::Ended {
                         id: ended.saga.id.to_string(),
-                        // Values and texts, and nothing else: it always has a form.
+                        // Serialization cannot fail, because a saga holds only JSON values and
+                        // strings.
                         value: Box::new(move || serde_json::to_vec(&ended).unwrap_or_default()),
                     });
                 }
@@ -267,7 +271,7 @@ impl Service for Sagas {
         _: &mut Vec<Arc<str>>,
     ) -> io::Result<Self> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        // Read byte by byte it takes three times as long.
+        // Read the whole snapshot first. Parsing from the reader takes three times as long.
         let mut text = Vec::new();
         snapshot.read_to_end(&mut text)?;
         let snapshot: Snapshot =

@@ -1,5 +1,7 @@
-//! Sagas in a process: commands go into a log, calls of participants leave by the node that leads, and whoever started a saga hears
-//! what became of it. A server hosts it, or an application.
+//! Runs the saga engine on a replicated log, in a server or embedded in an application.
+//!
+//! The host proposes commands to the log, calls participants while its node is the leader, and
+//! notifies callers when their sagas stop.
 
 mod api;
 mod log;
@@ -26,37 +28,38 @@ pub use log::{Shared, Signal, batch};
 pub use spread::Hosts;
 pub use view::{Counts, RecordView, RetryView, SagaView, Summary};
 
-/// What will be.
+/// A boxed future that can be sent between threads.
 pub type Promise<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Carries a batch to the log, wherever its leader is, and brings the answer.
+/// Function that proposes a batch to the log's leader and returns the response.
 pub type Proposer = Arc<dyn Fn(Bytes) -> Promise<Result<Bytes, String>> + Send + Sync>;
 
 /// Calls participants.
 pub trait Invoker: Send + Sync + 'static {
-    /// Makes one attempt of a call. It may be made again with the same arguments: by a new leader, or as a repetition.
+    /// Makes one attempt of a call. The same call may be made again, as a retry or by a new leader.
     fn invoke(&self, call: Call) -> Promise<Outcome>;
 }
 
-/// What a host needs.
+/// Dependencies of a host.
 pub struct Options {
-    /// The sagas.
+    /// Shared engine state.
     pub shared: Shared,
-    /// What their log says.
+    /// Notifications from the log.
     pub signals: mpsc::UnboundedReceiver<Signal>,
-    /// The way into the log.
+    /// Function that proposes batches to the log.
     pub propose: Proposer,
-    /// The way to participants.
+    /// Client that calls the participants.
     pub invoker: Arc<dyn Invoker>,
 }
 
-/// Why something was not done.
+/// Error of a host operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostError {
-    /// The engine says no.
+    /// The engine rejected the command.
     #[error("{0}")]
     Refused(String),
-    /// The log did not take it, or nobody knows: it may be said again, all of it can be repeated.
+    /// The log did not accept the command, or the outcome is unknown. Every command is safe to
+    /// retry.
     #[error("{0}")]
     Log(String),
     /// The archive cannot be read.
@@ -64,19 +67,20 @@ pub enum HostError {
     Archive(String),
 }
 
-/// A node that follows knows what the leader has answered after this.
+/// Maximum time to wait for a follower to apply a command that the leader has acknowledged.
 const LAG_MOST: Duration = Duration::from_secs(2);
-/// A new log is of the newest version after this.
+/// Maximum time to wait for a new log to reach the newest feature version.
 const RAISED_WITHIN: Duration = Duration::from_secs(3);
-/// How long to wait before the log's version is looked at again.
+/// Interval between checks of the log's feature version.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long the outcome of a call is submitted again, should nobody lead or the disk be full.
+/// Time for which the outcome of a call is resubmitted while there is no leader or the disk is
+/// full.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Who waits for sagas to stop.
+/// Callers that wait for a saga to stop, by saga ID.
 type Waiting = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
 
-/// Sagas, as the rest of a process sees them. Cheap to clone.
+/// Handle for starting, inspecting and operating on the sagas of one log. Cheap to clone.
 #[derive(Clone)]
 pub struct Host {
     shared: Shared,
@@ -84,18 +88,18 @@ pub struct Host {
     waiting: Arc<Mutex<Waiting>>,
 }
 
-/// What a saga is started with.
+/// Parameters for starting a saga.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Start {
-    /// Its id; the same id again is the same saga.
+    /// Saga ID. Starting the same ID again refers to the existing saga.
     pub id: String,
-    /// The machine's name.
+    /// Name of the saga definition.
     pub machine: String,
-    /// Whose.
+    /// Tenant that owns the saga.
     pub tenant: String,
-    /// What the business calls it.
+    /// Business key chosen by the application.
     pub business_key: Option<String>,
-    /// Its first variables.
+    /// Initial variables.
     pub params: Map<String, Value>,
 }
 
@@ -157,13 +161,13 @@ pub fn start_on(
 }
 
 impl Host {
-    /// The sagas, as this node knows them.
+    /// Returns this node's replica of the engine state.
     #[must_use]
     pub fn shared(&self) -> &Shared {
         &self.shared
     }
 
-    /// How many there are.
+    /// Returns the numbers of sagas and calls.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts::new(&self.shared)
@@ -183,27 +187,31 @@ impl Host {
         }
     }
 
-    /// Defines a machine; sagas that run keep theirs.
+    /// Registers a saga definition. Running sagas keep the definition that they started with.
+    ///
     /// # Errors
-    /// It does not load, or the log did not take it.
+    ///
+    /// Returns an error if the definition is invalid or the log did not accept the command.
     pub async fn define(&self, tenant: String, text: String) -> Result<(), HostError> {
-        // A log that has just begun is of the newest version soon, and only then reads all of a machine. While a cluster is upgraded this
-        // is in vain.
+        // A new log soon reaches the newest feature version, which some definitions require. During
+        // a rolling upgrade this wait times out.
         let until = Instant::now() + RAISED_WITHIN;
         while !self.shared.knows_java() && Instant::now() < until {
             tokio::time::sleep(PAUSE).await;
-            // A command brings the version with it.
+            // The engine learns the log's version only when it applies a command.
             self.carry_out(Command::Tick).await?;
         }
         self.carry_out(Command::Define { tenant, text }).await
     }
 
-    /// Starts a saga, unless it is there already, and waits until it has stopped, for `timeout` at most.
+    /// Starts a saga unless it already exists, and waits up to `timeout` for it to stop.
+    ///
     /// # Errors
-    /// It cannot start, or the log did not take it.
+    ///
+    /// Returns an error if the engine rejects the saga or the log did not accept the command.
     pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
         let id: Arc<str> = start.id.as_str().into();
-        // Before it starts: it may stop at once.
+        // Register the waiter first, because the saga may stop immediately.
         let (tell, mut told) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -226,7 +234,7 @@ impl Host {
                 exists: false,
             } => return Err(HostError::Refused(why)),
             log::CommandResult { exists: true, .. } => {
-                // It may have stopped long ago.
+                // The existing saga may have stopped already.
                 if let Some(view) = self.get(&id)
                     && !view.is_running
                 {
@@ -249,11 +257,16 @@ impl Host {
                 seen.unwrap_or(Ok(None))
             }
         };
-        seen?.ok_or_else(|| HostError::Log(format!("saga `{id}` has left")))
+        seen?.ok_or_else(|| {
+            HostError::Log(format!(
+                "saga `{id}` was started but is not available on this node"
+            ))
+        })
     }
 
-    /// A saga that the log has started, of which this node may hear later than the one that leads. The archive may have an earlier one
-    /// of that name until it has stopped.
+    /// Waits until a started saga is visible on this node, which may lag behind the leader. The
+    /// archive is read only after the saga stops, because it may hold an earlier saga with the same
+    /// ID.
     async fn seen(
         &self,
         id: &str,
@@ -271,12 +284,12 @@ impl Host {
         }
     }
 
-    /// Whether a saga lives, or has ended not long ago.
+    /// Returns whether the engine holds the saga, either live or recently ended.
     fn lives(&self, id: &str) -> bool {
         self.shared.lock().get(id).is_some()
     }
 
-    /// A saga, if it lives, or has ended not long ago.
+    /// Returns a saga that is live or recently ended.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<SagaView> {
         let sagas = self.shared.lock();
@@ -284,9 +297,11 @@ impl Host {
         Some(SagaView::new(saga, &sagas))
     }
 
-    /// A saga, if it lives, or is in this node's archive.
+    /// Returns a saga that is live or in this node's archive.
+    ///
     /// # Errors
-    /// The archive cannot be read.
+    ///
+    /// Returns an error if the archive cannot be read.
     pub async fn find(&self, id: &str) -> Result<Option<SagaView>, HostError> {
         if let Some(view) = self.get(id) {
             return Ok(Some(view));
@@ -310,9 +325,12 @@ impl Host {
         .map(Option::flatten)
     }
 
-    /// Sagas that have left, the newest first, and whether there are more; `is` says which. None without an archive.
+    /// Returns up to `limit` archived sagas that `is` accepts, newest first, and whether there are
+    /// more. Returns `None` if there is no archive.
+    ///
     /// # Errors
-    /// The archive cannot be read.
+    ///
+    /// Returns an error if the archive cannot be read.
     pub async fn ended(
         &self,
         limit: usize,
@@ -330,7 +348,7 @@ impl Host {
         .await
     }
 
-    /// What the archive says, on a thread that may wait for the disk.
+    /// Runs an archive query on the blocking thread pool. Returns `None` if there is no archive.
     async fn in_archive<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Archive) -> Result<T, ArchiveError> + Send + 'static,
@@ -344,16 +362,19 @@ impl Host {
             .map_err(|error| HostError::Archive(error.to_string()))
     }
 
-    /// A saga that has left comes back, so that it can be decided about.
+    /// Restores a saga from the archive, so that it can be resumed or compensated.
+    ///
     /// # Errors
-    /// It is not in this node's archive, lives, or the log did not take it.
+    ///
+    /// Returns an error if the saga is not in this node's archive or is still live, or if the log
+    /// did not accept the command.
     pub async fn reload(&self, id: &str) -> Result<(), HostError> {
         let none = || HostError::Refused(format!("saga `{id}` is not in this node's archive"));
         let ended = self.archived(id).await?.ok_or_else(none)?;
         self.carry_out(Command::Reload(Box::new(ended))).await
     }
 
-    /// Sagas that live, without their histories; `is` says which.
+    /// Returns summaries of up to `limit` live root sagas that `is` accepts.
     #[must_use]
     pub fn list(&self, limit: usize, is: impl Fn(&Saga, &Sagas) -> bool) -> Vec<Summary> {
         let mut found = Vec::new();
@@ -369,9 +390,11 @@ impl Host {
         found
     }
 
-    /// A saga that stopped goes on, without the state at which it stopped if `skip`.
+    /// Resumes a stopped saga. If `skip` is set, the state at which it stopped is skipped.
+    ///
     /// # Errors
-    /// It cannot, or the log did not take it.
+    ///
+    /// Returns an error if the saga cannot be resumed or the log did not accept the command.
     pub async fn forward(
         &self,
         saga: String,
@@ -382,9 +405,11 @@ impl Host {
             .await
     }
 
-    /// A saga is undone.
+    /// Starts compensating a saga.
+    ///
     /// # Errors
-    /// It cannot be, or the log did not take it.
+    ///
+    /// Returns an error if the saga cannot be compensated or the log did not accept the command.
     pub async fn compensate(
         &self,
         saga: String,
@@ -393,9 +418,11 @@ impl Host {
         self.carry_out(Command::Compensate { saga, params }).await
     }
 
-    /// A saga that stopped is settled by other means.
+    /// Removes a stopped saga that was resolved by other means.
+    ///
     /// # Errors
-    /// It runs, or the log did not take it.
+    ///
+    /// Returns an error if the saga is running or the log did not accept the command.
     pub async fn forget(&self, saga: String) -> Result<(), HostError> {
         self.carry_out(Command::Forget { saga }).await
     }

@@ -1,4 +1,4 @@
-//! Sagas that are spread over several logs, each with a leader of its own.
+//! Sharding of sagas over several logs, each with its own leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -7,16 +7,17 @@ use std::time::Duration;
 use super::{Counts, Host, HostError, SagaView, Start, Summary};
 use crate::engine::{Command, Saga, Sagas};
 
-/// The hosts of all logs. Cheap to clone.
+/// The hosts of all saga logs. Cheap to clone.
 #[derive(Clone)]
 pub struct Hosts {
     all: Arc<[Host]>,
-    /// The first log knows that there are so many.
+    /// Whether the first log has confirmed the number of logs.
     agreed: Arc<AtomicBool>,
 }
 
 impl Hosts {
-    /// Of the logs in their order, at least one; which of them a saga is in follows from their number.
+    /// Creates the set from the hosts in log order. There must be at least one, and their number
+    /// determines which log a saga belongs to.
     #[must_use]
     pub fn new(all: Vec<Host>) -> Self {
         Self {
@@ -25,15 +26,17 @@ impl Hosts {
         }
     }
 
-    /// The host of each log.
+    /// Iterates over the hosts in log order.
     pub fn iter(&self) -> impl Iterator<Item = &Host> {
         self.all.iter()
     }
 
-    /// Makes sure that the sagas of this cluster are spread over so many logs, and not over another number: a saga that is started
-    /// again must be found.
+    /// Verifies that the cluster uses the same number of logs as this node. Otherwise a repeated
+    /// start would miss the existing saga.
+    ///
     /// # Errors
-    /// They are, or the first log does not say.
+    ///
+    /// Returns an error if the numbers differ or the first log is unavailable.
     pub async fn agree(&self) -> Result<(), HostError> {
         if self.agreed.load(Relaxed) {
             return Ok(());
@@ -44,13 +47,14 @@ impl Hosts {
         Ok(())
     }
 
-    /// The log of a key.
+    /// Returns the host of the log to which `key` hashes.
     fn of(&self, key: &str) -> &Host {
         let [a, b, c, d, ..] = md5::compute(key).0;
         &self.all[u32::from_be_bytes([a, b, c, d]) as usize % self.all.len()]
     }
 
-    /// The log in which a saga lives, or was. They are spread by business key, or by id where there is none.
+    /// Returns the host whose log or archive holds the saga. All are searched, because a saga with
+    /// a business key is sharded by that key instead of its ID.
     pub(super) async fn with(&self, id: &str) -> Result<&Host, HostError> {
         if let Some(host) = self.iter().find(|host| host.lives(id)) {
             return Ok(host);
@@ -63,9 +67,11 @@ impl Hosts {
         Ok(self.of(id))
     }
 
-    /// A saga, if it lives, or is in this node's archives.
+    /// Returns a saga that is live or in one of this node's archives.
+    ///
     /// # Errors
-    /// An archive cannot be read.
+    ///
+    /// Returns an error if an archive cannot be read.
     pub async fn find(&self, id: &str) -> Result<Option<SagaView>, HostError> {
         if let Some(view) = self.iter().find_map(|host| host.get(id)) {
             return Ok(Some(view));
@@ -78,9 +84,11 @@ impl Hosts {
         Ok(None)
     }
 
-    /// The machine that a saga runs, or ran: see [`crate::draw::json`].
+    /// Returns the diagram of a saga's definition. See [`crate::draw::json`].
+    ///
     /// # Errors
-    /// The archive cannot be read.
+    ///
+    /// Returns an error if an archive cannot be read.
     pub async fn drawing(&self, id: &str) -> Result<Option<serde_json::Value>, HostError> {
         for host in &*self.all {
             let sagas = host.shared().lock();
@@ -102,9 +110,13 @@ impl Hosts {
         Ok(machine.map(|machine| crate::draw::json(&machine)))
     }
 
-    /// Defines a machine for all logs; sagas that run keep theirs.
+    /// Registers a saga definition in all logs. Running sagas keep the definition that they started
+    /// with.
+    ///
     /// # Errors
-    /// It does not load, or a log did not take it: the same again is safe.
+    ///
+    /// Returns an error if the definition is invalid or a log did not accept it. The call is safe
+    /// to retry.
     pub async fn define(&self, tenant: &str, text: &str) -> Result<(), HostError> {
         self.agree().await?;
         for host in &*self.all {
@@ -113,9 +125,11 @@ impl Hosts {
         Ok(())
     }
 
-    /// Starts a saga in its log; see [`Host::start`].
+    /// Starts a saga in the log that it belongs to. See [`Host::start`].
+    ///
     /// # Errors
-    /// It cannot start, or the log did not take it.
+    ///
+    /// Returns an error if the saga is rejected or the log did not accept the command.
     pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
         self.agree().await?;
         let key = start.business_key.as_ref();
@@ -123,13 +137,13 @@ impl Hosts {
         let other = |other: &Host| !std::ptr::eq(other, host) && other.lives(&start.id);
         if self.iter().any(other) {
             let id = &start.id;
-            let why = format!("saga `{id}` exists already, with another business key");
+            let why = format!("saga `{id}` already exists with a different business key");
             return Err(HostError::Refused(why));
         }
         host.start(start, timeout).await
     }
 
-    /// How many there are.
+    /// Returns the numbers of sagas and calls in all logs.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.iter()
@@ -142,7 +156,7 @@ impl Hosts {
             })
     }
 
-    /// Sagas that live, see [`Host::list`].
+    /// Returns summaries of live sagas from all logs. See [`Host::list`].
     #[must_use]
     pub fn list(&self, limit: usize, is: impl Fn(&Saga, &Sagas) -> bool) -> Vec<Summary> {
         let mut all = Vec::new();
@@ -152,9 +166,12 @@ impl Hosts {
         all
     }
 
-    /// Sagas that have left, the newest first, and whether there are more; see [`Host::ended`].
+    /// Returns archived sagas from all logs, newest first, and whether there are more. See
+    /// [`Host::ended`].
+    ///
     /// # Errors
-    /// An archive cannot be read.
+    ///
+    /// Returns an error if an archive cannot be read.
     pub async fn ended(
         &self,
         limit: usize,

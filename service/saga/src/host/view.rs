@@ -1,4 +1,4 @@
-//! Sagas as people and programs are shown them.
+//! Read-only views of sagas, for APIs and operators.
 
 use std::ops::ControlFlow;
 
@@ -8,74 +8,75 @@ use serde_json::{Map, Value};
 use super::log::Shared;
 use crate::engine::{Exception, Saga, Sagas, Status};
 
-/// A saga without its history.
+/// Summary of a saga, without its history.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
-    /// Its id.
+    /// Saga ID.
     pub id: String,
-    /// What it runs.
+    /// Name of the saga definition.
     pub machine: String,
-    /// Whose.
+    /// Tenant that owns the saga.
     pub tenant: String,
-    /// What the business calls it.
+    /// Business key chosen by the application.
     pub business_key: Option<String>,
-    /// What became of it.
+    /// Execution status.
     pub status: Status,
-    /// What became of its compensation.
+    /// Compensation status, or `None` if compensation has not started.
     pub compensation_status: Option<Status>,
-    /// Whether it is on its way.
+    /// Whether the saga is running.
     pub is_running: bool,
-    /// When it started, in milliseconds since 1970.
+    /// Start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// When it stopped.
+    /// Time when the saga stopped, in milliseconds since the Unix epoch.
     pub ended_ms: Option<u64>,
-    /// The states that it went through.
+    /// Number of records in the saga's history.
     pub states: usize,
-    /// When it is tried again, if it is.
+    /// Time of the next automatic recovery, in milliseconds since the Unix epoch.
     pub recovers_ms: Option<u64>,
-    /// How often it was.
+    /// Number of recovery attempts so far.
     pub tries: u32,
-    /// It did not end well: it is tried again, or waits for a decision.
+    /// Whether the saga is unsuccessful and is being recovered or needs an operator.
     pub stuck: bool,
-    /// What went wrong.
+    /// Description of the latest error.
     pub trouble: Option<String>,
-    /// A call has failed, and its state's `Retry` makes it again.
+    /// Retry progress, if a `Retry` rule is retrying a failed call.
     pub retry: Option<RetryView>,
-    /// It has left: nothing is tried or decided until it is reloaded.
+    /// Whether the saga is in the archive. It must be reloaded before any operation.
     pub is_archived: bool,
 }
 
-/// A call that is made again.
+/// Progress of a call that is being retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct RetryView {
-    /// How often it has failed.
+    /// Number of failed attempts.
     pub failures: u32,
-    /// When it is made; none while it is under way.
+    /// Time of the next attempt in milliseconds since the Unix epoch, or `None` while an attempt is
+    /// in flight.
     pub due_ms: Option<u64>,
 }
 
-/// How many sagas there are.
+/// Numbers of root sagas and of calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// They live here.
+    /// Number of sagas held by the engine.
     pub living: u64,
-    /// They are on their way.
+    /// Number of running sagas.
     pub running: u64,
-    /// They did not end well: they are tried again, or wait for a decision.
+    /// Number of unsuccessful sagas that are being recovered or need an operator.
     pub stuck: u64,
-    /// Calls that have no outcome yet.
+    /// Number of participant calls in flight.
     pub calls: u64,
 }
 
-/// A saga.
+/// A saga with its variables and history.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SagaView {
-    /// What it is.
+    /// Summary of the saga.
     #[serde(flatten)]
     pub summary: Summary,
-    /// What it knows.
+    /// Current variables.
     pub variables: Map<String, Value>,
-    /// The states that it went through.
+    /// Executed states, oldest first.
     pub history: Vec<RecordView>,
 }
 
@@ -87,30 +88,30 @@ impl std::ops::Deref for SagaView {
     }
 }
 
-/// A state that a saga went through.
+/// One execution of a state in a saga's history.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RecordView {
-    /// Its number; `1.2` repeats 1, `1-2` compensates it.
+    /// Record ID. `1.2` is a retry of record 1, and `1-2` is a compensation of it.
     pub id: String,
-    /// The state's name.
+    /// Name of the state.
     pub state: String,
-    /// What became of it.
+    /// Status of this execution.
     pub status: Status,
-    /// What became of its compensation.
+    /// Status of the latest compensation of this record.
     pub compensation_status: Option<Status>,
-    /// When it started.
+    /// Start time, in milliseconds since the Unix epoch.
     pub started_ms: u64,
-    /// When it ended.
+    /// End time, in milliseconds since the Unix epoch.
     pub ended_ms: Option<u64>,
-    /// What it was called with.
+    /// Arguments of the call.
     pub input: Vec<Value>,
-    /// What it returned.
+    /// Value that the call returned.
     pub output: Option<Value>,
-    /// What it threw; while it is tried again, the last time.
+    /// Exception that the call threw. During retries, the exception of the last attempt.
     pub exception: Option<Exception>,
 }
 
-/// Whether a saga did not end well: it is tried again, or waits for a decision.
+/// Returns whether a saga is unsuccessful and is being recovered or needs an operator.
 pub(super) fn is_stuck(saga: &Saga) -> bool {
     let is_undone = saga.compensation == Some(Status::Succeeded);
     !saga.is_running && saga.status == Status::Unknown && !is_undone || saga.recovery.is_some()

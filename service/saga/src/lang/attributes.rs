@@ -1,4 +1,4 @@
-//! Reading attributes of one object, with errors that say where.
+//! Typed access to the attributes of a JSON object, with errors that include the path.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use super::location::Path;
 use super::{Fault, WarningKind};
 use crate::expr::{Expr, Language, Template};
 
-/// An error before its file and line are known.
+/// A load error whose file and line are not yet resolved.
 pub(super) type Rejection = (Path, Fault);
 
-/// What is found while reading, before its file and line are known.
+/// Load warnings whose file and line are not yet resolved.
 pub(super) type Warnings = Vec<(Path, WarningKind)>;
 
-/// One object and where it stands.
+/// A JSON object and its path in the definition.
 #[derive(Clone)]
 pub(super) struct Object<'a> {
     pub map: &'a Map<String, Value>,
@@ -26,7 +26,7 @@ pub(super) fn kind_of(value: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     }
@@ -45,7 +45,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// An attribute; null is as none.
+    /// Returns an attribute. Null is treated as absent.
     pub fn get(&self, key: &str) -> Option<&'a Value> {
         self.map.get(key).filter(|value| !value.is_null())
     }
@@ -54,11 +54,11 @@ impl<'a> Object<'a> {
         match self.get(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(other) => Err(wrong(&self.path.key(key), "a text", other)),
+            Some(other) => Err(wrong(&self.path.key(key), "a string", other)),
         }
     }
 
-    /// A text that says something.
+    /// Returns a string attribute unless it is blank.
     pub fn name(&self, key: &str) -> Result<Option<&'a str>, Rejection> {
         Ok(self.text(key)?.filter(|text| !text.trim().is_empty()))
     }
@@ -68,12 +68,13 @@ impl<'a> Object<'a> {
             .ok_or_else(|| (self.path.clone(), Fault::Missing(key)))
     }
 
-    /// Seata takes anything but a boolean as nothing said (`AbstractTaskStateParser.java`).
+    /// Returns a boolean attribute. As in Seata, any other type is treated as absent
+    /// (`AbstractTaskStateParser.java`).
     pub fn flag(&self, key: &str, doubts: &mut Warnings) -> Option<bool> {
         match self.get(key)? {
             Value::Bool(flag) => Some(*flag),
             _ => {
-                let what = "not a boolean: it counts as not said";
+                let what = "the value is not a boolean and is ignored";
                 doubts.push((self.path.key(key), WarningKind::Misleading(what)));
                 None
             }
@@ -103,7 +104,7 @@ impl<'a> Object<'a> {
             .enumerate()
             .map(|(index, value)| match value {
                 Value::String(text) => Ok(text.as_str().into()),
-                other => Err(wrong(&path.index(index), "a text", other)),
+                other => Err(wrong(&path.index(index), "a string", other)),
             })
             .collect::<Result<_, _>>()?;
         Ok(Some(texts))
@@ -114,7 +115,7 @@ impl<'a> Object<'a> {
             None => Ok(None),
             Some(value) => match value.as_f64().filter(|number| *number >= 0.0) {
                 Some(number) => Ok(Some(number)),
-                None => Err(wrong(&self.path.key(key), "a number from 0", value)),
+                None => Err(wrong(&self.path.key(key), "a non-negative number", value)),
             },
         }
     }
@@ -124,13 +125,13 @@ impl<'a> Object<'a> {
             None => Ok(None),
             Some(value) => match value.as_u64().and_then(|count| u32::try_from(count).ok()) {
                 Some(count) => Ok(Some(count)),
-                None => Err(wrong(&self.path.key(key), "a whole number from 0", value)),
+                None => Err(wrong(&self.path.key(key), "a non-negative integer", value)),
             },
         }
     }
 }
 
-/// Reads an expression as it stands in Choice, Status and CompletionCondition.
+/// Parses an expression of `Choice`, `Status` or `CompletionCondition`.
 pub(super) fn expression(language: Language, text: &str, path: &Path) -> Result<Expr, Rejection> {
     Expr::read(language, text).map_err(|why| {
         let text = text.chars().take(200).collect();
@@ -138,7 +139,7 @@ pub(super) fn expression(language: Language, text: &str, path: &Path) -> Result<
     })
 }
 
-/// Reads a value of Input or Output.
+/// Parses a value of `Input` or `Output`.
 pub(super) fn template(
     language: Language,
     value: &Value,

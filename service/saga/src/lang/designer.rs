@@ -1,6 +1,8 @@
-//! The designer's drawing as a plain machine (`apache/incubator-seata:saga/seata-saga-statelang`,
-//! `DesignerJsonTransformer.java`): nodes are states, edges say what follows; a Catch belongs to the task that it touches.
-//! Styles, sizes and colours of either version of the designer mean nothing, but for where a Catch is.
+//! Converts the Seata designer's diagram format to a plain definition
+//! (`apache/incubator-seata:saga/seata-saga-statelang`, `DesignerJsonTransformer.java`).
+//!
+//! Nodes are states and edges are transitions. A `Catch` node belongs to the task that it overlaps.
+//! Apart from that, the styles, sizes and colors of both designer versions are ignored.
 
 use serde_json::{Map, Value};
 
@@ -12,7 +14,7 @@ pub(super) fn is_drawn(root: &Value) -> bool {
     root.get("nodes").is_some() && root.get("edges").is_some()
 }
 
-/// A machine's text as plain JSON, and whether it is a drawing.
+/// Returns a definition as plain JSON, and whether it was in the designer format.
 pub(crate) fn as_plain(text: &str) -> Option<(Value, bool)> {
     let root = super::parse::json(text).ok()?.0;
     if is_drawn(&root) {
@@ -25,7 +27,7 @@ pub(crate) fn as_plain(text: &str) -> Option<(Value, bool)> {
 pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
     let root = Object::of(root, Path::root())?;
     let nodes = objects(&root, "nodes")?;
-    // A Catch is a node, too, and a Start.
+    // Allow more nodes than states, because `Catch` and `Start` are also nodes.
     if nodes.len() > 2 * STATES_MAX {
         return Err((root.path, Fault::TooManyStates(nodes.len())));
     }
@@ -36,10 +38,7 @@ pub(super) fn plain(root: &Value) -> Result<Value, Rejection> {
     }
     let edges = objects(&root, "edges")?;
     if edges.len() > 4 * STATES_MAX {
-        return Err(drawing(
-            &root,
-            format!("{} edges are too many", edges.len()),
-        ));
+        return Err(drawing(&root, format!("too many edges: {}", edges.len())));
     }
     for edge in edges {
         add_edge(&edge, &nodes, &mut machine, &mut states)?;
@@ -96,7 +95,10 @@ fn add_node(
             };
             state.insert("Type".into(), kind.into());
             if states.insert(name.into(), Value::Object(state)).is_some() {
-                return Err(drawing(node, format!("two nodes are called `{name}`")));
+                return Err(drawing(
+                    node,
+                    format!("two nodes have the stateId `{name}`"),
+                ));
             }
         }
     }
@@ -113,7 +115,7 @@ fn add_edge(
         let Some(id) = edge.name(key)? else {
             return Ok(None);
         };
-        // Of several nodes with one id the last one counts.
+        // If several nodes have the same ID, the last one wins.
         Ok(nodes
             .iter()
             .rev()
@@ -123,7 +125,7 @@ fn add_edge(
         return Ok(());
     };
     let Some(target) = node("target")? else {
-        return Err(drawing(edge, "the edge leads nowhere"));
+        return Err(drawing(edge, "the edge has no target node"));
     };
     let next = Value::from(target.must_name("stateId")?);
     let properties = edge.object("stateProps")?;
@@ -137,7 +139,7 @@ fn add_edge(
         _ => source,
     };
     let Some(Value::Object(state)) = states.get_mut(owner.must_name("stateId")?) else {
-        return Err(drawing(edge, "the edge comes from no state"));
+        return Err(drawing(edge, "the source of the edge is not a state"));
     };
     match kind {
         "ServiceTask" | "SubStateMachine"
@@ -186,7 +188,7 @@ fn list_of<'a>(state: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut V
         .as_array_mut()
 }
 
-/// The task whose borders a Catch overlaps.
+/// Returns the task node that a `Catch` node overlaps.
 fn touched<'a, 'b>(
     catch: &Object<'b>,
     nodes: &'a [Object<'b>],
@@ -205,11 +207,11 @@ fn touched<'a, 'b>(
     }
     Err(drawing(
         catch,
-        "the Catch touches neither a ServiceTask nor a ScriptTask",
+        "the Catch node does not overlap a ServiceTask or ScriptTask",
     ))
 }
 
-/// Centre, width and height; the size is written as `110*48`.
+/// Returns the center, width and height of a node. The size is written as `110*48`.
 fn extent(node: &Object<'_>) -> Result<(f64, f64, f64, f64), Rejection> {
     let place = |key: &'static str| {
         node.get(key)

@@ -1,4 +1,4 @@
-//! Forks: where their branches meet, and which states are in which branch.
+//! Analysis of forks: finds each fork's join and the states of each branch.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::location::Path;
 use super::machine::{Machine, StateId, StateKind};
 use super::rules::successors;
 
-/// Finds where the branches of all forks meet.
+/// Pairs every fork with its join, and records the innermost fork of each state.
 pub(super) fn pair(machine: &mut Machine) -> Result<(), Rejection> {
     let mut forks = vec![None; machine.states.len()];
     let ids = (0_u16..).zip(&machine.states);
@@ -21,7 +21,7 @@ pub(super) fn pair(machine: &mut Machine) -> Result<(), Rejection> {
         found.push((*fork, branches(machine, *fork, &mut Vec::new())?));
     }
     for (fork, (join, states)) in found {
-        // The innermost one counts: it is in a branch of the other one.
+        // A state belongs to the innermost fork, which is itself in a branch of the outer one.
         for state in states.iter().flatten() {
             let owner: &mut Option<StateId> = &mut forks[usize::from(state.0)];
             let is_inner = match owner {
@@ -51,7 +51,7 @@ fn in_branches(machine: &Machine, outer: StateId, state: StateId) -> bool {
     }
 }
 
-/// The join of a fork, and the states of its branches. `open` are the forks around it.
+/// Returns the join of a fork and the states of each branch. `open` holds the enclosing forks.
 fn branches(
     machine: &Machine,
     id: StateId,
@@ -62,10 +62,10 @@ fn branches(
         Err((path, Fault::Fork(why)))
     };
     let StateKind::Fork(fork) = &machine.state(id).kind else {
-        return refuse("it is none".into());
+        return refuse("the state is not a fork".into());
     };
     if open.contains(&id) || open.len() > 64 {
-        return refuse("it is within itself, or too deep".into());
+        return refuse("the fork contains itself or is nested too deeply".into());
     }
     open.push(id);
     let mut join = None;
@@ -79,11 +79,11 @@ fn branches(
             match &state.kind {
                 StateKind::Join => {
                     if *join.get_or_insert(at) != at {
-                        return refuse("its branches meet at several joins".into());
+                        return refuse("the branches lead to more than one Join".into());
                     }
                     continue;
                 }
-                // These lead out of the fork.
+                // These states leave the fork.
                 StateKind::Succeed | StateKind::Fail { .. } | StateKind::CompensationTrigger => {
                     continue;
                 }
@@ -93,7 +93,7 @@ fn branches(
                 continue;
             }
             if seen_before.contains(&at) {
-                return refuse(format!("`{}` is in two of its branches", state.name));
+                return refuse(format!("state `{}` is in more than one branch", state.name));
             }
             if fork.is_parallel {
                 next.extend(state.next);

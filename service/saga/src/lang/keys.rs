@@ -1,4 +1,5 @@
-//! The keys that the language knows. Seata ignores others silently, so a misspelt `Catch` is no `Catch`.
+//! The valid keys of the state language, used for warnings. Seata silently ignores unknown keys, so
+//! a misspelled `Catch` has no effect.
 
 use serde_json::{Map, Value};
 
@@ -54,7 +55,7 @@ pub(super) const LOOP: &[&str] = &[
     "CompletionCondition",
 ];
 
-/// The lists of keys that a state of a type knows.
+/// Returns the lists of valid keys for a state type.
 pub(super) fn of_state(kind: &str) -> Vec<&'static [&'static str]> {
     match kind {
         "ServiceTask" => vec![STATE, TASK, SERVICE],
@@ -68,7 +69,7 @@ pub(super) fn of_state(kind: &str) -> Vec<&'static [&'static str]> {
     }
 }
 
-/// The keys of an object that none of the lists holds, each with the nearest one that does.
+/// Returns the unknown keys of an object, each with the most similar known key.
 pub(super) fn unknown(
     object: &Map<String, Value>,
     known: &[&'static [&'static str]],
@@ -82,7 +83,7 @@ pub(super) fn unknown(
                 .iter()
                 .copied()
                 .flatten()
-                // Nothing is near that is much longer or shorter.
+                // Skip names whose length differs too much to be similar.
                 .filter(|name| name.len().abs_diff(key.len()) <= 1 + name.len() / 4)
                 .map(|name| (strsim::damerau_levenshtein(name, key), *name))
                 .filter(|(distance, name)| *distance <= 1 + name.len() / 4)

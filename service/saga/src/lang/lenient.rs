@@ -1,21 +1,24 @@
-//! What fastjson reads beyond JSON, since Seata reads machines with it: comments, texts in single quotation marks, names without any,
-//! commas too many, and texts that go over lines (`alibaba/fastjson:src/main/java/com/alibaba/fastjson/parser`, `JSONLexerBase.java`, and the
-//! default features in `JSON.java`).
+//! Converts fastjson's lenient syntax to strict JSON, because Seata parses definitions with
+//! fastjson.
+//!
+//! It accepts comments, single-quoted strings, unquoted keys, extra commas and multi-line strings
+//! (`alibaba/fastjson:src/main/java/com/alibaba/fastjson/parser`, `JSONLexerBase.java`, and the default features in `JSON.java`).
 
 use std::fmt::Write as _;
 
-/// A text as strict JSON.
+/// Lenient input converted to strict JSON.
 pub(super) struct Strict {
     pub json: String,
-    /// Where the two differ in length: a place in the JSON, and the same in the text.
+    /// Pairs of corresponding offsets in the JSON and in the source, recorded wherever their
+    /// lengths diverge.
     moved: Vec<(usize, usize)>,
 }
 
-/// What cannot be meant, and at which byte.
+/// A syntax error, as byte offset and message.
 pub(super) type Broken = (usize, &'static str);
 
 impl Strict {
-    /// Changes nothing in what is JSON already.
+    /// Converts `text`. Valid JSON is left unchanged.
     pub fn of(text: &str) -> Result<Self, Broken> {
         let start = if text.starts_with('\u{feff}') { 3 } else { 0 };
         let mut reader = Reader {
@@ -34,7 +37,7 @@ impl Strict {
         Ok(reader.out)
     }
 
-    /// The byte of the text that a byte of the JSON stands for.
+    /// Maps a byte offset in the JSON to the offset in the source.
     pub fn place(&self, at: usize) -> usize {
         let next = self.moved.partition_point(|(json, _)| *json <= at);
         let (json, text) = self.moved[next.saturating_sub(1)];
@@ -42,7 +45,7 @@ impl Strict {
     }
 }
 
-/// Line and column, both from 1, of a byte.
+/// Returns the 1-based line and column of a byte offset.
 pub(super) fn line_and_column(text: &str, at: usize) -> (usize, usize) {
     let before = &text.as_bytes()[..at.min(text.len())];
     let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -54,9 +57,9 @@ struct Reader<'a> {
     text: &'a str,
     at: usize,
     out: Strict,
-    /// The last thing that is neither space nor comment, and where it went.
+    /// First byte and output offset of the last token, ignoring whitespace and comments.
     last: Option<(u8, usize)>,
-    /// Whether what is open is an object, or a list.
+    /// Stack of open containers: true for an object, false for a list.
     objects: Vec<bool>,
 }
 
@@ -65,14 +68,14 @@ impl Reader<'_> {
         &self.text[self.at..]
     }
 
-    /// As many bytes of the text as they are.
+    /// Copies `bytes` bytes of the source unchanged.
     fn copy(&mut self, bytes: usize) {
         let part = &self.text[self.at..self.at + bytes];
         self.out.json.push_str(part);
         self.at += bytes;
     }
 
-    /// Says where the text goes on.
+    /// Records the current pair of output and source offsets.
     fn mark(&mut self) {
         self.out.moved.push((self.out.json.len(), self.at));
     }
@@ -118,18 +121,18 @@ impl Reader<'_> {
             rest.find('\n').unwrap_or(rest.len())
         } else if let Some(comment) = rest.strip_prefix("/*") {
             let end = comment.find("*/");
-            4 + end.ok_or((self.at, "a comment that does not end"))?
+            4 + end.ok_or((self.at, "unterminated comment"))?
         } else {
-            return Err((self.at, "a `/` that begins no comment"));
+            return Err((self.at, "unexpected `/` that does not start a comment"));
         };
         self.at += length;
-        // Something must part what stands before it from what follows.
+        // Emit a space to keep the surrounding tokens apart.
         self.out.json.push(' ');
         self.mark();
         Ok(())
     }
 
-    /// A number, `true`, `null`, or a name without quotation marks.
+    /// Reads a number, a keyword such as `true` or `null`, or an unquoted key.
     fn word(&mut self) {
         let ends = |c: char| c.is_whitespace() || ",:{}[]\"'/".contains(c);
         let first = self.rest().chars().next().map_or(1, char::len_utf8);
@@ -181,10 +184,10 @@ impl Reader<'_> {
                 }
             }
         }
-        Err((start, "a text that does not end"))
+        Err((start, "unterminated string"))
     }
 
-    /// Those that JSON does not have: `\'`, `\v`, `\x41`, `\0`.
+    /// Reads an escape sequence and converts those that JSON lacks: `\'`, `\v`, `\x41` and `\0`.
     fn escape(&mut self) {
         let rest = self.rest();
         let hex = rest
@@ -248,10 +251,10 @@ mod tests {
     #[test]
     fn what_does_not_end_says_where_it_began() {
         for (text, why) in [
-            ("{ /* a", "2: a comment that does not end"),
-            ("{'a", "1: a text that does not end"),
-            ("{ / }", "2: a `/` that begins no comment"),
-            ("{\"a\\", "1: a text that does not end"),
+            ("{ /* a", "2: unterminated comment"),
+            ("{'a", "1: unterminated string"),
+            ("{ / }", "2: unexpected `/` that does not start a comment"),
+            ("{\"a\\", "1: unterminated string"),
         ] {
             assert_eq!(json(text).unwrap_err(), why);
         }

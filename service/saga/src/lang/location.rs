@@ -1,4 +1,4 @@
-//! Where something stands in a machine: a path of keys and indices, and the line it is on.
+//! Locations in a saga definition: JSON paths and line numbers.
 
 use std::fmt;
 
@@ -9,22 +9,22 @@ use super::lenient::{Strict, line_and_column};
 pub enum Step {
     /// A key of an object.
     Key(String),
-    /// A place in a list.
+    /// An index into a list.
     Index(usize),
 }
 
-/// From the root of a JSON text to something in it.
+/// Path from the root of a JSON document to a value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Path(Vec<Step>);
 
 impl Path {
-    /// The root itself.
+    /// Returns the empty path, which refers to the root.
     #[must_use]
     pub fn root() -> Self {
         Self::default()
     }
 
-    /// One key deeper.
+    /// Returns this path extended by an object key.
     #[must_use]
     pub fn key(&self, key: &str) -> Self {
         let mut steps = self.0.clone();
@@ -32,7 +32,7 @@ impl Path {
         Self(steps)
     }
 
-    /// One index deeper.
+    /// Returns this path extended by a list index.
     #[must_use]
     pub fn index(&self, index: usize) -> Self {
         let mut steps = self.0.clone();
@@ -40,7 +40,7 @@ impl Path {
         Self(steps)
     }
 
-    /// The key at a depth.
+    /// Returns the key at `depth`, if that step is a key.
     pub(super) fn key_at(&self, depth: usize) -> Option<&str> {
         match self.0.get(depth) {
             Some(Step::Key(key)) => Some(key),
@@ -48,7 +48,7 @@ impl Path {
         }
     }
 
-    /// The same with another key there.
+    /// Replaces the step at `depth` with `key`.
     pub(super) fn with_key_at(mut self, depth: usize, key: &str) -> Self {
         if let Some(step) = self.0.get_mut(depth) {
             *step = Step::Key(key.into());
@@ -56,8 +56,8 @@ impl Path {
         self
     }
 
-    /// The line and column, both from 1, at which `self` starts in the text of a machine; the nearest enclosing thing if it is
-    /// not there.
+    /// Returns the 1-based line and column of this path in a definition's source. If the path does
+    /// not exist, returns those of its nearest existing ancestor.
     #[must_use]
     pub fn find(&self, text: &str) -> (usize, usize) {
         let strict = Strict::of(text).ok();
@@ -87,14 +87,14 @@ impl fmt::Display for Path {
     }
 }
 
-/// File, line, column and path, as far as they are known.
+/// Location in a saga definition: the JSON path, and the file, line and column if known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Location {
-    /// What the text was read from.
+    /// Name of the source file.
     pub file: Option<String>,
-    /// Line and column, from 1.
+    /// Line and column, starting at 1.
     pub line: Option<(usize, usize)>,
-    /// The path in the JSON; in a designer's file, in the machine that it means.
+    /// JSON path. For a designer file, the path in the equivalent plain definition.
     pub path: Path,
 }
 
@@ -112,7 +112,7 @@ impl fmt::Display for Location {
     }
 }
 
-/// Walks over a JSON text that `serde_json` has accepted. Nothing here nests deeper than it allows.
+/// Cursor over JSON that `serde_json` has accepted, so its nesting depth is already bounded.
 struct Walk<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -135,7 +135,7 @@ impl<'a> Walk<'a> {
                     self.at += 1;
                     self.space();
                     if serde_json::from_slice::<String>(key).is_ok_and(|key| key == *wanted) {
-                        // The last one of the same name is the one that counts.
+                        // If a key is duplicated, the last one wins.
                         found = Some(self.at);
                     }
                     self.skip();
@@ -171,7 +171,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether another entry of an object or a list follows; the walk stands before it.
+    /// Advances to the next entry of an object or list. Returns false at the end.
     fn entry(&mut self, end: u8) -> bool {
         self.space();
         if self.peek() == b',' {
@@ -224,7 +224,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Keys that stand twice in one object of a valid JSON text.
+/// Returns the duplicate keys in the objects of a valid JSON document.
 pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
     use std::collections::BTreeSet;
     enum Open {

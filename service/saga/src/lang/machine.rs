@@ -1,4 +1,4 @@
-//! A machine as it is run: names are resolved, expressions are read.
+//! The compiled form of a saga definition, with names resolved and expressions parsed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,16 +11,16 @@ use super::Warning;
 use crate::engine::Status;
 use crate::expr::{Expr, Program, Template};
 
-/// A state of one machine: its place in [`Machine::states`].
+/// Identifier of a state: its index in [`Machine::states`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StateId(pub u16);
 
-/// What a machine's text hashes to: two machines of one name and version may still differ.
+/// MD5 hash of a definition's source. It distinguishes definitions with the same name and version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 16]);
 
 impl Digest {
-    /// Of a machine's text.
+    /// Computes the digest of a definition's source.
     #[must_use]
     pub fn of(text: &str) -> Self {
         Self(md5::compute(text).0)
@@ -33,88 +33,89 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// What becomes of a saga that did not end well, or not in time.
+/// Recovery strategy for a saga that does not succeed or times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recover {
-    /// A timeout compensates.
+    /// The saga is compensated when it times out.
     Compensate,
-    /// A timeout goes forward.
+    /// The saga is retried forward, even after it times out.
     Forward,
-    /// Until the first credit is called recovery compensates, from then on it goes forward, unless every credit has failed
-    /// for certain.
+    /// The saga is compensated until its first credit is called. After that it is retried forward,
+    /// unless every credit has definitely failed.
     Pivot,
 }
 
-/// A machine, ready to run.
+/// A compiled saga definition, which Seata calls a state machine.
 #[derive(Debug)]
 pub struct Machine {
-    /// Its name; with the tenant and the version it identifies the machine.
+    /// Name of the definition. Together with the tenant and the version, it identifies the
+    /// definition.
     pub name: Arc<str>,
-    /// For people.
+    /// Human-readable description.
     pub comment: Option<String>,
-    /// Any text.
+    /// Free-form version string.
     pub version: String,
-    /// What it was read from.
+    /// Source from which the definition was loaded.
     pub text: Arc<str>,
-    /// Of the text.
+    /// Digest of the source.
     pub digest: Digest,
-    /// Where it starts.
+    /// Start state.
     pub start: StateId,
-    /// What becomes of sagas that do not end well; `None` is as `Compensate`.
+    /// Recovery strategy. `None` behaves like `Compensate`.
     pub recover: Option<Recover>,
-    /// Whether its history is kept.
+    /// Value of `IsPersist`: whether the history is stored.
     pub is_persist: bool,
-    /// Whether a retried state overwrites its history instead of adding to it.
+    /// Whether a retried state overwrites its history record instead of adding one.
     pub retry_updates: Option<bool>,
-    /// Whether a compensation that is done again overwrites its history instead of adding to it.
+    /// Whether a retried compensation overwrites its history record instead of adding one.
     pub compensation_updates: Option<bool>,
-    /// What Seata ignores and we may read.
+    /// The `Extensions` attribute, which Seata ignores and Diwan uses for its own settings.
     pub extensions: Option<Value>,
-    /// All states, in the order of the text; made ones follow.
+    /// All states in source order, followed by generated states.
     pub states: Vec<State>,
-    /// By name.
+    /// State IDs by name.
     pub by_name: BTreeMap<Arc<str>, StateId>,
-    /// For each state, the innermost fork that it is in a branch of.
+    /// For each state, the innermost fork whose branch contains it.
     pub forks: Vec<Option<StateId>>,
-    /// For each copy that a Parallel made, the state that it is one of.
+    /// For each state generated from a `Parallel`, the name of its source state.
     pub copies: BTreeMap<String, String>,
-    /// What is doubtful about it.
+    /// Warnings found while loading.
     pub warnings: Vec<Warning>,
 }
 
 impl Machine {
-    /// The state of an id of this machine.
+    /// Returns the state with this ID, which must belong to this definition.
     #[must_use]
     pub fn state(&self, id: StateId) -> &State {
         &self.states[usize::from(id.0)]
     }
 
-    /// The innermost fork that a state is in a branch of.
+    /// Returns the innermost fork whose branch contains the state.
     #[must_use]
     pub fn fork_of(&self, id: StateId) -> Option<StateId> {
         self.forks.get(usize::from(id.0)).copied().flatten()
     }
 }
 
-/// One state.
+/// A state of a saga definition.
 #[derive(Debug)]
 pub struct State {
-    /// Its name.
+    /// Name of the state.
     pub name: Arc<str>,
-    /// For people.
+    /// Human-readable description.
     pub comment: Option<String>,
-    /// Where it goes on.
+    /// State that follows this one.
     pub next: Option<StateId>,
-    /// What Seata ignores and we may read.
+    /// The `Extensions` attribute, which Seata ignores and Diwan uses for its own settings.
     pub extensions: Option<Map<String, Value>>,
-    /// What it does with money, as its extensions say.
+    /// Debit or credit declared in the extensions.
     pub money: Option<Money>,
-    /// What it is.
+    /// Type of the state, with its type-specific attributes.
     pub kind: StateKind,
 }
 
 impl State {
-    /// What it does, if it is a task.
+    /// Returns the task, if this is a task state.
     #[must_use]
     pub fn task(&self) -> Option<&Task> {
         match &self.kind {
@@ -124,188 +125,192 @@ impl State {
     }
 }
 
-/// What a state does with money (`Extensions: {"effect": "debit" | "credit", "account": EXPR, "amount": EXPR}`).
+/// Effect of a state on an account (`Extensions: {"effect": "debit" | "credit", "account": EXPR,
+/// "amount": EXPR}`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Money {
-    /// Takes it from an account.
+    /// Withdraws money from an account.
     Debit,
-    /// Puts it on an account, from where it may be spent at once.
+    /// Adds money to an account, where it may be spent immediately.
     Credit,
 }
 
-/// What a state is.
+/// Type of a state.
 #[derive(Debug)]
 pub enum StateKind {
-    /// Does something.
+    /// Calls a service, runs a script or runs a child saga.
     Task(Box<Task>),
-    /// Decides where to go on.
+    /// Selects the next state by conditions.
     Choice(Choice),
     /// Starts compensation.
     CompensationTrigger,
-    /// Ends the machine.
+    /// Ends the saga successfully.
     Succeed,
-    /// Ends the machine as failed.
+    /// Ends the saga as failed.
     Fail {
-        /// For programs.
+        /// Machine-readable error code.
         code: Option<String>,
-        /// For people.
+        /// Human-readable error message.
         message: Option<String>,
     },
-    /// Goes on in several branches at once.
+    /// Runs several branches concurrently.
     Fork(Fork),
-    /// Where branches meet.
+    /// Waits for the branches of a fork.
     Join,
 }
 
-/// Several branches at once, until they meet at a Join (`apache/incubator-seata` pull request 5847; no release has it).
+/// A state that runs branches concurrently until they reach a `Join` (`apache/incubator-seata` pull
+/// request 5847, not in any release).
 #[derive(Debug)]
 pub struct Fork {
     /// The first state of each branch.
     pub branches: Vec<StateId>,
-    /// How many run at once.
+    /// Maximum number of concurrent branches.
     pub parallel: u32,
-    /// How long the join waits.
+    /// Time for which the join waits for the branches, in milliseconds.
     pub await_timeout_ms: Option<u64>,
-    /// Where the branches meet.
+    /// The `Join` state at which the branches meet.
     pub join: StateId,
-    /// The states of each branch in order of their ids, those of forks within it included.
+    /// States of each branch, including those of nested forks, sorted by ID.
     pub states: Vec<Vec<StateId>>,
-    /// It is a Parallel: a branch is one task, and what that catches leads the whole elsewhere.
+    /// Whether the fork is a `Parallel` state. Each branch is then a single task, whose `Catch`
+    /// transition leaves the whole fork.
     pub is_parallel: bool,
-    /// What becomes of the branches' results, a list in their order.
+    /// Variables assigned from the list of branch results, which is in branch order.
     pub output: Vec<(Arc<str>, Template)>,
 }
 
-/// Decides where to go on.
+/// A state that selects the next state by conditions.
 #[derive(Debug)]
 pub struct Choice {
-    /// The first one that holds counts.
+    /// Conditions and their target states. The first true condition applies.
     pub choices: Vec<(Expr, StateId)>,
-    /// If none holds.
+    /// Target state if no condition is true.
     pub default: Option<StateId>,
 }
 
-/// Does something.
+/// A state that calls a service, runs a script or runs a child saga.
 #[derive(Debug)]
 pub struct Task {
-    /// What.
+    /// Work that the task performs.
     pub work: Work,
-    /// What undoes it.
+    /// State that compensates this task.
     pub compensate: Option<StateId>,
-    /// It undoes another one.
+    /// Whether the task compensates another task.
     pub is_for_compensation: bool,
-    /// It changes something, and may need to be undone.
+    /// Whether the task modifies data and may need compensation.
     pub is_for_update: bool,
-    /// Whether it appears in the history.
+    /// Value of `IsPersist`: whether the task appears in the history.
     pub is_persist: bool,
-    /// As of the machine, which counts if this is `None`.
+    /// Whether a retry overwrites the task's history record. `None` uses the definition's setting.
     pub retry_updates: Option<bool>,
-    /// As of the machine, which counts if this is `None`.
+    /// Whether a retried compensation overwrites its history record. `None` uses the definition's
+    /// setting.
     pub compensation_updates: Option<bool>,
-    /// Calls that are made again.
+    /// Retry rules.
     pub retry: Vec<Retry>,
-    /// Where exceptions lead.
+    /// Transitions for exceptions.
     pub catch: Vec<Catch>,
-    /// What it is called with.
+    /// Arguments of the call.
     pub input: Vec<Template>,
-    /// What becomes of its result.
+    /// Variables assigned from the result.
     pub output: Vec<(Arc<str>, Template)>,
-    /// What its result means, the first match counts.
+    /// Rules that map the outcome to a status. The first match applies.
     pub status: Vec<StatusRule>,
-    /// Once for each element of a collection.
+    /// Loop that runs the task once for each element of a collection.
     pub repeat: Option<Loop>,
 }
 
-/// What a task does.
+/// Work that a task performs.
 #[derive(Debug)]
 pub enum Work {
     /// Calls a participant.
     Service(Arc<Service>),
-    /// Computes something.
+    /// Evaluates a script.
     Script(Script),
-    /// Runs another machine.
+    /// Runs the named definition as a child saga.
     SubMachine(Arc<str>),
-    /// Compensates what a sub-machine did.
+    /// Compensates a child saga.
     CompensateSubMachine,
 }
 
-/// A call of a participant.
+/// Target of a participant call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The state that calls it.
+    /// Name of the calling state.
     pub state: Arc<str>,
-    /// Of the service.
+    /// Service name.
     pub name: Arc<str>,
-    /// Of the method.
+    /// Method name.
     pub method: Arc<str>,
-    /// How it is called; `SpringBean` if nothing is said.
+    /// Invocation type (`ServiceType`). The default is `SpringBean`.
     pub kind: Arc<str>,
-    /// Java's names of the parameters' types.
+    /// Java class names of the parameters.
     pub parameter_types: Option<Vec<String>>,
-    /// The machine goes on before it has answered.
+    /// Whether the saga continues without waiting for the response.
     pub is_async: bool,
 }
 
-/// A script, translated.
+/// The script of a script task.
 #[derive(Debug)]
 pub struct Script {
-    /// What it was written in.
+    /// Name of the script language.
     pub language: String,
-    /// What it does.
+    /// Parsed script.
     pub program: Program,
 }
 
-/// When a call is made again.
+/// A rule for retrying a failed call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retry {
-    /// Class names; none means failures of the network.
+    /// Exception classes to retry. If empty, network failures are retried.
     pub exceptions: Vec<Arc<str>>,
-    /// Before the first repetition.
+    /// Delay before the first retry, in seconds.
     pub interval_seconds: f64,
-    /// Repetitions, the first call not counted.
+    /// Maximum number of retries, not counting the first attempt.
     pub attempts_max: u32,
-    /// The n-th later repetition waits `interval * rate * n`.
+    /// Backoff rate. The n-th retry after the first waits `interval * rate * n`.
     pub backoff_rate: f64,
 }
 
-/// Where an exception leads.
+/// A transition that is taken when a task throws an exception.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Catch {
-    /// Class names.
+    /// Exception classes to catch.
     pub exceptions: Vec<Arc<str>>,
-    /// Where to; nowhere goes on as if nothing had happened.
+    /// Target state. If `None`, the saga continues with the task's normal next state.
     pub next: Option<StateId>,
 }
 
-/// What a result means.
+/// A rule that maps the outcome of a task to a status.
 #[derive(Debug)]
 pub struct StatusRule {
-    /// When.
+    /// Condition under which the rule applies.
     pub when: StatusWhen,
-    /// What.
+    /// Status that the rule assigns.
     pub status: Status,
 }
 
-/// When a rule about the status holds.
+/// Condition of a status rule.
 #[derive(Debug)]
 pub enum StatusWhen {
-    /// An expression about the result.
+    /// An expression on the result is true.
     Expr(Expr),
-    /// An exception of a class.
+    /// The task threw an exception of this class.
     Exception(Arc<str>),
 }
 
-/// A task once for each element of a collection.
+/// A loop that runs a task once for each element of a collection.
 #[derive(Debug)]
 pub struct Loop {
-    /// How many at once.
+    /// Maximum number of elements processed concurrently.
     pub parallel: u32,
-    /// Of what.
+    /// Collection to iterate over.
     pub collection: Template,
-    /// The variable of the element.
+    /// Name of the variable that holds the current element.
     pub element: Arc<str>,
-    /// The variable of its index.
+    /// Name of the variable that holds the current index.
     pub index: Arc<str>,
-    /// When no further ones are started.
+    /// Condition that stops further elements from being started.
     pub completion: Expr,
 }

@@ -1,4 +1,5 @@
-//! Seata's state language: text in, a checked and compiled [`Machine`] out, or a [`LoadError`] that says where.
+//! Loader for saga definitions in Seata's state language. It returns a validated, compiled
+//! [`Machine`] or a [`LoadError`] with a location.
 
 mod attributes;
 mod designer;
@@ -23,117 +24,118 @@ pub(crate) use parse::load_as_of;
 pub use parse::{load, load_named};
 pub(crate) use rules::successors;
 
-/// The largest machine that is read.
+/// Maximum size of a saga definition, in bytes.
 pub const MACHINE_BYTES_MAX: usize = 1 << 20;
-/// The states of one machine.
+/// Maximum number of states in a saga definition.
 pub const STATES_MAX: usize = 4_096;
 
-/// Why a machine is refused.
+/// Error from loading a saga definition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {what}")]
 pub struct LoadError {
-    /// Where: file, line, column and path, as far as they are known.
+    /// Location of the error.
     pub place: Location,
-    /// What is wrong.
+    /// Cause of the error.
     pub what: Box<Fault>,
 }
 
-/// What is wrong with a machine.
+/// Cause of a load error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The text is larger than [`MACHINE_BYTES_MAX`].
-    #[error("the machine has {0} bytes; {max} are allowed", max = MACHINE_BYTES_MAX)]
+    /// The source is larger than [`MACHINE_BYTES_MAX`].
+    #[error("the definition has {0} bytes, but the maximum is {max}", max = MACHINE_BYTES_MAX)]
     TooLarge(usize),
-    /// More states than [`STATES_MAX`].
-    #[error("the machine has {0} states; {max} are allowed", max = STATES_MAX)]
+    /// The definition has more than [`STATES_MAX`] states.
+    #[error("the definition has {0} states, but the maximum is {max}", max = STATES_MAX)]
     TooManyStates(usize),
-    /// Not JSON at all.
-    #[error("not JSON: {0}")]
+    /// The source is not valid JSON.
+    #[error("invalid JSON: {0}")]
     Json(String),
-    /// An attribute that must be there is not.
+    /// A required attribute is missing.
     #[error("`{0}` is missing")]
     Missing(&'static str),
-    /// An attribute has another type than the language says.
+    /// An attribute has the wrong type.
     #[error("expected {expected}, found {found}")]
     Type {
-        /// What the language says.
+        /// Description of the expected type.
         expected: &'static str,
-        /// What is there.
+        /// Description of the actual type.
         found: &'static str,
     },
-    /// An attribute has a value that means nothing.
+    /// An attribute has an invalid value.
     #[error("`{value}` is not {expected}")]
     Value {
-        /// What is there.
+        /// The invalid value.
         value: String,
-        /// What could be there.
+        /// Description of the valid values.
         expected: &'static str,
     },
-    /// A state of a type that the language does not have.
+    /// The state type is unknown.
     #[error("state type `{0}` is not supported")]
     StateType(String),
-    /// Part of the language, but not of this engine yet.
+    /// The feature is part of the language, but this engine does not implement it.
     #[error("`{0}` is not supported by this engine yet")]
     Unsupported(String),
-    /// Seata's rule StateNameExists, and the same for names that it does not look at.
+    /// A name refers to a missing state. This is Seata's rule `StateNameExists`, extended to names
+    /// that Seata does not check.
     #[error("state `{0}` does not exist")]
     NoSuchState(String),
-    /// Seata's rule FiniteTermination.
-    #[error("the states {0:?} lead only to each other: there is no way to an end")]
+    /// A group of states forms a cycle without an exit (Seata's rule `FiniteTermination`).
+    #[error("the states {0:?} form a cycle that never reaches an end state")]
     Endless(Vec<String>),
-    /// Seata's rule NoRecursiveSubStateMachine.
-    #[error("the machine calls itself")]
+    /// The definition starts itself as a child (Seata's rule `NoRecursiveSubStateMachine`).
+    #[error("the saga definition starts itself recursively")]
     Recursive,
-    /// An expression that cannot be read.
-    #[error("expression `{text}`: {why}")]
+    /// An expression cannot be parsed.
+    #[error("invalid expression `{text}`: {why}")]
     Expression {
-        /// As it stands in the machine.
+        /// Source of the expression.
         text: String,
-        /// What is wrong with it.
+        /// The syntax error.
         why: crate::expr::ParseError,
     },
-    /// A script that cannot be translated.
-    #[error("script: {0}")]
+    /// A script is invalid or uses unsupported syntax.
+    #[error("invalid script: {0}")]
     Script(String),
-    /// A fork whose branches do not meet.
-    #[error("fork: {0}")]
+    /// A fork has an invalid structure, such as branches that do not meet.
+    #[error("invalid fork: {0}")]
     Fork(String),
-    /// A designer's drawing that does not mean a machine.
-    #[error("designer format: {0}")]
+    /// A designer diagram cannot be converted to a definition.
+    #[error("invalid designer diagram: {0}")]
     Designer(String),
 }
 
-/// Something that loads, although it may not mean what its author thinks.
+/// A construct that loads but may not do what its author intends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {what}")]
 pub struct Warning {
-    /// Where.
+    /// Location of the construct.
     pub place: Location,
-    /// What.
+    /// Kind of warning.
     pub what: WarningKind,
 }
 
-/// What is doubtful about a machine.
+/// Kind of a load warning.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WarningKind {
-    /// Seata ignores a key that it does not know, silently.
+    /// An unknown key, which Seata ignores silently.
     #[error("unknown key `{key}` is ignored{}", nearest.map(|known| format!("; did you mean `{known}`?")).unwrap_or_default())]
     UnknownKey {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// A known one that is written nearly the same.
+        /// Known key with a similar spelling, if any.
         nearest: Option<&'static str>,
     },
-    /// A key stands twice; the last one counts.
-    #[error("key `{0}` stands twice; the last one counts")]
+    /// A key appears twice in an object. The last value is used.
+    #[error("duplicate key `{0}`: the last value is used")]
     DuplicateKey(String),
-    /// A compensation that there is not; whatever needs it cannot be compensated.
-    #[error("state `{0}` does not exist: what it should compensate cannot be compensated")]
+    /// A compensation state does not exist, so the task that names it cannot be compensated.
+    #[error("compensation state `{0}` does not exist, so the task cannot be compensated")]
     NoSuchState(String),
-    /// Seata's engine refuses this.
+    /// Seata's engine would reject this construct.
     #[error("Seata does not accept this: {0}")]
     NotSeata(&'static str),
-    /// It means something else than it looks like.
+    /// The construct does not mean what it appears to mean.
     #[error("{0}")]
     Misleading(&'static str),
 }

@@ -1,6 +1,8 @@
-//! The state type Parallel (`apache/incubator-seata` pull request 4349; no release has it): several tasks at once, each of them
-//! once for each time that `Branches` names it. It is read as a Fork of copies of them that meet at a Join, so a copy bears the
-//! name that it has in a history there: `Both-parallel-0-Debit`. A task's own `Next` does not count then.
+//! The `Parallel` state type (`apache/incubator-seata` pull request 4349, not in any release).
+//!
+//! It runs one task concurrently for each entry of `Branches`. It is expanded to a fork of task
+//! copies that meet at a join. Each copy has the name that it would have in Seata's history, such
+//! as `Both-parallel-0-Debit`. The task's own `Next` is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +13,14 @@ use super::location::Path;
 use super::machine::Machine;
 use super::{Fault, STATES_MAX};
 
-/// What copies may come to, as text.
+/// Maximum total size of the generated copies, in bytes of JSON.
 const COPIES_BYTES_MAX: usize = 8 << 20;
 
-/// For each copy, the state that it is one of.
+/// Map from the name of each generated state to the name of its source state.
 pub(super) type Copies = BTreeMap<String, String>;
 
-/// A machine whose branches are written out, and what they are copies of; `None` if it has none.
+/// Expands all `Parallel` states. Returns the expanded definition and the map of copies, or `None`
+/// if there is no such state.
 pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection> {
     let Some(Value::Object(states)) = root.get("States") else {
         return Ok(None);
@@ -53,14 +56,15 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
                 task.get("Type").and_then(Value::as_str),
                 Some("ServiceTask" | "ScriptTask" | "SubStateMachine")
             ) {
-                let why = format!("`{branch}` is no task, as branches of a Parallel must be");
+                let why =
+                    format!("`{branch}` is not a task, but every branch of a Parallel must be one");
                 return Err((path, Fault::Fork(why)));
             }
             let text = serde_json::to_string(task).unwrap_or_default();
-            // The name stands in several places.
+            // The generated name is stored several times.
             copied = copied.saturating_add(text.len() + 4 * (name.len() + branch.len()));
             if copies.len() >= STATES_MAX || copied > COPIES_BYTES_MAX {
-                let why = "the branches of Parallel states are too many or too large";
+                let why = "the Parallel states have too many or too large branches";
                 return Err((path, Fault::Fork(why.into())));
             }
             originals.insert(original);
@@ -68,7 +72,7 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
             task.insert("Next".into(), join.as_str().into());
             let copy = format!("{name}-parallel-{index}-{branch}");
             if made.insert(copy.clone(), task.into()).is_some() {
-                let why = format!("two branches of Parallel states are called `{copy}`");
+                let why = format!("two Parallel branches have the same generated name `{copy}`");
                 return Err((path, Fault::Fork(why)));
             }
             copies.insert(copy.clone(), branch.to_string());
@@ -89,11 +93,12 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
     }
     if let Some(name) = made.keys().find(|name| states.contains_key(*name)) {
         let path = Path::root().key("States").key(name);
-        let why = format!("a state is called `{name}`, as a branch of a Parallel is");
+        let why = format!("state `{name}` conflicts with the generated name of a Parallel branch");
         return Err((path, Fault::Fork(why)));
     }
     expanded.extend(made);
-    // What is only a branch is no state of its own any more; nor what only such a state leads to, if it is a branch, too.
+    // Remove the source tasks that are used only as branches, including those that only such a task
+    // refers to.
     let mut kept: BTreeSet<String> = BTreeSet::new();
     let mut open: Vec<&Value> = expanded
         .iter()
@@ -117,7 +122,7 @@ pub(super) fn expand(root: &Value) -> Result<Option<(Value, Copies)>, Rejection>
     Ok(Some((root, copies)))
 }
 
-/// All that a state names.
+/// Returns the names of all states that `state` refers to.
 fn named(state: &Value) -> Vec<String> {
     let list = |key: &str| {
         state
@@ -137,7 +142,7 @@ fn named(state: &Value) -> Vec<String> {
         .collect()
 }
 
-/// A path as it stands in the text.
+/// Maps a path in the expanded definition to the path in the source.
 pub(super) fn written(path: Path, copies: &Copies) -> Path {
     match path.key_at(1).and_then(|name| copies.get(name)) {
         Some(original) => path.with_key_at(1, original),
@@ -146,7 +151,8 @@ pub(super) fn written(path: Path, copies: &Copies) -> Path {
 }
 
 impl Machine {
-    /// The state of the text that a state was read from.
+    /// Returns the name under which a state appears in the source. It differs for states generated
+    /// from a `Parallel`.
     #[must_use]
     pub fn written_as<'a>(&'a self, name: &'a str) -> &'a str {
         self.copies.get(name).map_or(name, |original| original)

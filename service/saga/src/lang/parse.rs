@@ -1,4 +1,5 @@
-//! A whole machine (`apache/incubator-seata:saga/seata-saga-statelang`, `StateMachineParserImpl.java`).
+//! Parser for a whole saga definition (`apache/incubator-seata:saga/seata-saga-statelang`,
+//! `StateMachineParserImpl.java`).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,24 +18,28 @@ use super::{
 };
 use crate::expr::{Dialect, Language, VERSION};
 
-/// So many warnings tell their line.
+/// Maximum number of warnings for which a line number is computed.
 const LINES_MAX: usize = 100;
 
-/// Reads a machine in the plain form or in a designer's.
+/// Loads a saga definition in the plain format or the designer format.
+///
 /// # Errors
-/// The machine is refused; the error says why and where.
+///
+/// Returns the cause and location if the definition is invalid.
 pub fn load(text: &str) -> Result<Machine, LoadError> {
     load_named(None, text)
 }
 
-/// As [`load`], for a text from a file, whose name errors and warnings then bear.
+/// Like [`load`], but includes the file name in errors and warnings.
+///
 /// # Errors
-/// As of [`load`].
+///
+/// See [`load`].
 pub fn load_named(file: Option<&str>, text: &str) -> Result<Machine, LoadError> {
     load_as_of(u32::MAX, file, text)
 }
 
-/// What a text is as JSON, and that JSON if the text is none itself.
+/// Parses strict or lenient JSON. For lenient input, also returns its strict form.
 pub(super) fn json(text: &str) -> Result<(Value, Option<String>), (usize, String)> {
     if let Ok(root) = serde_json::from_str(text) {
         return Ok((root, None));
@@ -52,7 +57,8 @@ pub(super) fn json(text: &str) -> Result<(Value, Option<String>), (usize, String
     }
 }
 
-/// As a version of a log has it, see [`Language`]: what an older release refuses is refused while the log is of its version.
+/// Loads a definition at a given feature version of the log (see [`Language`]). While the log has
+/// an older version, everything that the older release rejects is rejected.
 pub(crate) fn load_as_of(
     log_version: u32,
     file: Option<&str>,
@@ -84,7 +90,7 @@ pub(crate) fn load_as_of(
         })?;
         (root, None)
     };
-    // Lines of a designer's file are those of nodes and edges; paths are those of the machine that they mean.
+    // A designer file gets no line numbers, because paths refer to the converted definition.
     let drawn = designer::is_drawn(&root);
     let mut copies = parallel::Copies::new();
     let locate = |path: Path, copies: &parallel::Copies| {
@@ -100,9 +106,9 @@ pub(crate) fn load_as_of(
                 what: Box::new(what),
             }
         })?;
-    // Finding a line means going through the text.
+    // Limit the line lookups, because each one scans the source.
     let line = |number: usize, path: &Path| (number < LINES_MAX && !drawn).then(|| path.find(text));
-    // What several copies have is one thing.
+    // Report a warning only once if several copies of a state have it.
     let mut seen = BTreeSet::new();
     let warnings = doubts
         .into_iter()
@@ -207,7 +213,7 @@ pub(super) fn note_unknown(
     }
 }
 
-/// Machines name the beans of an application; which services they are a machine may say itself.
+/// Reads `Extensions.services`, which maps the bean names in a definition to RPC services.
 fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, Rejection> {
     let path = object.path.key("Extensions").key("services");
     match object.get("Extensions").and_then(|all| all.get("services")) {
@@ -220,7 +226,8 @@ fn services<'a>(object: &Object<'a>) -> Result<Option<&'a Map<String, Value>>, R
     }
 }
 
-/// What expressions are written in. seata-go has nothing but CEL and so says nothing; here a machine says it.
+/// Reads the expression dialect from `Extensions.expression`. seata-go needs no such setting,
+/// because it supports only CEL.
 fn dialect(object: &Object<'_>) -> Result<Dialect, Rejection> {
     let said = object
         .get("Extensions")
@@ -266,7 +273,8 @@ fn recover(object: &Object<'_>, doubts: &mut Warnings) -> Result<Option<Recover>
     }
 }
 
-/// A sub-machine that names no compensation is compensated as a whole (`SubStateMachineParser.java`).
+/// Adds a generated compensation to each `SubStateMachine` state that has none. It compensates the
+/// whole child saga (`SubStateMachineParser.java`).
 fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
     let wanting: Vec<usize> = machine
         .states
@@ -302,7 +310,8 @@ fn compensate_sub_machines(machine: &mut Machine) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// What can be compensated changes something; what compensates is for compensation (`StateMachineParserImpl.java`).
+/// Marks tasks that have a compensation as `IsForUpdate`, and their compensations as
+/// `IsForCompensation` (`StateMachineParserImpl.java`).
 fn mark_compensation(machine: &mut Machine) -> Result<(), Rejection> {
     let pairs: Vec<(usize, StateId)> = machine
         .states
@@ -315,7 +324,7 @@ fn mark_compensation(machine: &mut Machine) -> Result<(), Rejection> {
         if machine.states[target].task().is_none() {
             let path = Path::root().key("States").key(&machine.states[index].name);
             let value = machine.states[target].name.to_string();
-            let expected = "a task, which a compensation must be";
+            let expected = "a task, but a compensation state must be one";
             return Err((
                 path.key("CompensateState"),
                 Fault::Value { value, expected },

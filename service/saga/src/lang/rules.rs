@@ -1,5 +1,5 @@
-//! Seata's rules (`apache/incubator-seata:saga/seata-saga-statelang`, `validator/impl`). That names exist has been found out
-//! while they were resolved.
+//! Seata's validation rules (`apache/incubator-seata:saga/seata-saga-statelang`, `validator/impl`).
+//! Missing state names are reported earlier, during name resolution.
 
 use super::Fault;
 use super::attributes::Rejection;
@@ -11,7 +11,7 @@ pub(super) fn check(machine: &Machine) -> Result<(), Rejection> {
     no_recursion(machine)
 }
 
-/// Where a state may go on, other than by compensation.
+/// Returns the states that can follow `state`, excluding its compensation.
 pub(crate) fn successors(state: &State) -> Vec<StateId> {
     let mut next: Vec<StateId> = state.next.into_iter().collect();
     match &state.kind {
@@ -27,8 +27,8 @@ pub(crate) fn successors(state: &State) -> Vec<StateId> {
     next
 }
 
-/// Every state that can be reached can reach an end. Seata looks for cycles without a way out, which is the same, but for a
-/// state that leads only to itself: that one it overlooks.
+/// Checks that every reachable state can reach an end state. Seata's search for cycles without an
+/// exit is equivalent, except that it misses a state that leads only to itself.
 fn finite_termination(machine: &Machine) -> Result<(), Rejection> {
     let count = machine.states.len();
     let next: Vec<Vec<StateId>> = machine.states.iter().map(successors).collect();

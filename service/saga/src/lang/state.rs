@@ -1,4 +1,5 @@
-//! One state (`apache/incubator-seata:saga/seata-saga-statelang`, `BaseStatePaser.java` and the parsers of each type).
+//! Parser for one state (`apache/incubator-seata:saga/seata-saga-statelang`, `BaseStatePaser.java`
+//! and the parsers of each type).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +13,13 @@ use super::parse::note_unknown;
 use super::{Fault, WarningKind, keys, task};
 use crate::expr::Language;
 
-/// What a state is read with: the states that there are, and what expressions are written in.
+/// Context for parsing a state: the names of all states and the expression language.
 #[derive(Clone, Copy)]
 pub(super) struct Names<'a> {
     pub by_name: &'a BTreeMap<Arc<str>, StateId>,
     pub language: Language,
-    /// Which services the machine's names stand for, if it says so: `"Extensions": {"services": {"bean": "interface:version"}}`.
+    /// Optional map from bean names to RPC services: `"Extensions": {"services": {"bean":
+    /// "interface:version"}}`.
     pub services: Option<&'a Map<String, Value>>,
 }
 
@@ -29,7 +31,7 @@ impl Names<'_> {
             .ok_or_else(|| (path.clone(), Fault::NoSuchState(name.into())))
     }
 
-    /// The state that an attribute names; an empty name is none.
+    /// Resolves the state that an attribute names. An empty name counts as absent.
     pub fn of(self, object: &Object<'_>, key: &str) -> Result<Option<StateId>, Rejection> {
         object
             .name(key)?
@@ -70,7 +72,8 @@ pub(super) fn read(
         )?),
         "Choice" => {
             if next.is_some() {
-                let what = "a Choice with `Next` always goes there, whatever it chooses";
+                let what =
+                    "a Choice that has `Next` always continues there, regardless of its conditions";
                 doubts.push((object.path.key("Next"), WarningKind::Misleading(what)));
             }
             StateKind::Choice(choice(object, names, doubts)?)
@@ -127,7 +130,8 @@ fn service(
         .services
         .and_then(|all| all.get(name))
         .and_then(Value::as_str);
-    // Seata asks for these only when it calls (its own fixtures leave them out).
+    // Only warn, because Seata requires these keys only at call time and its own fixtures omit
+    // them.
     for key in ["ServiceName", "ServiceMethod"] {
         if object.name(key)?.is_none() {
             let what = "a ServiceTask without `ServiceName` and `ServiceMethod` cannot be called";
@@ -164,7 +168,7 @@ fn script(object: &Object<'_>, names: Names<'_>) -> Result<super::Script, Reject
     })
 }
 
-/// Where the branches meet is found when all states are known.
+/// Parses a `Fork` or `Parallel` state. Its join is resolved later, when all states are known.
 fn fork(object: &Object<'_>, names: Names<'_>, is_parallel: bool) -> Result<Fork, Rejection> {
     let path = object.path.key("Branches");
     let branches = object

@@ -1,4 +1,5 @@
-//! What all tasks have (`apache/incubator-seata:saga/seata-saga-statelang`, `AbstractTaskStateParser.java`).
+//! Parser for the attributes common to all tasks
+//! (`apache/incubator-seata:saga/seata-saga-statelang`, `AbstractTaskStateParser.java`).
 
 use std::sync::Arc;
 
@@ -13,13 +14,13 @@ use super::{Fault, WarningKind, keys};
 use crate::engine::Status;
 use crate::expr::{Dialect, Language, Template};
 
-/// Seata takes any number; this many calls run at once at most.
+/// Maximum concurrency of a loop. Seata has no limit.
 const PARALLEL_MAX: u32 = 1_024;
-/// Variables are searched one by one.
+/// Maximum number of `Output` entries, limited because variable lookup is linear.
 const OUTPUTS_MAX: usize = 1_024;
 
 impl Task {
-    /// A task that does something, and has no attributes.
+    /// Creates a task with default attributes.
     pub(super) fn new(work: Work) -> Self {
         Self {
             is_for_compensation: matches!(work, Work::CompensateSubMachine),
@@ -50,12 +51,14 @@ pub(super) fn read(
     task.compensate = compensation.and_then(|name| names.by_name.get(name).copied());
     let is_missing = compensation.is_some() && task.compensate.is_none();
     if let (Some(name), true) = (compensation, is_missing) {
-        // Seata loads it, and takes the state for compensated. Here compensation stops at it.
+        // Seata loads such a definition and treats the state as compensated. Here, compensation
+        // stops at the state.
         let path = object.path.key("CompensateState");
         doubts.push((path, WarningKind::NoSuchState(name.into())));
     }
     if !matches!(task.work, Work::Script(_)) {
-        // A script changes nothing (`ScriptTaskStateParser.java`); and what the flags say of a CompensateSubMachine, too.
+        // These flags are ignored for scripts, which modify nothing (`ScriptTaskStateParser.java`).
+        // A `CompensateSubMachine` is always a compensation.
         task.is_for_compensation = object.flag("IsForCompensation", doubts) == Some(true)
             || matches!(task.work, Work::CompensateSubMachine);
         task.is_for_update = object.flag("IsForUpdate", doubts) == Some(true);
@@ -87,7 +90,7 @@ pub(super) fn read(
     Ok(Box::new(task))
 }
 
-/// Variables, and what they take of a result.
+/// Parses `Output`, which maps variable names to templates on the result.
 pub(super) fn output(
     object: &Object<'_>,
     names: Names<'_>,
@@ -150,7 +153,8 @@ fn catch(object: &Object<'_>, names: Names<'_>, doubts: &mut Warnings) -> Result
     })
 }
 
-/// `$Exception{class}` or an expression about the result; the order of the text counts.
+/// Parses the `Status` rules in source order. Each key is `$Exception{class}` or an expression on
+/// the result.
 fn status(
     rules: &Object<'_>,
     names: Names<'_>,
@@ -168,8 +172,9 @@ fn status(
                 read.push(StatusRule { when, status });
             }
             None if names.language.dialect == Dialect::Cel => {
-                // seata-go reads no Status of a machine's file at all, so there are words of all kinds.
-                let what = "not a status (SU, FA, UN): this Status does not count";
+                // seata-go ignores `Status` in definition files, so existing files contain
+                // arbitrary values.
+                let what = "invalid status (expected SU, FA or UN): all Status rules of this state are ignored";
                 doubts.push((path, WarningKind::Misleading(what)));
                 return Ok(Vec::new());
             }
@@ -217,7 +222,8 @@ fn status_when(
     Ok(StatusWhen::Exception(class.into()))
 }
 
-/// The class in `$Exception{class}` or `$Exception.class`, and whether it is written as Seata wants it.
+/// Returns the class in `$Exception{class}` or `$Exception.class`, and whether the keyword has the
+/// capitalization that Seata requires.
 fn exception_class(text: &str) -> Option<(&str, bool)> {
     let rest = text.strip_prefix('$')?;
     let (word, rest) = rest.split_at_checked("Exception".len())?;
@@ -231,14 +237,14 @@ fn exception_class(text: &str) -> Option<(&str, bool)> {
     Some((class.trim(), word == "Exception"))
 }
 
-/// A loop without a collection is none (`LoopTaskUtils.java`).
+/// Parses a `Loop`. A loop without a collection is ignored (`LoopTaskUtils.java`).
 fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Rejection> {
     let Some(collection) = object.name("Collection")? else {
         return Ok(None);
     };
     let parallel = match object.get("Parallel") {
         None => 1,
-        // Seata reads the number from its text.
+        // Seata also accepts the number as a string.
         Some(Value::String(text)) => text.trim().parse().unwrap_or(1),
         Some(_) => object.count("Parallel")?.unwrap_or(1),
     };
@@ -258,7 +264,7 @@ fn read_loop(object: &Object<'_>, names: Names<'_>) -> Result<Option<Loop>, Reje
         &Value::String(collection.into()),
         &collection_path,
     )? {
-        // A text that is no expression can be no collection.
+        // A literal string cannot evaluate to a collection.
         Template::Literal(_) => return Ok(None),
         other => other,
     };

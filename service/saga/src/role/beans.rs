@@ -1,4 +1,5 @@
-//! Which service a Spring bean's name stands for: a machine names the beans that its own application had.
+//! Resolves Spring bean names to RPC services. Definitions written for Seata refer to the beans of
+//! their own application.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,53 +11,58 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tower::ServiceExt as _;
 
-/// Services that are looked through, and the bytes of their list.
+/// Limits on the service list fetched from the registry: number of services, and size in bytes.
 const SERVICES_MAX: usize = 100_000;
 const LIST_BYTES_MAX: usize = 64 << 20;
-/// Names that an error lists.
+/// Maximum number of service names listed in an error message.
 const LISTED_MAX: usize = 20;
 
-/// What is known of names.
+/// Resolver for bean names.
 #[derive(Clone)]
 pub(crate) struct Beans {
-    /// As the configuration has it.
+    /// Explicit mappings from `saga.services`.
     pub(crate) table: Arc<BTreeMap<String, String>>,
     pub(crate) registry: Arc<LocalRegistry>,
 }
 
 impl Beans {
-    /// What the configuration says, `interface:version` or the same at an address.
+    /// Returns the configured service for a name: `interface:version`, optionally with an address.
     pub(crate) fn configured(&self, name: &str) -> Option<&str> {
         self.table.get(name).map(String::as_str)
     }
 
-    /// Whether a name can be nothing but a bean's.
+    /// Returns whether `name` must be a bean name, because it is not a service name or URL.
     pub(crate) fn is_bean(name: &str) -> bool {
         !name.is_empty() && !name.contains(['.', ':', '/'])
     }
 
-    /// The one service whose interface ends in a bean's name.
+    /// Finds the single registered service whose interface name ends with the bean's name.
     pub(crate) async fn find(&self, name: &str) -> Result<String, String> {
-        let say = "say which service it is: saga.services, or `\"Extensions\": {\"services\": ..}` of the machine";
+        let say = "map the bean to a service in saga.services or in the definition's `\"Extensions\": \
+             {\"services\": ..}`";
         let services = self.services().await;
-        let services = services.map_err(|why| format!("bean `{name}`: {why}; {say}"))?;
+        let services =
+            services.map_err(|why| format!("cannot resolve bean `{name}`: {why}; {say}"))?;
         match ending_in(name, &services).as_slice() {
             [one] => Ok((*one).clone()),
             [] => Err(format!(
-                "bean `{name}`: no service ends in that name; there are {}; {say}",
+                "cannot resolve bean `{name}`: no service ends with that name (registered: {}); {say}",
                 listed(&services.iter().collect::<Vec<_>>())
             )),
-            several => Err(format!("bean `{name}` may be {}; {say}", listed(several))),
+            several => Err(format!(
+                "bean `{name}` is ambiguous, matching {}; {say}",
+                listed(several)
+            )),
         }
     }
 
-    /// `interface:version` of each service that has instances.
+    /// Returns `interface:version` of each service that has instances.
     async fn services(&self) -> Result<Vec<String>, String> {
         let http = self
             .registry
             .service
             .get()
-            .ok_or("this node is no registry, or not yet")?;
+            .ok_or("the registry on this node is disabled or has not started yet")?;
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
         let request = Request::get(path)
             .extension(diwan_auth::Principal::unrestricted())
@@ -100,7 +106,8 @@ fn listed(services: &[&String]) -> String {
     shown.join(", ") + &more
 }
 
-/// `demoService` is `com.x.DemoService`; only if there is none, `com.x.RemoteDemoService`.
+/// Returns the services that match a bean name. `demoService` matches `com.x.DemoService`, and
+/// matches `com.x.RemoteDemoService` only if there is no exact match.
 fn ending_in<'a>(bean: &str, services: &'a [String]) -> Vec<&'a String> {
     let mut letters = bean.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());

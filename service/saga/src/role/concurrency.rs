@@ -1,4 +1,5 @@
-//! How many calls a service is given at once: as many as it takes. It has refused nothing when it says that it has too much to do.
+//! Adaptive limit on the concurrent calls to one service. A "busy" response is not a failure: it
+//! lowers the limit, and the call is retried.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -7,28 +8,29 @@ use diwan_rpc::{ErrorKind, RpcError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// A server of ours takes so many of one connection, in the beginning all of them are sent.
+/// Initial and maximum limit. A Diwan RPC server accepts this many concurrent calls per connection.
 const MOST: usize = 10_000;
-/// Whoever was told that there is too much to do asks again after the first of these, then after twice as long, and so on up to the second.
+/// Initial and maximum backoff after a "busy" response. The delay doubles with each retry.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
-/// It is given a quarter fewer when it has too much to do, and one more after so many answers.
+/// Number of responses after which the limit grows by one. A "busy" response lowers it by a
+/// quarter.
 const ANSWERS: usize = 8;
 
-/// The places for calls to one service.
+/// Adaptive concurrency limit for one service.
 pub(crate) struct ConcurrencyLimit {
     free: Semaphore,
     width: Mutex<Width>,
 }
 
 struct Width {
-    /// Places, taken or free.
+    /// Total number of permits, in use or free.
     places: usize,
-    /// Calls for which the service had no room.
+    /// Number of calls that the service rejected as busy.
     refused: u64,
-    /// So many of the taken ones go when they are free.
+    /// Number of permits in use that will be discarded when they are released.
     too_many: usize,
     answers: usize,
-    /// How often it became narrower.
+    /// Number of times that the limit was lowered.
     narrowed: u64,
 }
 
@@ -49,7 +51,8 @@ impl Default for ConcurrencyLimit {
 }
 
 impl ConcurrencyLimit {
-    /// Calls once there is a place, and again as long as the service has too much to do. None if it never came to that `until` then.
+    /// Makes a call once a permit is available, and retries while the service is busy. Returns
+    /// `None` if no permit became available before `until`.
     pub(crate) async fn call<T, E, F>(
         &self,
         until: Instant,
@@ -79,7 +82,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// How many calls the service is given at once, and for how many it had no room.
+    /// Returns the current limit and the number of calls rejected as busy.
     pub(crate) fn counts(&self) -> (usize, u64) {
         let width = self.width();
         (width.places, width.refused)
@@ -89,7 +92,8 @@ impl ConcurrencyLimit {
         self.width.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls that were under way together say the same thing once.
+    /// Lowers the limit after a "busy" response, but only once for calls that were in flight
+    /// together.
     fn narrow(&self, seen: u64) {
         let mut width = self.width();
         width.refused += 1;
@@ -134,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// A service that takes some calls at once, 10 ms each.
+    /// A service that accepts a limited number of concurrent calls, each taking 10 ms.
     struct Service {
         limit: ConcurrencyLimit,
         takes: usize,
@@ -150,7 +154,7 @@ mod tests {
             })
         }
 
-        /// How many of these calls are answered within a minute, and when the last one is.
+        /// Makes `calls` calls. Returns how many succeed within a minute, and the total time.
         async fn asked(self: &Rc<Self>, calls: usize) -> (usize, Duration) {
             let begun = Instant::now();
             let until = begun + Duration::from_secs(60);
@@ -189,7 +193,7 @@ mod tests {
     async fn a_service_is_given_what_it_takes() {
         let service = Service::new(20);
         let (answered, took) = service.asked(5_000).await;
-        // The least is 2.5 s.
+        // The theoretical minimum is 2.5 s.
         assert_eq!(answered, 5_000);
         assert!(took < Duration::from_secs(5), "{took:?}");
         let (places, refused) = service.limit.counts();

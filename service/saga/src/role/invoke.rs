@@ -1,4 +1,5 @@
-//! Calls of sagas' participants: SOFARPC services, found in the registry or at an address.
+//! Calls to saga participants, which are SOFARPC services found in the registry or at a fixed
+//! address.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -21,31 +22,34 @@ use super::concurrency::ConcurrencyLimit;
 use crate::engine::{Call, Exception, Kind, Outcome};
 use crate::host::{Invoker, Promise, Shared, TRACE};
 
-/// A participant that does not answer within this is asked again, if its state's `Retry` says so, or by recovery.
+/// Timeout of one call to a participant. A timed-out call is retried by its state's `Retry` rules
+/// or by recovery.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a call was never made.
-const WAITED: &str = "too many calls waited before it";
+/// Error message for a call that timed out in the queue and was never sent.
+const WAITED: &str =
+    "the call was not sent: it timed out waiting for the participant's concurrency limit";
 
 /// The services that sagas call. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Participants {
-    /// The Bolt address of this node's registry, in which participants are looked up.
+    /// Bolt address of this node's registry, in which participants are looked up.
     registry: Option<SocketAddr>,
-    /// Its client, from the first participant on: a node's own registry begins after its sagas.
+    /// Registry client. It is created on first use, because the node's registry starts after its
+    /// sagas.
     client: Arc<Mutex<Option<Arc<RegistryClient>>>>,
     services: Arc<Mutex<HashMap<String, Arc<Participant>>>>,
     beans: Beans,
-    /// The services that beans were found to be.
+    /// Cache of resolved bean names.
     meant: Arc<Mutex<HashMap<String, String>>>,
     types: Arc<Types>,
-    /// All members of the logs know the forms of Java's values.
+    /// Whether all members of the logs support tagged Java values.
     knows_java: Arc<AtomicBool>,
-    /// The sagas of all logs, which say in which traces they are.
+    /// Engine state of all logs, used to look up a saga's trace context.
     sagas: Arc<[Shared]>,
 }
 
-/// A service with its connections.
+/// A participant service and its connections.
 struct Participant {
     interface: String,
     consumer: Consumer,
@@ -72,7 +76,8 @@ impl Participants {
         }
     }
 
-    /// All calls of a saga are in the trace in which it was started, or in one of its own if anybody wants to know.
+    /// Returns the trace context for a call. It continues the trace in which the saga was started,
+    /// or uses one trace per saga if tracing is enabled.
     fn trace(&self, call: &Call) -> Option<Arc<SpanContext>> {
         let started = self.sagas.iter().find_map(|sagas| {
             let sagas = sagas.lock();
@@ -102,7 +107,7 @@ impl Participants {
         Ok(client.insert(started).clone())
     }
 
-    /// The service of a name, which may be a bean's.
+    /// Returns the participant for a service name or bean name.
     async fn find(&self, name: &str) -> Result<Arc<Participant>, String> {
         let name = self.beans.configured(name).unwrap_or(name);
         if !Beans::is_bean(name) || self.registry.is_none() {
@@ -121,7 +126,8 @@ impl Participants {
         self.participant(&service)
     }
 
-    /// `interface:version[:uniqueId]`, or the same behind `bolt://host:port/`.
+    /// Returns the participant for `interface:version[:uniqueId]`, optionally prefixed with
+    /// `bolt://host:port/`.
     fn participant(&self, name: &str) -> Result<Arc<Participant>, String> {
         let services = self.services.lock();
         let mut services = services.unwrap_or_else(PoisonError::into_inner);
@@ -150,7 +156,8 @@ impl Participants {
             }
             (None, None) => {
                 return Err(format!(
-                    "`{name}` has no address, and this node is no registry"
+                    "cannot locate service `{name}`: it has no address, and this node does \
+                     not run the registry"
                 ));
             }
         };
@@ -164,12 +171,12 @@ impl Participants {
         Ok(participant)
     }
 
-    /// All members of the logs know Java's values from now on.
+    /// Enables tagged Java values, which all members of the logs now support.
     pub(crate) fn know_java(&self) {
         self.knows_java.store(true, Relaxed);
     }
 
-    /// Each service, how many calls it is given at once, and for how many it had no room.
+    /// Returns each service with its concurrency limit and the number of calls rejected as busy.
     pub(crate) fn rooms(&self) -> Vec<(String, (usize, u64))> {
         let services = self.services.lock();
         let services = services.unwrap_or_else(PoisonError::into_inner);
@@ -187,7 +194,7 @@ impl Invoker for Participants {
         let invoked = async move {
             let participant = match call.service.kind.as_ref() {
                 "SpringBean" | "SofaRpc" | "sofa" | "bolt" => all.find(&call.service.name).await,
-                other => Err(format!("services of the type `{other}` cannot be called")),
+                other => Err(format!("unsupported ServiceType `{other}`")),
             };
             let knows_java = all.knows_java.load(Relaxed);
             match invoke(participant, &call, &all.types, knows_java).await {
@@ -216,7 +223,7 @@ async fn invoke(
         )
     };
     let participant = participant.map_err(not_called)?;
-    // The engine has to hear of it before it gives the call up.
+    // Finish early enough for the outcome to reach the engine before its call timeout.
     let until = Instant::now() + Duration::from_millis(call.left_ms / 10 * 9);
     let (consumer, method) = (&participant.consumer, &*call.service.method);
     let sought = MethodCall {
@@ -231,7 +238,7 @@ async fn invoke(
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
         let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
         let (signature, values) = (&signature, &values);
-        // In a box: most of many that wait have not come to it.
+        // Box the attempt to save memory, because most queued calls have not started one.
         let attempt = || {
             Box::pin(async move {
                 let options = CallOptions {
@@ -259,10 +266,10 @@ async fn invoke(
         Err(CallError::NoMethod(error, first, others)) => {
             let others = match others {
                 0 => String::new(),
-                others => format!(" and in {others} other ways"),
+                others => format!(" and {others} other signatures"),
             };
             return Err(not_called(format!(
-                "{error}; sought as {first}{others}: say the types in `ParameterTypes`"
+                "{error}; tried {first}{others}: specify the types in `ParameterTypes`"
             )));
         }
         Err(CallError::Call(error)) => match *error {
@@ -278,7 +285,7 @@ async fn invoke(
         Err(RpcError::Exception(thrown)) => Err(business(&thrown)),
         Err(RpcError::Thrown(thrown)) => Err(business(&thrown)),
         Err(error) => {
-            // What cannot have been carried out is no reason for doubt.
+            // These errors guarantee that the call was not executed.
             let kind = match error.kind() {
                 Some(
                     ErrorKind::NoProvider
@@ -297,10 +304,12 @@ async fn invoke(
 
 fn business(thrown: &Throwable) -> Exception {
     let message = thrown.message.as_deref().unwrap_or("no message");
-    // A participant that reached nobody itself is asked again as Seata asks again, by a `Retry` without classes
-    // (`apache/incubator-seata:saga/seata-saga-engine`, `ExceptionUtils.java`). What it did before, nobody knows.
+    // Treat a participant's own network failure as a network failure, so that a `Retry` without
+    // classes applies, as in Seata (`apache/incubator-seata:saga/seata-saga-engine`,
+    // `ExceptionUtils.java`). Its outcome is unknown.
     let cause = thrown.cause.as_deref().map_or("", |cause| &cause.class);
-    // Java's Hessian may lose a cause; an exception that was made of it has its name for a message.
+    // Java's Hessian may drop the cause, but a wrapping exception's message starts with the cause's
+    // class name.
     let is_of_network = [
         "java.net.ConnectException",
         "java.net.SocketTimeoutException",

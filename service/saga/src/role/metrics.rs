@@ -1,28 +1,29 @@
-//! The sagas' metrics.
+//! Prometheus metrics of the saga role.
 
 use diwan_metrics::Readings;
 
 use crate::host::Counts;
 
-/// A participant: its service, how many calls it is given at once, and for how many it had no room.
+/// A participant's service name, its concurrency limit and the number of calls that it rejected as
+/// busy.
 type Participant = (String, (usize, u64));
 
 pub(crate) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) {
     let figures = [
         (
             "living",
-            "Sagas that run, are recovered, wait for a decision, or have ended not long ago",
+            "Sagas in memory: running, being recovered, waiting for an operator or recently ended",
             counts.living,
         ),
-        ("running", "Sagas that are on their way", counts.running),
+        ("running", "Sagas that are running", counts.running),
         (
             "stuck",
-            "Sagas that did not end well: they are tried again, or wait for a decision",
+            "Unsuccessful sagas that are being recovered or need an operator",
             counts.stuck,
         ),
         (
             "calls",
-            "Calls of participants that have no outcome yet",
+            "Calls to saga participants that are in flight",
             counts.calls,
         ),
     ];
@@ -31,13 +32,13 @@ pub(crate) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) 
         let labels = [("service", &**service)];
         readings.add(
             "diwan_saga_participant_places",
-            "Calls that a participant is given at once",
+            "Current limit on concurrent calls to a saga participant",
             &labels,
             *places as f64,
         );
         readings.add(
             "diwan_saga_participant_busy_total",
-            "Calls for which a participant had no room: they are made again",
+            "Calls that a saga participant rejected as busy; they are retried",
             &labels,
             *refused as f64,
         );

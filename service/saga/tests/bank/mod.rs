@@ -1,6 +1,7 @@
-//! A bank that carries each call out once, and schedules in which everything happens to calls that can: answers that get
-//! lost, calls that come late or never, refusals for good and for now, the end of the saga's time, another node that takes
-//! over. Whoever is paid spends it at once.
+//! An idempotent bank, and random fault schedules for sagas that use it.
+//!
+//! The faults are lost responses, late or lost calls, permanent and temporary rejections, saga
+//! timeouts and leader changes. Credited money is spent immediately.
 #![allow(dead_code, reason = "each test uses some of it")]
 
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use diwan_saga::engine::{Call, Command, Config, Effect, Exception, Kind, Outcome, Sagas};
 use serde_json::{Map, Value, json};
 
-/// Xorshift: enough to choose by.
+/// Xorshift random number generator.
 pub struct Dice(u64);
 
 impl Dice {
@@ -24,20 +25,20 @@ impl Dice {
     }
 }
 
-/// What breaks an invariant.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Broken {
-    /// Somebody has less than nothing: more was paid than taken, or what is spent was taken back.
+    /// A balance went negative: more was credited than debited, or spent money was taken back.
     Short,
-    /// At the end more was taken than paid.
+    /// More was debited than credited when the saga ended.
     Lost,
-    /// It does not end, and waits for nobody's decision.
+    /// The saga neither ends nor waits for an operator.
     Endless,
 }
 
 #[derive(Default)]
 struct Bank {
-    /// Whether it is done, or never to be done.
+    /// For each operation, true if it was executed and false if it is permanently blocked.
     done: BTreeMap<String, bool>,
     taken: i64,
     paid: i64,
@@ -112,7 +113,8 @@ fn params(dice: &mut Dice) -> Map<String, Value> {
     }
 }
 
-/// One schedule of a saga of the first machine. `None` if nothing can be broken, as a machine does not load.
+/// Runs one random schedule of a saga of the first definition, and returns the violated invariant,
+/// if any.
 pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
     let mut dice = Dice::new(seed);
     let mut sagas = Sagas::new(Config {
@@ -139,7 +141,7 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
     let mut bank = Bank::default();
     let mut late: Vec<Call> = Vec::new();
     let mut bad = [0, 1, 2, 4, 8, 20][dice.below(6)];
-    // Refusals for good: the debit of one account, or what is asked before.
+    // Select a permanent rejection: the debit of one account, or the preceding check.
     let refuses = [None, None, None, Some("A"), Some("B"), Some("check")][dice.below(6)];
     let mut now_ms = 0;
     let (mut idle, mut ticks) = (0, 0);
@@ -152,7 +154,7 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
             })
             .collect();
         if bad > 0 && dice.below(8) == 0 {
-            // Another node takes over, and makes all calls again.
+            // A new leader takes over and resends all calls.
             sagas = Sagas::restore(sagas.snapshot()).unwrap();
             calls = sagas.outstanding().collect();
         }
@@ -168,7 +170,8 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
                 continue;
             };
             if !matches!(&outcome, Outcome::Exception(exception) if exception.is_of_network()) {
-                // Who has answered a call does not carry out an earlier attempt of it afterwards.
+                // Once a participant has responded, it does not execute an earlier attempt of the
+                // same call.
                 let method = &call.service.method;
                 late.retain(|other| other.args != call.args || other.service.method != *method);
             }
@@ -213,7 +216,7 @@ pub fn run(machines: &[Value], seed: u64) -> Result<(), Broken> {
             );
         }
     }
-    // Who is refused for good is listed, and waits for somebody's decision; so is who has nothing to go forward from.
+    // A saga may wait for an operator if it is rejected permanently or has no state to resume from.
     let waits = saga
         .recovery
         .as_ref()

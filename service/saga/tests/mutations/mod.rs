@@ -1,17 +1,17 @@
-//! Every machine that is one mistake away from another one.
+//! Generates all single-mistake mutants of a set of definitions.
 #![allow(dead_code, reason = "each test uses some of it")]
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-/// A mistake, and the machines with it; the first one is the one that starts.
+/// A mutation and the resulting definitions. The first definition is the root.
 pub struct Mutant {
     pub what: String,
     pub machines: Vec<Value>,
 }
 
-/// All of them, each once.
+/// Returns all distinct mutants.
 pub fn mutants(machines: &[Value]) -> Vec<Mutant> {
     let mut seen = BTreeSet::from([text(machines)]);
     let mut all = Vec::new();
@@ -165,7 +165,7 @@ fn of_machine(machine: &Value) -> Made {
             );
         }
     }
-    // What undoes a credit, once there is a way to it.
+    // Give each credit a compensation.
     for name in &works {
         if states[name.as_str()]["ServiceMethod"] == "credit" {
             with(format!("{name} can be taken back"), &|machine| {
@@ -182,7 +182,7 @@ fn of_machine(machine: &Value) -> Made {
     made
 }
 
-/// Where a state names others.
+/// Returns the JSON pointers at which a state refers to other states or definitions.
 fn references(state: &Value) -> Vec<String> {
     let mut found = Vec::new();
     for key in ["Next", "Default", "CompensateState", "StateMachineName"] {
@@ -211,7 +211,7 @@ fn misspell_in(object: &mut Map<String, Value>, key: &str) {
     }
 }
 
-/// Exchanges two states, but for some keys.
+/// Swaps two states, except for the keys in `but`.
 fn swap(machine: &mut Value, one: &str, other: &str, but: &[&str]) {
     let (first, second) = (
         machine["States"][one].clone(),

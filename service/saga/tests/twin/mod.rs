@@ -1,5 +1,5 @@
-//! A participant that decides nothing by chance: what the Java harness has behind Seata's engine. A method echoes its input;
-//! `throwException` in the input makes it throw.
+//! A deterministic copy of the participant in the Java harness. A method echoes its input, or
+//! throws if the input contains `throwException`.
 #![allow(dead_code, reason = "each test uses some of it")]
 
 use diwan_saga::engine::{Call, Exception, Kind, Outcome};
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 pub const DEMO_EXCEPTION: &str = "org.apache.seata.saga.engine.mock.DemoException";
 
-/// The service, and the calls that it got.
+/// The mock service and the calls that it received.
 #[derive(Default)]
 pub struct Twin {
     pub calls: Vec<Value>,
@@ -78,7 +78,7 @@ fn simple(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)
 }
 
-/// As the harness prints an exception: the cause of causes.
+/// Formats an exception as the harness does, by its root cause.
 pub fn root(exception: &Exception) -> String {
     match exception.message.split_once(": ") {
         Some((class, message)) if class.contains('.') && !class.contains(' ') => {
@@ -88,7 +88,7 @@ pub fn root(exception: &Exception) -> String {
     }
 }
 
-/// A bean has all its fields.
+/// Fills in missing fields, because a Java bean always has all of them.
 fn person(value: &Value) -> Value {
     let list = |key: &str| match value.get(key) {
         None | Some(Value::Null) => Value::Null,
@@ -109,7 +109,7 @@ fn person(value: &Value) -> Value {
     })
 }
 
-/// Of a list, or of `[type, list]`.
+/// Returns the elements of a list or of `[type, list]`.
 fn elements(value: &Value) -> &[Value] {
     match value {
         Value::Array(list) => match list.as_slice() {

@@ -1,4 +1,4 @@
-//! Sagas in virtual time, with a participant that does as it is told.
+//! Test harness that runs sagas in virtual time against a scripted participant.
 #![allow(dead_code, reason = "each test uses some of it")]
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 pub const TENANT: &str = "t";
 
-/// What the participant does with a call; `None` is no answer.
+/// Handler for participant calls. `None` means no response.
 pub type Participant = Box<dyn FnMut(&Call) -> Option<Outcome>>;
 
 pub struct World {
@@ -20,7 +20,7 @@ pub struct World {
     pub answer: Participant,
     /// `time method arguments`, one for each call.
     pub calls: Vec<String>,
-    /// The calls that got no answer.
+    /// Calls that have no response.
     pub open: Vec<CallId>,
     pub ended: Vec<Ended>,
     /// Every command with its time.
@@ -43,7 +43,7 @@ pub fn network(kind: Kind) -> Option<Outcome> {
     }))
 }
 
-/// Stays operable after its end.
+/// Returns a configuration in which ended sagas stay in the engine.
 pub fn lasting() -> Config {
     Config {
         retention_ms: 1 << 50,
@@ -148,7 +148,7 @@ impl World {
         self.apply(Command::Returned { call, outcome }).unwrap()
     }
 
-    /// Lives through the time until then.
+    /// Advances the time to `at_ms` and fires all timers on the way.
     pub fn until(&mut self, at_ms: u64) {
         while let Some(due_ms) = self.sagas.due_ms().filter(|due_ms| *due_ms <= at_ms) {
             self.now_ms = self.now_ms.max(due_ms);
@@ -161,7 +161,7 @@ impl World {
         self.sagas.get("s").unwrap()
     }
 
-    /// `status/compensation` of the saga, and `name status/compensation` of its states.
+    /// Returns `status/compensation` of the saga, and `name status/compensation` of each state.
     pub fn history(&self) -> (String, Vec<String>) {
         self.history_of(self.saga())
     }
@@ -188,7 +188,7 @@ impl World {
         (both(saga.status, saga.compensation), states)
     }
 
-    /// The same, for comparing with texts.
+    /// Asserts the status and history of the saga.
     pub fn tells(&self, of_saga: &str, of_states: &[&str]) {
         let (saga, states) = self.history();
         assert_eq!(
@@ -206,7 +206,7 @@ pub fn map(value: Value) -> Map<String, Value> {
     }
 }
 
-/// A machine of states that start at `A`.
+/// Builds a definition whose start state is `A`.
 pub fn machine(name: &str, attributes: Value, states: Value) -> Value {
     let mut machine = map(json!({"Name": name, "Version": "1", "StartState": "A"}));
     machine.extend(map(attributes));
@@ -214,7 +214,7 @@ pub fn machine(name: &str, attributes: Value, states: Value) -> Value {
     machine.into()
 }
 
-/// A call of the method of that name, with attributes.
+/// Builds a `ServiceTask` that calls `method`.
 pub fn task(method: &str, attributes: Value) -> Value {
     let mut task =
         map(json!({"Type": "ServiceTask", "ServiceName": "service", "ServiceMethod": method}));
@@ -222,7 +222,7 @@ pub fn task(method: &str, attributes: Value) -> Value {
     task.into()
 }
 
-/// A is done and undone, B is done and undone; then the end.
+/// Builds a definition with two steps, A and B, each with a compensation.
 pub fn two_steps(attributes: Value) -> Value {
     machine(
         "two",
@@ -236,12 +236,12 @@ pub fn two_steps(attributes: Value) -> Value {
     )
 }
 
-/// Answers with the method's name.
+/// Responds with the method's name.
 pub fn echo(call: &Call) -> Option<Outcome> {
     done(json!(&*call.service.method))
 }
 
-/// States that run once; the first is `A`.
+/// Runs one saga of the given states, starting at `A`.
 pub fn run(
     states: Value,
     params: Value,

@@ -126,8 +126,8 @@ mod tests {
         );
         assert_eq!(
             text(&findings, 1),
-            "m.json:2:18: /States/Debit: error[debit-lost]: the machine ends, and `Debit` may have taken money that is \
-             neither paid out nor given back\n    Debit > Succeed\n1 file: 1 error, 0 warnings\n"
+            "m.json:2:18: /States/Debit: error[debit-lost]: the saga reaches its last state, and `Debit` may have debited money that is \
+             neither credited nor refunded\n    Debit > Succeed\n1 file: 1 error, 0 warnings\n"
         );
         let report = report(&findings);
         assert_eq!(report["errors"], 1);
