@@ -313,11 +313,11 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
 
     let add = ["add", "x", "--app", "bank", "--handler", "x"];
     for (more, why) in [
-        (&["--cron", "0 0 0 30 2 ?"][..], "never due"),
+        (&["--cron", "0 0 0 30 2 ?"][..], "no due time in the future"),
         (&["--cron", "0 60 0 * * ?"], "minute `60`: is out of range"),
         (
             &["--cron", "0 0 0 * * ?", "--zone", "Mars/X"],
-            "no time zone \"Mars/X\"",
+            "unknown time zone \"Mars/X\"",
         ),
         (&["--every", "5"], "schedule.every_ms"),
         (&["--route", "BEST"], "unknown variant `BEST`"),
@@ -360,7 +360,10 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
     assert!(run.contains("SUCCEEDED"), "{run}");
     server.done(&["delete", "interest"]);
     let (code, _, err) = server.job(&["run", "interest"]);
-    assert!(code == 1 && err.contains("there is no job"), "{err}");
+    assert!(
+        code == 1 && err.contains("job \"interest\" does not exist"),
+        "{err}"
+    );
     let metrics = server.node.http("GET /metrics", "").1;
     assert!(
         metrics.contains("diwan_scheduler_runs_failed_total 3\n"),
@@ -489,7 +492,10 @@ fn a_run_is_lost_if_its_executor_has_gone_on_to_a_later_one() {
     server.done(&["trigger", "mute", "--params", "refuse"]);
     let runs = server.until("mute", |runs| runs[1]["state"] == "SKIPPED");
     let why = server.done(&["why", "mute", &runs[1]["due"].to_string()]);
-    let on = format!("ran it already: run {} was on: There are", first[0]["id"]);
+    let on = format!(
+        "was still running the job: run {} was still running: There are",
+        first[0]["id"]
+    );
     assert!(
         why.starts_with("SKIPPED: http://") && why.contains(&on),
         "{why}"
@@ -645,7 +651,7 @@ fn executors_that_answer_wrongly_disturb_no_other_job() {
     }
     let runs = server.until("html", |runs| has_ended(&runs[0]));
     let message = runs[0]["message"].as_str().unwrap();
-    assert!(message.contains("HTTP 404 Not Found, and no answer"));
+    assert!(message.contains("HTTP 404 Not Found with a body that is not an executor response"));
     for app in ["huge", "mute"] {
         server.until(app, |runs| runs[0]["state"] == "RUNNING");
     }

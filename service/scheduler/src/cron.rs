@@ -1,9 +1,14 @@
-//! Cron expressions as Quartz and XXL-JOB read them: `second minute hour day month weekday [year]`.
-//! Source: quartz-scheduler/quartz:quartz/src/main/java/org/quartz/CronExpression.java
+//! Cron expressions in the syntax of Quartz and XXL-JOB:
+//! `second minute hour day month weekday [year]`.
 //!
-//! Where clocks change Quartz loses runs. Here an expression with `*`, `/` or `-` among seconds, minutes and hours follows the clock: it
-//! fires whenever the clock shows such a time, in both passes of an hour that comes twice. Any other one names times of the day, and each
-//! comes once a day: in the second pass, or in the first moment after the gap that left it out.
+//! Quartz loses runs at daylight saving transitions. This implementation uses two rules instead:
+//!
+//! - An expression with `*`, `/` or `-` in its seconds, minutes or hours follows the clock. It
+//!   fires whenever the clock shows a matching time, including both passes of a repeated hour.
+//! - Any other expression names times of day, and each fires once a day. A repeated time fires in
+//!   the second pass, and a skipped time fires at the end of the gap.
+//!
+//! Source: quartz-scheduler/quartz:quartz/src/main/java/org/quartz/CronExpression.java
 
 use std::ops::RangeInclusive;
 
@@ -11,40 +16,40 @@ use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp, ToSpan as _};
 
-/// No expression fires later than this.
+/// Last year in which an expression can fire.
 const YEAR_MAX: i16 = 2299;
-/// A time that comes less often than this never comes.
+/// Number of years to search for the next match before concluding that there is none.
 const SEARCHED_YEARS: i16 = 100;
-/// Longer than any gap of a clock: Samoa left out a day.
+/// Upper bound on a clock transition. Samoa once skipped a whole day.
 const GAP_MAX: SignedDuration = SignedDuration::from_hours(26);
 
-/// Why an expression cannot be used.
+/// Reason why a cron expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CronError {
-    /// It has not as many fields as it needs.
-    #[error("{0} fields: an expression has 6 or 7, `second minute hour day month weekday [year]`")]
+    /// The expression has the wrong number of fields.
+    #[error("found {0} fields, expected 6 or 7: `second minute hour day month weekday [year]`")]
     Fields(usize),
-    /// A field says nothing.
+    /// A field is invalid.
     #[error("{field} `{text}`: {why}")]
     Field {
-        /// Which one.
+        /// Name of the field.
         field: &'static str,
-        /// What stands there.
+        /// The invalid part of the field.
         text: String,
-        /// What is wrong.
+        /// Description of the error.
         why: &'static str,
     },
 }
 
-/// A set of small numbers.
+/// A bit set of numbers below 64.
 type Set = u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Day {
     Is(u8),
-    /// So many days before the last one.
+    /// The given number of days before the last day of the month.
     BeforeLast(u8),
-    /// The weekday that is nearest to a day, in the same month.
+    /// The weekday (Monday to Friday) nearest to the given day, within the same month.
     NearestWeekday(u8),
     NearestWeekdayBeforeLast(u8),
 }
@@ -52,13 +57,13 @@ enum Day {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Days {
     OfMonth(Vec<Day>),
-    /// Sunday is 1.
+    /// A set of days of the week, where Sunday is 1.
     OfWeek(Set),
     LastOfWeek(u8),
     NthOfWeek(u8, u8),
 }
 
-/// An expression.
+/// A parsed cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {
     seconds: Set,
@@ -66,7 +71,7 @@ pub struct Cron {
     hours: Set,
     days: Days,
     months: Set,
-    /// All years if there is none.
+    /// Matching years, or `None` for all years.
     years: Option<Vec<RangeInclusive<i16>>>,
     follows_clock: bool,
 }
@@ -115,7 +120,7 @@ impl Field {
         }
     }
 
-    /// A number or a name, and whether it is a name.
+    /// Parses a number or a name. Also returns whether it was a name.
     fn value(&self, text: &str) -> Result<(u32, bool), CronError> {
         if let Some(name) = text.get(..3)
             && let Some(place) = self.names.iter().position(|known| *known == name)
@@ -123,7 +128,8 @@ impl Field {
         {
             return Ok((place as u32 + 1, true));
         }
-        let value = number(text).ok_or_else(|| self.error(text, "is no number or name"))?;
+        let value =
+            number(text).ok_or_else(|| self.error(text, "is not a valid number or name"))?;
         if (self.min..=self.max).contains(&value) {
             Ok((value, false))
         } else {
@@ -131,14 +137,14 @@ impl Field {
         }
     }
 
-    /// One of a list: `5`, `1-7`, `*`, each with a step.
+    /// Parses one list item, such as `5`, `1-7` or `*`, with an optional step.
     fn part(&self, text: &str) -> Result<Set, CronError> {
         let (range, step) = match text.split_once('/') {
             None => (text, None),
             Some((range, step)) => {
                 let step_max = if range.contains('-') { 99 } else { self.max };
                 let step = number(step).filter(|step| (1..=step_max).contains(step));
-                let step = step.ok_or_else(|| self.error(text, "has a step that cannot be"))?;
+                let step = step.ok_or_else(|| self.error(text, "has an invalid step"))?;
                 (range, Some(step))
             }
         };
@@ -157,7 +163,7 @@ impl Field {
             }
         };
         if has_names && step.is_some() {
-            return Err(self.error(text, "has names and a step"));
+            return Err(self.error(text, "cannot combine names with a step"));
         }
         let count = self.max - self.min + 1;
         if to < from {
@@ -184,7 +190,7 @@ fn has(set: Set, value: i8) -> bool {
     set >> value & 1 == 1
 }
 
-/// The least value of a set that is not below `from`.
+/// Returns the smallest member of `set` that is at least `from`.
 fn at_least(set: Set, from: i8) -> Option<i8> {
     let rest = set.checked_shr(from.unsigned_abs().into()).unwrap_or(0);
     (rest != 0).then(|| from + rest.trailing_zeros() as i8)
@@ -200,7 +206,7 @@ impl std::str::FromStr for Cron {
             .split_first_chunk::<6>()
             .filter(|(_, rest)| rest.len() <= 1)
             .ok_or(CronError::Fields(fields.len()))?;
-        // Quartz looks no further.
+        // Quartz ignores the character after `?`.
         let weekday = match weekday {
             "??" | "?*" => "?",
             weekday => weekday,
@@ -264,7 +270,8 @@ fn days_of_week(text: &str) -> Result<Days, CronError> {
     }
     if let Some((day, nth)) = text.split_once('#') {
         let nth = number(nth).filter(|nth| (1..=5).contains(nth));
-        let nth = nth.ok_or_else(|| WEEKDAY.error(text, "`#` is followed by 1 to 5"))?;
+        let nth =
+            nth.ok_or_else(|| WEEKDAY.error(text, "`#` must be followed by a number from 1 to 5"))?;
         return Ok(Days::NthOfWeek(WEEKDAY.value(day)?.0 as u8, nth as u8));
     }
     match text.strip_suffix('L') {
@@ -273,7 +280,7 @@ fn days_of_week(text: &str) -> Result<Days, CronError> {
     }
 }
 
-/// The years that one of a list names.
+/// Parses one list item of the year field.
 fn year(text: &str) -> Result<Vec<RangeInclusive<i16>>, CronError> {
     let error = |why| CronError::Field {
         field: "year",
@@ -283,13 +290,13 @@ fn year(text: &str) -> Result<Vec<RangeInclusive<i16>>, CronError> {
     let value = |text: &str| {
         let year = number(text).and_then(|year| i16::try_from(year).ok());
         let year = year.filter(|year| (1970..=YEAR_MAX).contains(year));
-        year.ok_or_else(|| error("is no year from 1970 to 2299"))
+        year.ok_or_else(|| error("is not a year from 1970 to 2299"))
     };
     let (range, step) = match text.split_once('/') {
         None => (text, None),
         Some((range, step)) => {
             let step = number(step).filter(|step| (1..=100).contains(step));
-            let step = step.ok_or_else(|| error("has a step that cannot be"))?;
+            let step = step.ok_or_else(|| error("has an invalid step"))?;
             (range, Some(step as usize))
         }
     };
@@ -302,7 +309,7 @@ fn year(text: &str) -> Result<Vec<RangeInclusive<i16>>, CronError> {
         Some((from, to)) => (value(from)?, value(to)?),
     };
     if to < from {
-        return Err(error("ends before it begins"));
+        return Err(error("is a range that ends before it starts"));
     }
     Ok(match step {
         None => vec![from..=to],
@@ -334,7 +341,8 @@ fn nearest_weekday(month: Date, day: i8) -> Option<i8> {
 }
 
 impl Cron {
-    /// The first time after `after`, in a zone. None if there is none in a hundred years.
+    /// Returns the first matching time after `after` in `zone`, or `None` if there is none within a
+    /// hundred years.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         if self.follows_clock {
             self.next_on_clock(after, zone)
@@ -343,7 +351,8 @@ impl Cron {
         }
     }
 
-    /// Goes from one change of the clock to the next: between them it runs evenly.
+    /// Searches one period between zone transitions at a time, because the UTC offset is constant
+    /// within it.
     fn next_on_clock(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let second = SignedDuration::from_secs(1);
         let mut from = Timestamp::from_second(after.as_second()).ok()? + second;
@@ -354,7 +363,7 @@ impl Cron {
             let found = offset.to_timestamp(local).ok()?;
             match until {
                 Some(until) if found >= until => {
-                    // No clock shows such a time long before this one.
+                    // Skip ahead: no offset can move the match earlier by more than this.
                     let near = found.checked_sub(GAP_MAX * 2).ok()?;
                     from = until.max(near);
                 }
@@ -383,7 +392,7 @@ impl Cron {
         }
     }
 
-    /// The first time that a clock shows from `from` on.
+    /// Returns the first matching local time at or after `from`.
     fn next_local(&self, from: DateTime) -> Option<DateTime> {
         let from = match from.subsec_nanosecond() {
             0 => from,
@@ -439,7 +448,7 @@ impl Cron {
             }
     }
 
-    /// The first time of a day from one on.
+    /// Returns the first matching time of day at or after the given one.
     fn next_time(&self, hour: i8, minute: i8, second: i8) -> Option<(i8, i8, i8)> {
         let first = |set: Set| set.trailing_zeros() as i8;
         if has(self.hours, hour) {

@@ -1,12 +1,15 @@
-//! Scheduled jobs. [`state`] decides, in the log, that a job runs for a due time; [`api`] brings that to the executors of XXL-JOB and takes
-//! their results.
+//! A job scheduler that is compatible with XXL-JOB executors.
 //!
-//! # Why it is so
-//! - What is decided is a pair of job and due time, and it is in the log before an executor hears of it. The log makes it happen once,
-//!   whoever leads.
-//! - Replicas never evaluate a schedule: their programs may know different time zones. The leader works the next due times out, as an effect,
-//!   and the log holds them.
-//! - A run is decided 200 ms before it is due, so that nobody waits for the disk when it is.
+//! Start with [`state`], the replicated state machine that decides which runs exist. [`api`]
+//! dispatches those runs to executors and receives their results.
+//!
+//! # Design
+//!
+//! - Each pair of job and due time is decided in the log before any executor is called. The log
+//!   ensures that it is decided once, even across leader changes.
+//! - Replicas never evaluate schedules, because their time zone databases may differ. The leader
+//!   computes the next due times as an effect and writes them to the log.
+//! - A run is decided 200 ms before it is due, so that the disk write does not delay it.
 
 pub mod api;
 mod cron;

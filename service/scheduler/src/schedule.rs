@@ -1,4 +1,4 @@
-//! When a job is due.
+//! Job schedules and the computation of due times.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -7,29 +7,29 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::cron::{Cron, CronError};
 use crate::state::{Command, LATE_MS, Misfire};
 
-/// Due times that are worked out at once.
+/// Number of due times computed per plan.
 const PLANNED: usize = 32;
-/// No job is due more often.
+/// Minimum period or delay of a schedule, in milliseconds.
 const PERIOD_MS_MIN: u64 = 100;
 const PERIOD_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
 
-/// A schedule as it is written. With none of its parts a job runs only when somebody asks.
+/// A job's schedule as configured. If no field is set, the job runs only when triggered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Schedule {
-    /// Quartz' cron expression.
+    /// Cron expression in Quartz syntax.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of `cron`, such as `Asia/Shanghai`; UTC if there is none.
+    /// Time zone of `cron`, such as `Asia/Shanghai`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// From one due time to the next.
+    /// Fixed rate: the interval between due times, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
-    /// From the end of a run to the next due time.
+    /// Fixed delay: the time from the end of a run to the next due time, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// Once, in milliseconds since 1970. RFC 3339 is read, too.
+    /// Single due time, in milliseconds since the Unix epoch. An RFC 3339 string is also accepted.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "time")]
     pub at: Option<u64>,
 }
@@ -52,40 +52,41 @@ fn time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
     })
 }
 
-/// Why a schedule cannot be used.
+/// Reason why a schedule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// The expression.
+    /// The cron expression is invalid.
     #[error("schedule.cron: {0}")]
     Cron(#[from] CronError),
-    /// The time zone.
-    #[error("schedule.zone: there is no time zone {0:?}")]
+    /// The time zone is unknown.
+    #[error("schedule.zone: unknown time zone {0:?}")]
     Zone(String),
-    /// A period that cannot be.
-    #[error("schedule.{0}: must be between 100 and a hundred years")]
+    /// The period or delay is out of range.
+    #[error("schedule.{0}: must be between 100 ms and 100 years")]
     Period(&'static str),
-    /// More than one kind of schedule.
-    #[error("schedule: only one of cron, every_ms, delay_ms and at; zone belongs to cron")]
+    /// More than one kind of schedule is set, or `zone` is set without `cron`.
+    #[error("schedule: set only one of cron, every_ms, delay_ms and at; zone requires cron")]
     Kinds,
 }
 
-/// A schedule that can be asked.
+/// A validated schedule that can compute due times.
 #[derive(Clone, Debug)]
 pub enum Timing {
-    /// Never by itself.
+    /// The job runs only when triggered.
     OnDemand,
-    /// An expression in a time zone.
+    /// A cron expression in a time zone.
     Cron(Box<Cron>, TimeZone),
-    /// So many milliseconds after the last due time.
+    /// A fixed rate, in milliseconds between due times.
     Every(u64),
-    /// So many milliseconds after the end of the last run.
+    /// A fixed delay after the end of the last run, in milliseconds.
     Delay(u64),
-    /// Once.
+    /// A single due time, in milliseconds since the Unix epoch.
     At(u64),
 }
 
 impl Timing {
-    /// The first due time after another one, in milliseconds. What depends on the end of a run has none.
+    /// Returns the first due time after `after_ms`. Returns `None` if there is none, or if it
+    /// depends on the end of a run.
     pub fn next(&self, after_ms: u64) -> Option<u64> {
         match self {
             Self::OnDemand | Self::Delay(_) => None,
@@ -99,10 +100,10 @@ impl Timing {
         }
     }
 
-    /// The first due time that is later than `now_ms`, where a job has been decided until `after_ms`.
+    /// Returns the first due time after `now_ms` for a job that is decided up to `after_ms`.
     fn next_from(&self, after_ms: u64, now_ms: u64) -> Option<u64> {
         match self {
-            // It keeps its beat.
+            // A fixed rate keeps its phase.
             Self::Every(period_ms) if after_ms < now_ms => {
                 let beats = (now_ms - after_ms) / period_ms + 1;
                 after_ms.checked_add(beats * period_ms)
@@ -113,8 +114,10 @@ impl Timing {
 }
 
 impl Schedule {
-    /// Checks it.
+    /// Validates and parses the schedule.
+    ///
     /// # Errors
+    ///
     /// See [`ScheduleError`].
     pub fn timing(&self) -> Result<Timing, ScheduleError> {
         let period = |name, period_ms| match period_ms {
@@ -140,25 +143,26 @@ impl Schedule {
     }
 }
 
-/// The question when a job is due next.
+/// A request to compute the next due times of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanRequest {
-    /// The job.
+    /// Job ID.
     pub job: i32,
-    /// Its version.
+    /// Version of the job.
     pub version: u32,
-    /// Its schedule.
+    /// Schedule of the job.
     pub schedule: Schedule,
-    /// What happens to due times that were missed.
+    /// Policy for missed due times.
     pub misfire: Misfire,
-    /// What is due later than this is asked for.
+    /// Only due times after this time are requested, in milliseconds since the Unix epoch.
     pub after_ms: u64,
     /// The wall time of the request.
     pub now_ms: u64,
 }
 
 impl PlanRequest {
-    /// Works the due times out. Of those that were missed only the first is told, unless each is to have its run.
+    /// Computes the due times. Only the first missed time is reported, unless the misfire policy
+    /// runs all of them.
     pub fn answer(&self) -> Command {
         let (mut missed_ms, mut times) = (None, Vec::new());
         match self.schedule.timing() {
@@ -179,8 +183,10 @@ impl PlanRequest {
                     next = timing.next(due);
                 }
             }
-            // It was checked when it came.
-            Err(error) => tracing::error!(job = self.job, %error, "a job is not due any more"),
+            // This is unexpected, because the schedule was validated when the job was saved.
+            Err(error) => {
+                tracing::error!(job = self.job, %error, "a job's schedule is invalid on this node, so the job will not be scheduled")
+            }
         }
         Command::Planned {
             job: self.job,

@@ -1,20 +1,22 @@
-//! The jobs of an XXL-JOB database, from a file that mysqldump, Navicat or phpMyAdmin has written.
+//! Imports jobs from an SQL dump of an XXL-JOB database, as written by mysqldump, Navicat or
+//! phpMyAdmin.
+//!
 //! Source: xuxueli/xxl-job:doc/db/tables_xxl_job.sql
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-/// A file is not a dump of XXL-JOB's database.
+/// Reason why a file cannot be imported as an XXL-JOB database dump.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     #[error("{0}")]
     Syntax(String),
-    #[error("no rows of a table xxl_job_info")]
+    #[error("the dump contains no rows for the table xxl_job_info")]
     NoJobs,
 }
 
-/// A row by the names of its columns.
+/// A table row, keyed by column name.
 type Row = BTreeMap<String, Option<String>>;
 
 /// Returns the jobs of a dump in the form that the admin API accepts. `zone` is the time zone of
@@ -58,7 +60,7 @@ fn convert(tables: &BTreeMap<String, Vec<Row>>, zone: Option<&str>) -> Vec<Value
         let when = if row.contains_key("schedule_conf") {
             text(row, "schedule_conf")
         } else {
-            // Up to 2.2.
+            // Column used by XXL-JOB up to 2.2.
             text(row, "job_cron")
         };
         let millis = || when.parse::<u64>().map_or(0, |seconds| seconds * 1_000);
@@ -93,7 +95,7 @@ fn convert(tables: &BTreeMap<String, Vec<Row>>, zone: Option<&str>) -> Vec<Value
     rows("xxl_job_info").iter().map(job).collect()
 }
 
-/// A word of a statement.
+/// A token of an SQL statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
     Word(String),
@@ -101,7 +103,7 @@ enum Token {
     Sign(char),
 }
 
-/// Words up to the end of a statement; none at the end of the file.
+/// Returns the tokens of the next statement, or `None` at the end of the file.
 fn statement(rest: &mut &str) -> Result<Option<Vec<Token>>, String> {
     let mut tokens = Vec::new();
     loop {
@@ -138,7 +140,7 @@ fn statement(rest: &mut &str) -> Result<Option<Vec<Token>>, String> {
     }
 }
 
-/// A quoted text, and how many bytes it takes with its quotes.
+/// Reads a quoted string. Returns its value and its length in bytes, including the quotes.
 fn quoted(input: &str, quote: char) -> Result<(String, usize), String> {
     let mut text = String::new();
     let mut signs = input.char_indices().skip(1).peekable();
@@ -160,10 +162,10 @@ fn quoted(input: &str, quote: char) -> Result<(String, usize), String> {
         }
     }
     let begins: String = input.chars().take(30).collect();
-    Err(format!("a quote stays open: {begins}"))
+    Err(format!("unterminated quoted string in the dump: {begins}"))
 }
 
-/// The rows of XXL-JOB's tables, whatever their names' case.
+/// Returns the rows of each table, keyed by lower-case table name.
 fn tables(mut dump: &str) -> Result<BTreeMap<String, Vec<Row>>, String> {
     let mut columns: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut tables: BTreeMap<String, Vec<Row>> = BTreeMap::new();
@@ -175,7 +177,7 @@ fn tables(mut dump: &str) -> Result<BTreeMap<String, Vec<Row>>, String> {
         let Some(begin) = tokens.iter().position(|token| *token == Token::Sign('(')) else {
             continue;
         };
-        // A schema may stand before the name.
+        // The table name may be qualified with a schema.
         let name = match begin.checked_sub(1).map(&word).as_deref() {
             Some("values" | "value") if begin > 1 => word(begin - 2),
             Some(name) => name.to_owned(),
@@ -207,7 +209,7 @@ fn tables(mut dump: &str) -> Result<BTreeMap<String, Vec<Row>>, String> {
     Ok(tables)
 }
 
-/// The columns of `(a int, b text, PRIMARY KEY (a))`.
+/// Returns the column names in a definition such as `(a int, b text, PRIMARY KEY (a))`.
 fn defined(tokens: &[Token]) -> Vec<String> {
     let (mut depth, mut is_first, mut names) = (0, false, Vec::new());
     for token in tokens {
@@ -236,7 +238,7 @@ fn defined(tokens: &[Token]) -> Vec<String> {
     names
 }
 
-/// What stands in each pair of brackets.
+/// Returns the values in each parenthesized list.
 fn lists(tokens: &[Token]) -> Vec<Vec<Option<String>>> {
     let mut lists = Vec::new();
     let mut list: Option<Vec<Option<String>>> = None;

@@ -1,4 +1,4 @@
-//! Jobs that are changed while they are due.
+//! Tests for jobs that are changed just before they are due.
 
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Misfire, RunState, Script, Spec, Why};
@@ -50,7 +50,7 @@ fn a_due_time_that_comes_back_is_the_same_run() {
     world.sleep(100);
     assert_eq!(world.dues(), [1]);
 
-    // It was sent a moment before the change: it counts, and is not decided again.
+    // A run that was sent just before the change is kept and is not decided again.
     world.sleep(4_900);
     let next = world.runs()[1].id;
     world.apply(Command::Pause("poll".into())).unwrap();

@@ -1,4 +1,5 @@
-//! The log's time stands still while nobody leads; wall clocks go on, and jump.
+//! Tests for clocks. The log's time pauses while there is no leader, whereas wall clocks keep
+//! running and can jump.
 
 use diwan_log::LogTime;
 use diwan_scheduler::state::{Command, Misfire, Reason, Spec, Why};
@@ -23,7 +24,7 @@ fn what_was_due_while_nobody_led_is_missed() {
         let seen = (world.dues(), world.job().missed());
         let first: Vec<u64> = { seen.0.iter().copied() }.take(dues.len()).collect();
         assert_eq!((first, seen.1), (dues, missed), "{misfire:?}");
-        // From here on nothing is late, although the log's clock is.
+        // Later runs are on time, although the log's clock lags.
         let due_ms = world.state.due().unwrap().0 / 1_000;
         assert_eq!(due_ms, world.now_ms + 6_000 - 200, "{misfire:?}");
         world.sleep(6_000);

@@ -1,5 +1,9 @@
-//! What Quartz 2.5.2 answers to 409 expressions, and what is right where it errs: `ZONE AFTER EXPRESSION FIRES RIGHT`, separated by tabs. `=`
-//! is what Quartz says; `any` is nonsense that Quartz takes by accident. Morocco has changed its clock since Quartz was asked.
+//! Compares 409 expressions with the results of Quartz 2.5.2.
+//!
+//! Each line is `ZONE AFTER EXPRESSION FIRES RIGHT`, separated by tabs. `FIRES` is Quartz's result
+//! and `RIGHT` is the correct one. `=` means that Quartz is correct, and `any` marks an invalid
+//! expression that Quartz accepts by accident. Morocco's time zone rules have changed since the
+//! results were recorded.
 
 use diwan_scheduler::Cron;
 use jiff::Timestamp;

@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program: it links once.
+//! All integration tests of this crate, in one binary so that it is linked only once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod changes;

@@ -1,4 +1,4 @@
-//! What becomes of due times while nobody leads, or while a job's runs do not end.
+//! Tests for due times that are missed because there is no leader or a job's runs do not end.
 
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Misfire, OPEN_MAX, RunState, Spec};
@@ -20,7 +20,7 @@ fn what_was_missed_is_counted_or_runs_once_or_runs_each() {
             (dues, missed),
             "{misfire:?}"
         );
-        // The beat is kept.
+        // The fixed rate keeps its phase.
         world.sleep(10_000);
         assert_eq!(world.dues().last(), Some(&362));
     }

@@ -1,4 +1,4 @@
-//! What follows from the end of a run.
+//! Tests for what happens when a run ends.
 
 use diwan_scheduler::state::{Command, Effect, Misfire, OnUnknown, Outcome, Route, RunState, Spec};
 
@@ -92,7 +92,10 @@ fn jobs_follow_one_that_has_succeeded_with_all_its_shards() {
         paused: None,
     };
     let refusal = world.apply(round).unwrap_err();
-    assert!(refusal.to_string().contains("again and again"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("would trigger itself"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -158,7 +161,7 @@ fn a_retry_is_not_earlier_than_its_due_time() {
     world.sleep(9_900);
     let first = world.runs()[0].clone();
     assert!(first.due_ms > world.now_ms);
-    // An executor says so of a run that it has not been sent.
+    // An executor reports a result for a run that it was never sent.
     world.end(first.id, 500);
     let second = world.runs()[1].clone();
     assert_eq!((second.attempt, second.send_at_ms), (2, first.due_ms));
@@ -179,7 +182,7 @@ fn an_executor_that_has_gone_on_to_later_runs_has_none_of_the_earlier_ones() {
     let first = send(&mut world, 0);
     let taken_ms = world.now_ms;
     let later = |world: &World, run| world.state.later(run, taken_ms).map(|run| run.id);
-    // It may have been decided before the first one was taken, and have overtaken it.
+    // This run may have been decided before the first was accepted, and may have overtaken it.
     let second = send(&mut world, 100);
     assert_eq!(later(&world, first), None);
     assert_eq!(world.state.running(&world.runs()[1], executor), Some(first));

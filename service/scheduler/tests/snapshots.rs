@@ -1,4 +1,4 @@
-//! Snapshots, as this release writes them and as earlier ones did.
+//! Tests for the snapshot formats of this release and of earlier ones.
 
 use diwan_scheduler::Schedule;
 use diwan_scheduler::state::{Command, Job, Misfire, Route, Scheduler, Script, Spec};
@@ -19,7 +19,7 @@ fn jobs(state: &Scheduler) -> Vec<Job> {
     state.jobs().iter().cloned().collect()
 }
 
-/// Jobs of all kinds, of which some have run.
+/// Builds a state with jobs of all kinds, some of which have run.
 fn world(version: u32) -> World {
     let mut world = World::new(Misfire::DoNothing);
     world.version = version;
@@ -85,7 +85,7 @@ fn a_state_is_the_same_after_it_was_read_again() {
         assert!(read.runs(0).eq(world.state.runs(0)));
         assert_eq!((read.due(), read.job_count()), (world.state.due(), 200));
         assert!(read.job("job-8").is_none() && read.job("job-199").is_some());
-        // It goes on in the same way.
+        // The restored state behaves identically.
         std::mem::swap(&mut world.state, &mut read);
         for state in [&mut world.state, &mut read] {
             assert!(state.due().is_some());

@@ -1,4 +1,4 @@
-//! A scheduler without a log.
+//! Test harness that drives the scheduler's state machine without a log.
 
 use diwan_log::{LogTime, WallTime};
 use diwan_scheduler::state::{
@@ -9,12 +9,12 @@ use diwan_service_host::{Context, Output, Service as _};
 
 pub const BEGINNING_MS: u64 = 1_800_000_000_000;
 
-/// A scheduler whose leader plans at once.
+/// A scheduler whose leader computes plans immediately.
 pub struct World {
     pub state: Scheduler,
-    /// What the log's clock shows.
+    /// Current log time, in milliseconds.
     pub now_ms: u64,
-    /// The log's.
+    /// Feature version of the log.
     pub version: u32,
     /// How far the wall clock is ahead of the log's time.
     wall_offset_ms: i64,
@@ -89,7 +89,7 @@ impl World {
         self.wall_offset_ms = wall_ms as i64 - self.now_ms as i64;
     }
 
-    /// The leader says what its wall clock shows.
+    /// Reports the leader's wall time to the state machine.
     pub fn tell_wall(&mut self, wall_ms: u64) {
         self.set_wall(wall_ms);
         let told = Command::Time { epoch: 1, wall_ms };
@@ -97,12 +97,12 @@ impl World {
         self.plan();
     }
 
-    /// What the next leader would be asked to do.
+    /// Returns the effects that a new leader would have to perform.
     pub fn outstanding(&self) -> Vec<Effect> {
         self.state.outstanding(2, 0).unwrap()
     }
 
-    /// What a leader answers, until nothing changes.
+    /// Applies the leader's plans until the job no longer changes.
     pub fn plan(&mut self) {
         loop {
             let job = self.job();
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// Time passes in which nobody leads.
+    /// Advances the time in one step, as if there had been no leader.
     pub fn sleep(&mut self, ms: u64) {
         self.now_ms += ms;
         self.apply(Command::Tick).unwrap();
@@ -133,7 +133,7 @@ impl World {
         self.state.runs(0).map(|run| (**run).clone()).collect()
     }
 
-    /// Due times of all runs, in units of a period.
+    /// Returns the due times of all runs, in periods since the start.
     pub fn dues(&self) -> Vec<u64> {
         let runs = self.runs().into_iter();
         runs.map(|run| (run.due_ms - BEGINNING_MS) / 10_000)

@@ -204,27 +204,27 @@ async fn scripts(jobs: Jobs, call: Call) -> Reply<ScriptList> {
 fn check(name: &str, spec: &Spec, now_ms: u64) -> Result<(), ChangeError> {
     let invalid = |why: &str| Err(ChangeError::Invalid(why.to_owned()));
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return invalid("name: 1 to 255 bytes, without control characters");
+        return invalid("name: must have 1 to 255 bytes and no control characters");
     }
     if spec.app.is_empty() {
-        return invalid("app: the application whose executors run this job is missing");
+        return invalid("app: required; name the application whose executors run this job");
     }
     if spec.handler.is_empty() && spec.script.is_none() {
-        return invalid("handler: missing, and there is no script");
+        return invalid("handler: required unless the job has a script");
     }
     if spec.children.len() > CHILDREN_MAX {
-        return invalid("children: 100 at most");
+        return invalid("children: a job can have at most 100 child jobs");
     }
     if let Some(Err(why)) = spec.alarm.as_deref().map(Endpoint::new) {
         return Err(ChangeError::Invalid(format!("alarm: {why}")));
     }
     if serde_json::to_vec(spec).map_or(0, |spec| spec.len()) > SPEC_BYTES_MAX {
-        return invalid("a job has at most 1 MiB");
+        return invalid("the job definition exceeds 1 MiB");
     }
     match spec.schedule.timing()? {
         Timing::OnDemand | Timing::Delay(_) => Ok(()),
         timing if timing.next(now_ms).is_some() => Ok(()),
-        _ => invalid("schedule: it is never due from now on"),
+        _ => invalid("schedule: has no due time in the future"),
     }
 }
 
@@ -236,7 +236,7 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
     if let Value::Object(job) = &mut job {
         if job.get("name").is_some_and(|other| other != name) {
             return Err(ApiError::invalid(format!(
-                "name: it is {name:?} in the path"
+                "name: must match the name in the path, {name:?}"
             )));
         }
         job.retain(|key, _| !READ_ONLY.contains(&key.as_str()));
@@ -245,7 +245,7 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
     let paused = match paused {
         None | Some(Value::Null) => None,
         Some(Value::Bool(paused)) => Some(paused),
-        Some(_) => return Err(ApiError::invalid("paused: true or false")),
+        Some(_) => return Err(ApiError::invalid("paused: must be true or false")),
     };
     let spec: Spec = serde_json::from_value(job).map_err(ApiError::invalid)?;
     check(name, &spec, jobs.host.state().wall_ms())?;
@@ -305,7 +305,7 @@ async fn act(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
         }
         "kill" => Json(kill(&jobs, name).await?).into_response(),
         action => {
-            let message = format!("{action:?} is none of pause, resume, trigger and kill");
+            let message = format!("unknown action {action:?}: use pause, resume, trigger or kill");
             return Err(ApiError::invalid(message));
         }
     })
@@ -324,7 +324,8 @@ async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeError> {
         .filter(|run| run.state.is_open() && Some(run.job) == job)
         .filter_map(|run| Some((run.executor.clone()?, run.job)))
         .collect();
-    // The log comes first. Otherwise the executors' results would count as failures to retry.
+    // Record the kill in the log first. Otherwise the executors' results would count as failures
+    // and be retried.
     let killed = jobs.change(Command::Kill(name)).await?;
     let mut executors = Vec::new();
     for (address, job) in running {
@@ -398,7 +399,7 @@ async fn find_run(jobs: &Jobs, call: &Call) -> Result<Run, ApiError> {
     if let Some(run) = jobs.look(|all| all.run(id).cloned()) {
         return Ok((*run).clone());
     }
-    let missing = || ApiError::not_found(format!("there is no run {id}"));
+    let missing = || ApiError::not_found(format!("run {id} does not exist"));
     let archive = jobs.archive().cloned().ok_or_else(missing)?;
     let record = tokio::task::spawn_blocking(move || archive.get(&id.to_string())).await;
     let record = record
@@ -414,7 +415,12 @@ async fn run(jobs: Jobs, call: Call) -> Reply<api::Run> {
 async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
     let from = call.query::<RunLogQuery>()?.from.unwrap_or(1);
     let run = find_run(&jobs, &call).await?;
-    let missing = || ApiError::not_found(format!("no executor has run {}", run.id));
+    let missing = || {
+        ApiError::not_found(format!(
+            "run {} has no log because it is not assigned to an executor",
+            run.id
+        ))
+    };
     let executor = run.executor.as_ref().ok_or_else(missing)?;
     let log = jobs.caller.log(executor, run.id, run.due_ms, from).await;
     let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;

@@ -1,4 +1,4 @@
-//! Tells people's programs that something went wrong.
+//! Delivery of job alarms to webhooks.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use super::executor::Caller;
 use super::submit;
 use crate::state::{Alarm, Command, Scheduler};
 
-/// Before the next attempt; twice as long after each.
+/// Delay before the first retry. It doubles with each attempt.
 const PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 6;
 
-/// POSTs an alarm until somebody has taken it, some times at most.
+/// Posts an alarm to its webhook, with a limited number of retries, and then marks it as handled.
 pub(super) async fn tell(host: Host<Scheduler>, caller: Caller, alarm: Alarm) {
     let body = json!({
         "id": alarm.id,
@@ -28,7 +28,7 @@ pub(super) async fn tell(host: Host<Scheduler>, caller: Caller, alarm: Alarm) {
         match caller.post(&alarm.url, &body).await {
             Ok(()) => break,
             Err(error) => {
-                tracing::warn!(job = alarm.job, alarm = alarm.what, %error, "nobody has taken an alarm");
+                tracing::warn!(job = alarm.job, alarm = alarm.what, %error, "cannot deliver a job alarm to its webhook");
             }
         }
         sleep(PAUSE * 2_u32.pow(attempt)).await;

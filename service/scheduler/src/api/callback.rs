@@ -31,7 +31,7 @@ pub(super) fn results(body: &[u8]) -> Result<Vec<RunResult>, String> {
         list = wrapped.list;
     }
     if !list.get().starts_with('[') {
-        return Err("no list of results".to_owned());
+        return Err("the callback body is not a list of results".to_owned());
     }
     let mut invalid = None;
     let results = list.deserialize_seq(Results(&mut invalid));
@@ -63,7 +63,7 @@ impl<'de> Visitor<'de> for Results<'_> {
 fn result(json: &str) -> Result<RunResult, String> {
     diwan_limits::check_json(json.as_bytes()).map_err(|error| error.to_string())?;
     let one: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    let run = one["logId"].as_u64().ok_or("logId is no number")?;
+    let run = one["logId"].as_u64().ok_or("logId is not a number")?;
     let old = &one["executeResult"];
     let code = one["handleCode"].as_i64().or_else(|| old["code"].as_i64());
     let code = code.and_then(|code| i32::try_from(code).ok());
@@ -71,7 +71,7 @@ fn result(json: &str) -> Result<RunResult, String> {
         .into_iter()
         .find(|text| !text.is_null());
     let outcome = Outcome {
-        code: code.ok_or("handleCode is no number")?,
+        code: code.ok_or("handleCode is not a number")?,
         message: shortened(message.map_or_else(String::new, text)),
     };
     Ok((run, outcome))
@@ -111,9 +111,9 @@ mod tests {
         }
         for (body, why) in [
             ("<html>", "expected value at line 1 column 1"),
-            ("{}", "no list of results"),
-            (r#"[{"logId":"x"}]"#, "result 0: logId is no number"),
-            (r#"[{"logId":7}]"#, "result 0: handleCode is no number"),
+            ("{}", "the callback body is not a list of results"),
+            (r#"[{"logId":"x"}]"#, "result 0: logId is not a number"),
+            (r#"[{"logId":7}]"#, "result 0: handleCode is not a number"),
         ] {
             assert_eq!(results(body.as_bytes()), Err(why.into()));
         }

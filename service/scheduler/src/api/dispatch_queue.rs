@@ -1,4 +1,5 @@
-//! The runs that this node brings to executors: each once, and those of a job in the order of their due times.
+//! Dispatch queues of the runs that this node sends to executors. Each run is queued once, and the
+//! runs of a job are sent in order of their due times.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -8,14 +9,16 @@ use tokio::sync::oneshot;
 
 use crate::state::{Route, RunState, Trigger};
 
-/// The line, which is a job and, where the route spreads its runs, an executor; when a run is to be sent; the run.
+/// Sort key of a queued run: its queue, send time and ID. A queue belongs to a job, and also to one
+/// executor if the route spreads runs.
 type QueueKey = ((i32, u64), u64, u64);
 
 #[derive(Default)]
 struct Runs {
-    /// Those that this node looks after.
+    /// IDs of the runs that this node is handling.
     all: HashSet<u64>,
-    /// Those that no executor has yet. One that waits for its turn is told whether the one before found nobody.
+    /// Runs that no executor has accepted yet. The channel wakes a waiting run and reports whether
+    /// its predecessor found no executor.
     lines: BTreeMap<QueueKey, Option<oneshot::Sender<bool>>>,
 }
 
@@ -29,11 +32,11 @@ impl Runs {
     }
 }
 
-/// All of them. Cheap to clone.
+/// The dispatch queues of all jobs. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Lines(Arc<Mutex<Runs>>);
 
-/// A run that this node looks after, until this is dropped.
+/// Guard that marks a run as being handled by this node until it is dropped.
 pub(super) struct Mark {
     lines: Lines,
     place: QueueKey,
@@ -65,7 +68,7 @@ impl Lines {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a run into its line, unless this node is at it already.
+    /// Queues a run. Returns `None` if this node is already handling it.
     pub(super) fn begin(&self, trigger: &Trigger) -> Option<Mark> {
         let place = place(trigger);
         let mut runs = self.lock();
@@ -81,7 +84,8 @@ impl Lines {
 }
 
 impl Mark {
-    /// Waits until those before it have left the line. Whether the last of them found no executor.
+    /// Waits until all earlier runs have left the queue. Returns whether the previous run found no
+    /// executor.
     pub(super) async fn turn(&self) -> bool {
         let woken = {
             let mut runs = self.lines.lock();
@@ -98,14 +102,14 @@ impl Mark {
         woken.await.unwrap_or_default()
     }
 
-    /// The next one may go.
+    /// Leaves the queue and wakes the next run.
     pub(super) fn leave(&self, found_nobody: bool) {
         let mut runs = self.lines.lock();
         if runs.lines.remove(&self.place).is_some()
             && let Some((_, next)) = runs.first(self.place.0)
             && let Some(wake) = next.take()
         {
-            // Whoever does not wait any more has gone.
+            // The send fails only if the waiting task has ended.
             let _ = wake.send(found_nobody);
         }
     }

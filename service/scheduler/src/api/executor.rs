@@ -1,4 +1,5 @@
-//! What an executor is asked over HTTP.
+//! HTTP client for XXL-JOB executors.
+//!
 //! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/ExecutorBiz.java
 
 use std::sync::Arc;
@@ -12,24 +13,26 @@ use super::http::{CallError, Client, Endpoint};
 use super::xxl_admin::TOKEN;
 use crate::state::{Block, Trigger};
 
-/// A page of a log, which is longer than any other answer.
+/// Maximum size of a response with a page of a run's log, which is larger than other responses.
 const LOG_BYTES_MAX: usize = 4 << 20;
 const ANSWER_BYTES_MAX: usize = 256 << 10;
-/// What Java's executors answer to a path that they do not have. From 3.5 on `/run` is `/trigger`.
+/// Part of a Java executor's response to an unknown path. XXL-JOB 3.5 renamed `/run` to `/trigger`.
+///
 /// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/server/EmbedServer.java
 const NO_PATH: &str = "uri-mapping(";
-/// What executors answer to `/log` if they do not know a run: Java (2.x, 3.x), Python, and Go without a handler for logs.
+/// Parts of the responses to `/log` for an unknown run: from Java (2.x, 3.x), Python, and Go
+/// without a log handler.
 const NO_LOG: [&str; 4] = ["logFile not", "No such logid", "LogHandler", "not found"];
 
-/// What an executor says.
+/// Response from an executor.
 pub(super) struct Reply {
-    /// 200: done.
+    /// Result code. 200 means success.
     pub(super) code: i64,
     pub(super) message: String,
     pub(super) content: Value,
 }
 
-/// Asks executors. Cheap to clone.
+/// Client for executors. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) token: Arc<str>,
@@ -37,7 +40,7 @@ pub(super) struct Caller {
     pub(super) client: Client,
 }
 
-/// W3C's header of that name for the executor of a run: all that one run does is one trace.
+/// Returns the W3C `traceparent` header for a run, so that all its work is in one trace.
 pub fn traceparent(job: u64, run: u64) -> String {
     format!("00-{job:016x}{run:016x}-{run:016x}-01")
 }
@@ -51,7 +54,7 @@ impl Caller {
         }
     }
 
-    /// POSTs to somebody who is no executor.
+    /// Posts JSON to a URL that is not an executor, such as a webhook.
     pub(super) async fn post(&self, url: &str, body: &Value) -> Result<(), CallError> {
         let place = Endpoint::new(url).map_err(CallError::NotSent)?;
         let path = match &*place.path {
@@ -68,7 +71,7 @@ impl Caller {
         }
     }
 
-    /// POSTs to an executor.
+    /// Sends a request to an executor.
     async fn ask(
         &self,
         address: &str,
@@ -78,7 +81,7 @@ impl Caller {
         self.ask_within(address, what, None, body).await
     }
 
-    /// The same as a part of a trace.
+    /// Sends a request to an executor, with optional trace headers.
     async fn ask_within(
         &self,
         address: &str,
@@ -90,7 +93,7 @@ impl Caller {
         let path = format!("{}/{what}", place.path);
         let mut request = Request::post(path).header(TOKEN, &*self.token);
         if let Some(trace) = trace {
-            // SOFATracer's plugins for HTTP read Zipkin's headers only.
+            // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
             let mut parts = trace.split('-').skip(1);
             for name in ["X-B3-TraceId", "X-B3-SpanId"] {
                 request = request.header(name, parts.next().unwrap_or_default());
@@ -111,7 +114,8 @@ impl Caller {
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         reply(&answer).ok_or_else(|| {
             self.wrong_answers.fetch_add(1, Relaxed);
-            let why = format!("{address}: HTTP {status}, and no answer of an executor");
+            let why =
+                format!("{address}: HTTP {status} with a body that is not an executor response");
             if status.is_client_error() {
                 CallError::NotSent(why)
             } else {
@@ -120,13 +124,13 @@ impl Caller {
         })
     }
 
-    /// Whether it lives.
+    /// Returns whether the executor responds to a heartbeat.
     pub(super) async fn is_alive(&self, address: &str) -> bool {
         let answer = self.ask(address, "beat", &json!({})).await;
         answer.is_ok_and(|answer| answer.code == 200)
     }
 
-    /// Whether it runs a job, or is going to.
+    /// Returns whether the executor is running the job or has a run of it queued.
     pub(super) async fn is_busy(&self, address: &str, job: i32) -> Result<bool, CallError> {
         let answer = self
             .ask(address, "idleBeat", &json!({ "jobId": job }))
@@ -134,12 +138,12 @@ impl Caller {
         Ok(answer.code != 200)
     }
 
-    /// Ends what it runs of a job.
+    /// Requests that the executor kill its runs of a job.
     pub(super) async fn kill(&self, address: &str, job: i32) -> Result<Reply, CallError> {
         self.ask(address, "kill", &json!({ "jobId": job })).await
     }
 
-    /// A part of a run's log, from a line on. Lines are counted from 1.
+    /// Fetches a run's log, starting at line `from`. Lines are numbered from 1.
     pub(super) async fn log(
         &self,
         address: &str,
@@ -157,7 +161,7 @@ impl Caller {
         self.ask(address, "log", &body).await
     }
 
-    /// Whether an executor has begun a run, as far as its log tells.
+    /// Returns whether the executor's log shows that it has started a run.
     pub(super) async fn has_begun(&self, address: &str, run: u64, due_ms: u64) -> bool {
         let Ok(log) = self.log(address, run, due_ms, 1).await else {
             return false;
@@ -166,7 +170,7 @@ impl Caller {
         log.code == 200 && !text.is_empty() && !NO_LOG.iter().any(|none| text.contains(none))
     }
 
-    /// Starts a run.
+    /// Sends a run to an executor.
     pub(super) async fn run(&self, address: &str, trigger: &Trigger) -> Result<Reply, CallError> {
         let Trigger { run, spec, .. } = trigger;
         let (kind, source) = match &spec.script {
@@ -204,7 +208,7 @@ impl Caller {
     }
 }
 
-/// What an executor has to know of a run.
+/// Body of the request that starts a run on an executor.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RunRequest<'a> {
@@ -222,7 +226,7 @@ struct RunRequest<'a> {
     broadcast_total: u32,
 }
 
-/// Go's executor answers a refused run with what would be its callback.
+/// Parses an executor's response. The Go executor rejects a run with a body in the callback format.
 fn reply(answer: &Value) -> Option<Reply> {
     let answer = match answer {
         Value::Array(answers) => answers.first()?,
@@ -348,7 +352,8 @@ mod tests {
         for _ in 0..20 {
             assert!(caller.is_alive(&working).await);
         }
-        // With one queue for all it would have waited for as many as there may be at once.
+        // With one queue for all executors, these calls would have waited for a full batch of
+        // timeouts.
         let given_up = given_up.load(Relaxed);
         assert!(given_up < 512, "{given_up}");
     }

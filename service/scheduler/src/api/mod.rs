@@ -1,4 +1,4 @@
-//! Jobs for people and executors.
+//! The scheduler's I/O layer: the admin API, the XXL-JOB admin protocol, and dispatch to executors.
 
 mod admin;
 mod alarm;
@@ -31,30 +31,30 @@ use http::Client;
 pub use executor::traceparent;
 pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 
-/// How long an operator's change waits for a leader.
+/// Time for which an operator's change waits for a leader.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const MARK_PAUSE: Duration = Duration::from_millis(20);
-/// How long what the leader has found out is offered to the log.
+/// Time for which the leader resubmits a plan or a dispatch result to the log.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
-/// Why a change has not been made, as far as is known.
+/// Reason why a change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// It does not fit what is there.
+    /// The state machine rejected the change.
     #[error(transparent)]
     Refused(#[from] Rejection),
-    /// The job cannot be.
+    /// The job definition is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Its schedule cannot be.
+    /// The job's schedule is invalid.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
-    /// The log did not take it, or nobody knows.
+    /// The log did not accept the change, or the outcome is unknown.
     #[error("{0}")]
     Log(#[from] SubmitError),
 }
 
-/// The jobs on this node. Cheap to clone.
+/// Handle to the scheduler on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Jobs {
     host: Host<Scheduler>,
@@ -63,10 +63,14 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Starts the service on this thread's runtime. Executors and this node show each other `token`, if there is one. At `https://` addresses it
-    /// trusts whom `trust` says, or else the system.
+    /// Starts the scheduler on the current runtime.
+    ///
+    /// `token`, if not empty, authenticates requests to and from executors. `trust` holds the
+    /// certificate authorities for `https://` addresses, and defaults to those of the system.
+    ///
     /// # Errors
-    /// There is no thread for calls to executors, which the log does not wait for.
+    ///
+    /// Returns an error if the thread that calls executors cannot be spawned.
     pub fn start(
         options: Options<Scheduler>,
         token: &str,
@@ -86,10 +90,11 @@ impl Jobs {
             Effect::Send(trigger) => {
                 let (host, calls, lines) = (host.clone(), calls.clone(), lines.clone());
                 let sent = sent.clone();
-                // Here, where they still come in order.
+                // Queue the run before spawning its task, while effects are still in log order.
                 let mut begun = lines.begin(&trigger);
                 thread.spawn(0, move || async move {
-                    // A node that leads again, or after a change of the job, may still be at it.
+                    // After a re-election or a job change, an earlier task may still be handling
+                    // this run.
                     let mark = loop {
                         match begun {
                             Some(mark) => break mark,
@@ -115,40 +120,44 @@ impl Jobs {
         })
     }
 
-    /// Makes a change on whichever node leads.
+    /// Submits a change to the leader and returns its result.
+    ///
     /// # Errors
+    ///
     /// See [`ChangeError`].
     pub async fn change(&self, command: Command) -> Result<u64, ChangeError> {
         Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
-    /// Looks at everything; the log waits as long.
+    /// Reads the scheduler's state. The log is blocked while the closure runs.
     pub fn look<T>(&self, look: impl FnOnce(&Scheduler) -> T) -> T {
         look(&self.host.state().lock())
     }
 
-    /// Registrations and results that this node has refused since it started.
+    /// Returns the number of executor registrations and callbacks that this node has rejected since
+    /// startup.
     pub fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
     }
 
-    /// Calls to executors that had no answer in time, or one that is no executor's, since this node started.
+    /// Returns the number of calls to executors that timed out or got an invalid response since
+    /// startup.
     pub fn wrong_answers(&self) -> u64 {
         self.caller.wrong_answers.load(Relaxed)
     }
 
-    /// Peers at `https://` addresses that this node has not trusted, or that spoke no TLS, each time counted.
+    /// Returns the number of failed TLS handshakes with `https://` addresses since startup.
     pub fn distrusted(&self) -> u64 {
         self.caller.client.distrusted.load(Relaxed)
     }
 
-    /// Runs that ended long ago.
+    /// Returns the archive of old runs.
     pub fn archive(&self) -> Option<&diwan_archive::Archive> {
         self.host.state().archive()
     }
 }
 
-/// Brings to the log what the leader has found out.
+/// Submits a command from the leader to the log, retrying until it is applied or times out.
 async fn submit(host: &Host<Scheduler>, command: Command) -> Result<CommandResult, SubmitError> {
     host.submit_repeatedly(command, OUTCOME_TIMEOUT).await
 }

@@ -1,4 +1,4 @@
-//! A run on its way to an executor.
+//! Dispatch of a run to an executor.
 
 use std::time::Duration;
 
@@ -13,14 +13,15 @@ use super::submit;
 use super::watch::SentRun;
 use crate::state::{Block, Command, LATE_MS, Outcome, Route, RunState, Scheduler, Trigger};
 
-/// Between attempts to find an executor.
+/// Delay between attempts to find an executor.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Until an executor that is busy is asked again.
+/// Delay before a run is offered to a busy executor again.
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
-/// What Java's executor says if it has a run in its queue already.
+/// Part of the Java executor's response if the run is already in its queue.
 const HAS_IT: &str = "repeate trigger";
 
-/// How long a run waits until it is sent: by the wall clock, unless that has gone back since `decided_ms`, when the state knew of the run.
+/// Returns the delay until a run is sent, in milliseconds. It follows the wall clock, unless that
+/// clock was set back after the run was decided at `decided_ms`.
 fn wait_ms(send_at_ms: u64, decided_ms: u64, wall_ms: u64) -> u64 {
     let longest_ms = send_at_ms.saturating_sub(decided_ms);
     match send_at_ms.saturating_sub(wall_ms) {
@@ -29,14 +30,15 @@ fn wait_ms(send_at_ms: u64, decided_ms: u64, wall_ms: u64) -> u64 {
     }
 }
 
-/// When to send a run, by a clock that does not jump.
+/// Returns the time to send a run, on the monotonic clock.
 pub(super) fn send_at(host: &Host<Scheduler>, trigger: &Trigger) -> Instant {
     let decided_ms = host.state().lock().now_ms();
     let wait_ms = wait_ms(trigger.run.send_at_ms, decided_ms, host.state().wall_ms());
     Instant::now() + Duration::from_millis(wait_ms)
 }
 
-/// Brings a run to an executor unless one has it, when those of its job that are due earlier have left. Then its result is waited for.
+/// Sends a run to an executor after the job's earlier runs, unless one already has it. Then passes
+/// it to the task that watches for its result.
 pub(super) async fn run(
     host: Host<Scheduler>,
     caller: Caller,
@@ -47,14 +49,14 @@ pub(super) async fn run(
     let (run, job, is_repeated) = (trigger.run.id, trigger.run.job, trigger.is_repeated);
     if trigger.run.state == RunState::Decided {
         let at = send_at(&host, &trigger);
-        // There may be many that wait.
+        // Free the memory while sleeping, because many runs may be waiting.
         drop(trigger);
         sleep_until(at).await;
         if !Box::pin(deliver(&host, &caller, (run, is_repeated), &mark)).await {
             return;
         }
     }
-    // Nobody listens once the node stops.
+    // The receiver is dropped when the node shuts down.
     let _ = sent.send(SentRun::new(
         run,
         job,
@@ -72,7 +74,8 @@ fn last_entry_ms(host: &Host<Scheduler>) -> u64 {
     }
 }
 
-/// False if the job was changed meanwhile, or the run taken back.
+/// Dispatches a run and records the outcome. Returns false if the run no longer needs to be sent,
+/// for example because its job was changed.
 async fn deliver(
     host: &Host<Scheduler>,
     caller: &Caller,
@@ -80,7 +83,7 @@ async fn deliver(
     mark: &Mark,
 ) -> bool {
     let due = Instant::now();
-    // Where the one before has looked for an executor in vain, this one has waited as long.
+    // If the previous run found no executor, its search time counts toward this run's timeout.
     let looks_since = if mark.turn().await {
         due
     } else {
@@ -109,7 +112,7 @@ async fn deliver(
     if let Some(executor) = executor.filter(|_| is_refused)
         && state(host, run).is_some_and(|it| it == RunState::Killed)
     {
-        // Somebody did so while it was on its way.
+        // An operator killed the run while it was being sent.
         let _ = caller.kill(&executor, trigger.run.job).await;
     }
     true
@@ -119,7 +122,7 @@ fn state(host: &Host<Scheduler>, run: u64) -> Option<RunState> {
     host.state().lock().run(run).map(|run| run.state)
 }
 
-/// The executors of the run's application, the one that was chosen first.
+/// Returns the executors of the run's application, with the chosen executor first.
 fn addresses(host: &Host<Scheduler>, trigger: &Trigger) -> Vec<String> {
     let chosen = trigger.run.executor.as_deref();
     let state = host.state().lock();
@@ -131,7 +134,8 @@ fn addresses(host: &Host<Scheduler>, trigger: &Trigger) -> Vec<String> {
     addresses
 }
 
-/// What came of it; nothing if it has been settled otherwise.
+/// Offers a run to executors and returns the command that records the outcome. Returns `None` if
+/// the run was resolved in the meantime.
 async fn bring(
     host: &Host<Scheduler>,
     caller: &Caller,
@@ -165,7 +169,7 @@ async fn bring(
                 _ => true,
             };
             if !is_fit {
-                why = format!("{address} does not answer, or is busy");
+                why = format!("executor {address} is busy or not responding");
                 continue;
             }
             match caller.run(&address, trigger).await {
@@ -178,7 +182,7 @@ async fn bring(
                     if is_busy && trigger.spec.block == Block::DiscardLater {
                         let on = host.state().lock().running(&trigger.run, &address);
                         let message = match on {
-                            Some(on) => format!("run {on} was on: {}", reply.message),
+                            Some(on) => format!("run {on} was still running: {}", reply.message),
                             None => reply.message,
                         };
                         let message = super::xxl_admin::shortened(message);
@@ -188,7 +192,8 @@ async fn bring(
                             outcome: Outcome { code, message },
                         });
                     }
-                    // Go's and Node's executors have no queue. One that is idle by now may have been busy when it refused.
+                    // The Go and Node.js executors have no queue. One that is idle now may have
+                    // been busy when it rejected the run, so retry once.
                     let is_first = !std::mem::replace(&mut was_refused, true);
                     if is_busy || (is_first && trigger.spec.block == Block::SerialExecution) {
                         pause = if is_busy { BUSY_PAUSE } else { PAUSE };
@@ -198,9 +203,9 @@ async fn bring(
                     return Some(refused(run, Some(address), code, reply.message));
                 }
                 Err(CallError::NotSent(error)) => why = error,
-                // It may run: sent once more, it might run twice.
+                // The executor may have started the run, so sending it again could run it twice.
                 Err(CallError::NoAnswer(error)) => {
-                    tracing::warn!(run, %error, "an executor may have a run or not");
+                    tracing::warn!(run, %error, "no valid response from the executor: it may or may not have started the run");
                     return sent(&address);
                 }
             }
@@ -230,12 +235,12 @@ mod tests {
         const HOUR_MS: u64 = 3_600_000;
         let (decided_ms, due_ms) = (100 * HOUR_MS, 100 * HOUR_MS + 200);
         for (send_at_ms, wall_ms, expected_ms) in [
-            // What it took to write the log has passed.
+            // The time spent writing the log is deducted.
             (due_ms, decided_ms + 7, 193),
             (due_ms, due_ms + 50, 0),
-            // Clocks are corrected by a little all the time: nothing is early.
+            // A small clock correction does not make the run early.
             (due_ms, decided_ms - 300, 500),
-            // It was set back.
+            // The clock was set back.
             (due_ms, decided_ms - HOUR_MS, 200),
             (decided_ms, decided_ms - HOUR_MS, 0),
             // A retry.

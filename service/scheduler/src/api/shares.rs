@@ -1,20 +1,21 @@
-//! Who may call now: each call takes a file, and there are only so many.
+//! Limits concurrent outgoing calls, in total and per peer, because each call needs a file
+//! descriptor.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// Calls at once to all peers together.
+/// Maximum number of concurrent calls to all peers.
 const CALLS_MAX: usize = 512;
-/// A peer may have this part of what is free.
+/// A peer may use at most the free capacity divided by this number.
 const SHARE: usize = 4;
 
-/// Calls at once, of which each peer has its share. Cheap to clone.
+/// Limiter that shares the concurrent calls fairly among peers. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Shares(Arc<Mutex<Calls>>);
 
-/// A call, until this is dropped.
+/// Permit for one call, released on drop.
 pub(super) struct Call {
     shares: Shares,
     peer: Arc<str>,
@@ -24,7 +25,7 @@ pub(super) struct Call {
 struct Calls {
     all: usize,
     peers: HashMap<Arc<str>, Peer>,
-    /// Peers with calls that wait, those with the fewest calls first.
+    /// Peers with queued calls, ordered by their number of active calls.
     waiting: BTreeSet<(usize, Arc<str>)>,
 }
 
@@ -35,14 +36,15 @@ struct Peer {
 }
 
 impl Calls {
-    /// What a peer may have depends on what others have left free (Choudhury and Hahne, "Dynamic queue length thresholds", 1998): however many
-    /// of them hang, there is room for the next one. One call it may have in any case.
+    /// Returns whether a peer with `calls` active calls may start another. Its limit depends on the
+    /// remaining capacity (Choudhury and Hahne, "Dynamic queue length thresholds", 1998), so hung
+    /// peers cannot starve others. Every peer may make at least one call.
     fn may_begin(&self, calls: usize) -> bool {
         let free = CALLS_MAX.saturating_sub(self.all);
         calls == 0 || calls < free / SHARE
     }
 
-    /// Takes note of a call that begins or ends.
+    /// Updates the counters when a call starts or ends.
     fn count(&mut self, name: &Arc<str>, begins: bool) {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
@@ -60,7 +62,7 @@ impl Calls {
         }
     }
 
-    /// The next one that waits and may begin.
+    /// Dequeues the next waiting call that may start.
     fn next(&mut self) -> Option<(Arc<str>, oneshot::Sender<Call>)> {
         loop {
             let (calls, name) = self.waiting.first()?.clone();
@@ -73,7 +75,7 @@ impl Calls {
                     self.count(&name, true);
                     return Some((name, next));
                 }
-                // Whoever waited has gone.
+                // All waiters of this peer were canceled.
                 None if self.peers[&name].waiting.is_empty() => {
                     if calls == 0 {
                         self.peers.remove(&name);
@@ -96,7 +98,7 @@ impl Shares {
         Call { shares, peer }
     }
 
-    /// Waits until there is room for another call to a peer; nothing if this ends.
+    /// Waits for a permit to call a peer. Returns `None` if the wait is canceled.
     pub(super) async fn begin(&self, name: &str) -> Option<Call> {
         let turn = {
             let mut calls = self.lock();
@@ -127,7 +129,7 @@ impl Drop for Call {
             let Some((name, next)) = next else {
                 return;
             };
-            // One who goes at this moment gives it back.
+            // If the waiter was just canceled, dropping the permit releases it again.
             let _ = next.send(self.shares.call(name));
         }
     }
@@ -141,10 +143,10 @@ mod tests {
 
     use super::*;
 
-    /// As many calls as a peer may begin now.
+    /// Acquires all permits that a peer can get immediately.
     async fn begin_all(shares: &Shares, peer: &str) -> Vec<Call> {
         let mut calls = Vec::new();
-        // Time stands still but for who waits.
+        // Time is paused, so the timeout fires only if the call has to wait.
         while let Ok(Some(call)) = timeout(Duration::from_secs(1), shares.begin(peer)).await {
             calls.push(call);
         }

@@ -1,4 +1,5 @@
-//! Runs that an executor has, until there is a result. There may be many, and most have one before anybody asks.
+//! Watches dispatched runs until they have a result, and detects lost runs. Most runs finish before
+//! their executor is first polled.
 
 use std::time::Duration;
 
@@ -13,24 +14,25 @@ use super::executor::Caller;
 use super::submit;
 use crate::state::{Command, Outcome, Run, RunState, Scheduler};
 
-/// An executor is asked whether it still has a run: after so long, and while it has, ever more seldom.
+/// Delay before an executor is first polled about a run. It doubles, up to the maximum, while the
+/// run is still active.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(40);
-/// How often it is looked whom to ask.
+/// Interval at which due polls are started.
 const TICK: Duration = Duration::from_millis(250);
 
-/// A run whose result is waited for.
+/// A dispatched run that awaits its result.
 pub(super) struct SentRun {
     run: u64,
     job: i32,
     is_repeated: bool,
     /// The wall time at which an executor accepted the run.
     taken_ms: u64,
-    /// Until its executor is asked.
+    /// Delay until the executor is polled next.
     pause: Duration,
     times_over: u8,
     times_silent: u8,
-    /// As long as it is kept, this node does not begin with the run again.
+    /// Guard that prevents this node from dispatching the run again.
     _mark: Mark,
 }
 
@@ -50,13 +52,14 @@ impl SentRun {
         sent
     }
 
-    /// Java's executor sends a result again after 30 s that found no node: while another one led, say.
+    /// Returns the initial polling delay. It is longer after a leader change, because the Java
+    /// executor resends an undelivered result only after 30 s.
     fn first_pause(&self) -> Duration {
         if self.is_repeated { PAUSE_MAX } else { PAUSE }
     }
 }
 
-/// Looks after runs until nobody sends any.
+/// Watches dispatched runs until the channel is closed.
 pub(super) async fn watch(
     host: Host<Scheduler>,
     caller: Caller,
@@ -95,18 +98,21 @@ pub(super) async fn watch(
     }
 }
 
-/// An executor may forget a run, or lose its result. There is none to come from one that is idle twice or has gone on to later runs, or has
-/// not answered three times; if it comes all the same, it counts. Returns a run that is to be asked for again.
+/// Polls the executor of a run, and returns the run if it must be polled again.
+///
+/// An executor may forget a run or lose its result. The run is marked as lost if the executor is
+/// twice found idle or on later runs, or fails to respond three times. A result that arrives later
+/// is still applied.
 async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option<SentRun> {
     let executor = host.state().lock().run(sent.run)?.executor.clone()?;
     let message = match caller.is_busy(&executor, sent.job).await {
         Ok(false) => {
             sent.times_over += 1;
-            "the executor is idle, and there is no result"
+            "the executor is idle but reported no result"
         }
         Ok(true) if is_past(&host, &caller, &sent).await => {
             sent.times_over += 1;
-            "the executor has gone on to later runs, and there is no result"
+            "the executor has started later runs but reported no result for this one"
         }
         Ok(true) => {
             (sent.times_over, sent.times_silent) = (0, 0);
@@ -115,7 +121,7 @@ async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option
         }
         Err(_) => {
             sent.times_silent += 1;
-            "the executor does not answer, and there is no result"
+            "the executor is not responding and reported no result"
         }
     };
     if sent.times_over < 2 && sent.times_silent < 3 {
@@ -127,13 +133,14 @@ async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option
         code: 500,
         message: message.to_owned(),
     };
-    // It may have ended meanwhile.
+    // The command is rejected if the run has ended in the meantime.
     let _ = submit(&host, Command::Lost { run, outcome }).await;
     None
 }
 
-/// Whether an executor that is busy is so with another run of the job: it runs one at a time, in the order in which they come. What its log
-/// says of the end does not help: some say so of each log that they have read to its end.
+/// Returns whether a busy executor has moved on to a later run of the job. It executes runs one at
+/// a time, in order of arrival. The log's end marker cannot be used, because some executors set it
+/// whenever they reach the end of the file.
 async fn is_past(host: &Host<Scheduler>, caller: &Caller, sent: &SentRun) -> bool {
     let later = host.state().lock().later(sent.run, sent.taken_ms);
     match later.as_deref() {

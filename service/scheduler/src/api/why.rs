@@ -1,4 +1,4 @@
-//! Why a job ran at a time, or did not.
+//! Explains why a job did or did not run at a given time.
 
 use diwan_admin::job::Explanation;
 
@@ -7,11 +7,11 @@ use super::{ChangeError, Jobs};
 use crate::schedule::Timing;
 use crate::state::{Job, Reason, Rejection, Run, RunState, Why};
 
-/// Pages of the archive that are looked through.
+/// Maximum number of archive pages to search.
 const PAGES_MAX: usize = 100;
 const PAGE: usize = 100;
 
-/// Runs that ended long ago.
+/// Searches the archive for the runs of a job with the given due time.
 async fn archived(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
     let Some(archive) = jobs.archive().cloned() else {
         return Vec::new();
@@ -25,7 +25,8 @@ async fn archived(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
             });
             let Ok(page) = page else { break };
             found.extend(page.entries);
-            // Attempts for one due time end close to each other.
+            // All attempts for one due time are close together in the archive, so stop at the first
+            // page with a match.
             if page.more.is_none() || !found.is_empty() {
                 break;
             }
@@ -33,11 +34,11 @@ async fn archived(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
         }
         found
     };
-    // It waits for the disk.
+    // Reading the archive blocks on disk I/O.
     tokio::task::spawn_blocking(look).await.unwrap_or_default()
 }
 
-/// Whether a schedule has a time, as far as it can tell.
+/// Returns whether `time` is a due time of the job's current schedule.
 fn is_due(job: &Job, time: u64) -> bool {
     let Ok(timing) = job.schedule().timing() else {
         return false;
@@ -66,11 +67,15 @@ fn of_runs(runs: &[Run]) -> (&'static str, String) {
         message => format!(": {message}"),
     };
     match (last.state, &last.executor) {
-        (RunState::Decided, _) => ("DECIDED", "it is on its way to an executor".to_owned()),
-        (RunState::Skipped, Some(executor)) => {
-            ("SKIPPED", format!("{executor} ran it already{reason}"))
-        }
-        (RunState::Failed, None) => ("NO_EXECUTOR", format!("nobody took it{reason}")),
+        (RunState::Decided, _) => ("DECIDED", "the run is being sent to an executor".to_owned()),
+        (RunState::Skipped, Some(executor)) => (
+            "SKIPPED",
+            format!("{executor} was still running the job{reason}"),
+        ),
+        (RunState::Failed, None) => (
+            "NO_EXECUTOR",
+            format!("no executor accepted the run{reason}"),
+        ),
         (state, executor) => {
             let executor = executor.as_deref().unwrap_or("no executor");
             let state = format!("{state:?}").to_lowercase();
@@ -79,9 +84,11 @@ fn of_runs(runs: &[Run]) -> (&'static str, String) {
     }
 }
 
-/// The verdict, a text, and the runs for this due time.
+/// Returns the verdict, an explanation and the runs for a due time.
+///
 /// # Errors
-/// There is no such job.
+///
+/// Returns an error if the job does not exist.
 pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Explanation, ChangeError> {
     let (job, why) = jobs.look(|all| (all.job(name).cloned(), all.why(name, time)));
     let job = job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
@@ -92,23 +99,33 @@ pub(super) async fn why(jobs: &Jobs, name: &str, time: u64) -> Result<Explanatio
     };
     let (verdict, text) = match why? {
         _ if !runs.is_empty() => of_runs(&runs),
-        Why::TooEarly { .. } => ("TOO_EARLY", "its schedule is younger than that".to_owned()),
-        _ if !is_due(&job, time) => ("NOT_DUE", "its schedule has no such time".to_owned()),
+        Why::TooEarly { .. } => (
+            "TOO_EARLY",
+            "the job's current schedule took effect after that time".to_owned(),
+        ),
+        _ if !is_due(&job, time) => (
+            "NOT_DUE",
+            "that time is not a due time of the job's schedule".to_owned(),
+        ),
         Why::Gap(gap) => match gap.reason {
-            Reason::Paused => ("PAUSED", "it was paused".to_owned()),
+            Reason::Paused => ("PAUSED", "the job was paused".to_owned()),
             Reason::RanEarly => (
                 "RAN_EARLY",
-                "it already ran while the clock was ahead; after `diwan clock repair` such times run again".to_owned(),
+                "the job already ran for that time while the clock was ahead; after `diwan \
+                 clock repair` such times run again"
+                    .to_owned(),
             ),
             Reason::Missed => (
                 "MISSED",
-                "nobody led, or too many of its runs had no result; its misfire rule leaves such times out".to_owned(),
+                "there was no leader, or the job had too many unfinished runs, and its \
+                 misfire policy skips missed times"
+                    .to_owned(),
             ),
         },
-        Why::NotYet => ("NOT_YET", "that is still to come".to_owned()),
+        Why::NotYet => ("NOT_YET", "that time is still in the future".to_owned()),
         Why::Runs(_) | Why::Nothing => (
             "FORGOTTEN",
-            "it was due, and its run is older than the archive".to_owned(),
+            "the job was due, but its run is no longer in the archive".to_owned(),
         ),
     };
     Ok(Explanation {

@@ -1,4 +1,5 @@
-//! What executors ask of XXL-JOB's admin.
+//! The XXL-JOB admin API that executors call for registration and result callbacks.
+//!
 //! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/AdminBiz.java
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,19 +20,21 @@ use super::http::Endpoint;
 use super::{Jobs, callback};
 use crate::state::Command;
 
-/// The header with the access token, in both directions.
+/// Header that carries the access token, in both directions.
 pub const TOKEN: &str = "xxl-job-access-token";
-/// Python's executor waits for 10 s and takes a refusal for a reason to report a failure; Java's gives up after 3 s and comes again.
+/// Timeout for committing an executor's request. The Python executor waits 10 s and reports a
+/// failure if it is rejected. The Java executor times out after 3 s and retries.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(8);
-/// Java sends what has gathered while nobody listened all at once, up to 50 KB a run.
+/// Maximum size of a callback. After an outage, the Java executor sends all buffered results at
+/// once, at up to 50 KB each.
 pub const CALLBACK_BYTES_MAX: usize = 64 << 20;
-/// Of what is said of a run.
+/// Maximum length of a run's result message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 255;
 /// Results of one callback that are submitted at the same time. Each needs a task.
 const SUBMITTED_MAX: usize = 1_024;
 
-/// The routes below `/xxl-job-admin`.
+/// Returns the routes below `/xxl-job-admin`.
 pub fn admin(jobs: Jobs) -> Router {
     Router::new()
         .route("/xxl-job-admin/api/{what}", post(answer))
@@ -39,7 +42,8 @@ pub fn admin(jobs: Jobs) -> Router {
         .with_state(jobs)
 }
 
-/// Executors look at `code`; some want HTTP's to be 200 in any case.
+/// Builds a response with HTTP status 200, which some executors require. Executors read the result
+/// from `code`.
 fn reply(code: u16, message: Option<String>) -> Response {
     let answer = json!({ "code": code, "msg": message, "content": null, "data": null });
     Json(answer).into_response()
@@ -71,10 +75,10 @@ async fn answer(
             }
             Err(why) => Err(why),
         },
-        _ => Err(format!("there is no {what:?} here")),
+        _ => Err(format!("unknown API method {what:?}")),
     };
     submitted.unwrap_or_else(|why| {
-        tracing::warn!(%what, %why, "an executor was refused");
+        tracing::warn!(%what, %why, "rejected a request from an executor");
         jobs.refused.fetch_add(1, Relaxed);
         reply(500, Some(why))
     })
@@ -93,8 +97,10 @@ async fn submit(jobs: &Jobs, mut commands: impl Iterator<Item = Command>) -> Res
         };
         match answer {
             Ok(Ok(Ok(_))) => {}
-            // It is an old one, or has come twice: to refuse it would bring it again for ever.
-            Ok(Ok(Err(why))) => tracing::debug!(%why, "a result that nobody waits for"),
+            // Acknowledge a stale or duplicate result, or the executor would resend it forever.
+            Ok(Ok(Err(why))) => {
+                tracing::debug!(%why, "ignored a stale or duplicate result from an executor")
+            }
             Ok(Err(why)) => {
                 return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
             }
@@ -121,7 +127,7 @@ fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
         ));
     }
     if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
-        return Err("registryKey, registryValue: up to 255 bytes, and not empty".into());
+        return Err("registryKey and registryValue must have 1 to 255 bytes".into());
     }
     Endpoint::new(&address).map_err(|why| format!("registryValue: {why}"))?;
     Ok(if is_there {
@@ -131,7 +137,7 @@ fn registration(body: &[u8], is_there: bool) -> Result<Command, String> {
     })
 }
 
-/// Handlers may return anything.
+/// Converts a handler's result, which may be any JSON value, to a string.
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

@@ -1,4 +1,4 @@
-//! Decides who may manage jobs on the executors' port.
+//! Authorization of job management requests on the executor port.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ async fn check(State(access): State<Access>, request: Request, next: Next) -> Re
     }
     if !access.login.is_enabled() && !access.token.is_empty() {
         AuthError::InvalidToken.counted();
-        return json_rejection(StatusCode::UNAUTHORIZED, "the access token is wrong");
+        return json_rejection(StatusCode::UNAUTHORIZED, "invalid access token");
     }
     let role = Role::for_method(request.method());
     access

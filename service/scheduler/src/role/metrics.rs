@@ -1,4 +1,4 @@
-//! The metrics of scheduled jobs.
+//! Prometheus metrics of the job scheduler.
 
 use diwan_metrics::Readings;
 
@@ -11,57 +11,57 @@ pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
     let executors = executors.count() as u64;
     let figures = [
         ("jobs", "Scheduled jobs", count),
-        ("executors", "Executors that are registered", executors),
-        ("open_runs", "Runs without a result", open),
-        ("runs_total", "Runs that were decided", totals.decided),
+        ("executors", "Registered job executors", executors),
+        ("open_runs", "Job runs that have no result yet", open),
+        ("runs_total", "Job runs created", totals.decided),
         (
             "runs_succeeded_total",
-            "Runs that succeeded",
+            "Job runs that succeeded",
             totals.succeeded,
         ),
         (
             "runs_failed_total",
-            "Runs that failed, each attempt counted",
+            "Job runs that failed, counting each attempt",
             totals.failed,
         ),
         (
             "runs_killed_total",
-            "Runs that an operator killed",
+            "Job runs that an operator killed",
             totals.killed,
         ),
         (
             "runs_skipped_total",
-            "Runs that a busy executor left out, as their job says",
+            "Job runs skipped by the blocking strategy because the executor was busy",
             totals.skipped,
         ),
         (
             "runs_unknown_total",
-            "Runs whose result was lost",
+            "Job runs whose result was lost",
             totals.unknown,
         ),
         (
             "missed_total",
-            "Times that a job missed due times and had no run for them",
+            "Misfires in which a job skipped its missed due times",
             totals.missed,
         ),
         (
             "alarms_lost_total",
-            "Alarms that nobody was told, because too many waited",
+            "Job alarms dropped because too many were pending",
             totals.alarms_lost,
         ),
         (
             "requests_refused_total",
-            "Registrations and results of executors that this node has refused",
+            "Executor registrations and callbacks that this node rejected",
             jobs.refused(),
         ),
         (
             "wrong_answers_total",
-            "Calls of this node to executors that had no answer, or a wrong one",
+            "Calls from this node to executors that got no response or an invalid one",
             jobs.wrong_answers(),
         ),
         (
             "distrusted_total",
-            "Connections of this node to https:// addresses that ended because it does not trust their certificate, or there was no TLS",
+            "Failed TLS handshakes with executors or alarm webhooks, such as for an untrusted certificate",
             jobs.distrusted(),
         ),
     ];

@@ -1,4 +1,4 @@
-//! The role of a scheduler of jobs: its port, and the group whose log holds jobs and runs.
+//! The `job` role: the scheduler's settings, port and replicated log.
 
 mod access;
 mod metrics;
@@ -23,17 +23,16 @@ use diwan_service_host::{Options, Service as _};
 use crate::api::{self, Jobs};
 use crate::state::{Command, Scheduler};
 
-/// The group whose log holds jobs and runs.
+/// Name of the replicated log that holds jobs and runs.
 const GROUP: &str = "job";
-/// XXL-JOB's, which Apollo's clients have, too: the path tells them apart.
+/// Default address. XXL-JOB and Apollo both use port 8080, so requests are routed by path.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const PATHS: [&str; 2] = ["/xxl-job-admin/", "/job/v1/"];
 
-const ROUTES: &str = "\
-GET  /job/v1/jobs           scheduled jobs, if this node has them; /{name}; PUT creates or replaces one, DELETE removes it
+const ROUTES: &str = "GET  /job/v1/jobs           scheduled jobs, if this node runs the scheduler; /{name}; PUT creates or replaces one, DELETE removes it
 POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
-GET  /job/v1/jobs/{name}/why      ?time=MS: why it ran then, or did not
-GET  /job/v1/jobs/{name}/scripts    its last ten scripts
+GET  /job/v1/jobs/{name}/why      ?time=MS: why the job did or did not run at that time
+GET  /job/v1/jobs/{name}/scripts    the last ten versions of the job's script
 GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
 GET  /job/v1/executors
 ";
@@ -41,7 +40,7 @@ GET  /job/v1/executors
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a scheduler of jobs",
-    off: ("no-job", "Schedule no jobs"),
+    off: ("no-job", "Disable the job scheduler"),
     logs: &[GROUP],
     secrets: &["access_token"],
     strict_defaults: &[("login", true), ("token_manages_jobs", false)],
@@ -69,18 +68,19 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 }
 
 role_section! { job: Config {
-    /// schedule jobs
+    /// run the job scheduler
     enabled: bool = true,
-    /// XXL-JOB's executors
+    /// listen address for XXL-JOB executors
     listen: SocketAddr = LISTEN,
-    /// the executors' accessToken
+    /// shared secret that must match the executors' accessToken
     access_token: String = String::new(),
-    /// whether that token may also create, change and run jobs
+    /// whether the access token may also be used to create, change and run jobs
     token_manages_jobs: bool = true,
-    /// the users of `diwan user` may manage jobs on that port; other callers need the token
+    /// let the users of `diwan user` manage jobs on the executor port; other callers need the
+    /// access token
     login: bool = false,
-    /// PEM file of authorities that https:// addresses of alarms and executors are trusted by, in
-    /// place of the system's
+    /// PEM file of certificate authorities to trust for https:// executors and alarm webhooks,
+    /// instead of the system's
     ca_file: Option<PathBuf> = None,
 } }
 
@@ -89,13 +89,16 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let listen = table.listen;
     if !listen.ip().is_loopback() && table.access_token.is_empty() {
         return Err(ConfigError(format!(
-            "job.listen = {listen}: whoever reaches it is given runs and reports results; set job.access_token, and the same at the executors"
+            "job.listen = {listen}: without a token, any client that can connect could \
+             receive runs and report results; set job.access_token here and on the executors"
         )));
     }
     let is_plain = |byte: u8| byte.is_ascii_graphic();
     if !table.access_token.bytes().all(is_plain) {
         return Err(ConfigError(
-            "job.access_token: only visible ASCII characters go into a header".to_owned(),
+            "job.access_token: must contain only visible ASCII characters, because it is sent \
+             in an HTTP header"
+                .to_owned(),
         ));
     }
     Ok(Box::new(table))
@@ -136,7 +139,7 @@ impl Config {
         let listens = listens.map(drop);
         node.ports
             .served("executors", ("job.listen", addr), listens)?;
-        tracing::info!(%addr, "scheduled jobs");
+        tracing::info!(%addr, "job scheduler listening");
         Ok(jobs)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs of jobs as spans, told by the node that sends them: from when a run was due until it had a result.
+//! Records job runs as trace spans, from their due time to their result. The leader emits them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 use crate::api::traceparent;
 use crate::state::{Effect, Run, RunState, Scheduler};
 
-/// How often it is looked which runs have ended.
+/// Interval between checks for finished runs.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Runs that this node sends, or one that led before it.
+/// Unfinished runs dispatched by this node or by a previous leader.
 #[derive(Default)]
 struct OpenRuns(BTreeMap<u64, Arc<Run>>);
 
-/// Learns of runs from what the log tells the scheduler.
+/// Wraps the host options to observe the log's signals and record a span for each finished run.
 pub(crate) fn traced(
     options: Options<Scheduler>,
     traces: Arc<dyn OwnTraces>,
@@ -83,7 +83,7 @@ impl OpenRuns {
         self.0.extend(runs.into_iter().map(|run| (run.id, run)));
     }
 
-    /// Takes those that have a result.
+    /// Removes and returns the runs that have finished.
     fn ended(&mut self, state: &Scheduler) -> Vec<Arc<Run>> {
         let mut ended = Vec::new();
         self.0.retain(|id, _| match state.run(*id) {
@@ -92,7 +92,7 @@ impl OpenRuns {
                 ended.push(run.clone());
                 false
             }
-            // It was taken back, or has gone to the archive since.
+            // The run was withdrawn or has already been archived.
             None => false,
         });
         ended

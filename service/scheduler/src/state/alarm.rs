@@ -1,36 +1,36 @@
-//! Who is to be told that something went wrong.
+//! Alarms about failed, lost, missed and late runs.
 
 use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
 use super::{Effect, Scheduler};
 
-/// Alarms that wait to be told. What comes when there are more is counted.
+/// Maximum number of undelivered alarms. Further alarms are dropped and counted.
 const WAITING_MAX: usize = 1_000;
 
-/// Something that went wrong with a job whose `alarm` names somebody.
+/// A notification for the webhook in a job's `alarm` setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The same one has the same number, whoever tells it.
+    /// Alarm ID. It stays the same if a new leader resends the alarm.
     pub id: u64,
-    /// Who is told.
+    /// URL of the webhook.
     pub url: String,
-    /// The job.
+    /// Job name.
     pub job: String,
-    /// `FAILED`, `UNKNOWN`, `MISSED` or `LATE`.
+    /// Kind of alarm: `FAILED`, `UNKNOWN`, `MISSED` or `LATE`.
     pub what: String,
-    /// The due time, or the first of several.
+    /// The affected due time, or the first of several, in milliseconds since the Unix epoch.
     pub due_ms: u64,
-    /// The run, if there was one.
+    /// ID of the affected run, if there is one.
     pub run: Option<u64>,
-    /// What is known of it.
+    /// Description of the problem.
     pub message: String,
-    /// The leadership that has to tell it.
+    /// Epoch of the leader that must deliver the alarm.
     pub(super) epoch: u64,
 }
 
 impl Scheduler {
-    /// Tells whoever the job names.
+    /// Raises an alarm if the job has a webhook.
     pub(super) fn alarm(
         &mut self,
         job: i32,

@@ -1,4 +1,4 @@
-//! What can be done, and what comes of it.
+//! Commands of the scheduler's state machine, and their results and effects.
 
 use std::sync::Arc;
 
@@ -7,165 +7,166 @@ use serde::{Deserialize, Serialize};
 use super::{Alarm, Outcome, Run, Spec};
 use crate::schedule::PlanRequest;
 
-/// A change that somebody asks for.
+/// A command to the scheduler's state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A new job, or another form of one. The same again changes nothing.
+    /// Creates or updates a job. Repeating the command has no effect.
     Put {
-        /// The job.
+        /// Job name.
         name: String,
-        /// What it is.
+        /// Definition of the job.
         spec: Box<Spec>,
-        /// Whether it rests; left as it is if nothing is said.
+        /// Whether the job is paused. `None` leaves this unchanged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         paused: Option<bool>,
     },
-    /// No such job any more. What is due already still runs.
+    /// Deletes a job. Runs that are already due still execute.
     Remove(String),
-    /// Nothing is due until it is resumed.
+    /// Pauses a job's schedule until it is resumed.
     Pause(String),
-    /// Due times count again, from now on.
+    /// Resumes a job's schedule from the current time.
     Resume(String),
-    /// A run now.
+    /// Starts a run immediately.
     Trigger {
-        /// The job.
+        /// Job name.
         name: String,
-        /// What the handler is told, if it is not what the job says.
+        /// Handler parameters that override those of the job.
         params: Option<String>,
-        /// The same again is the same run.
+        /// Idempotency key. Repeating a trigger with the same ID returns the same run.
         request_id: Option<String>,
     },
-    /// The end of all runs of a job that have no result.
+    /// Kills all unfinished runs of a job.
     Kill(String),
-    /// The next due times of a job.
+    /// Supplies the next due times of a job, as computed by the leader.
     Planned {
-        /// The job.
+        /// Job ID.
         job: i32,
-        /// Its version.
+        /// Version of the job for which the times were computed.
         version: u32,
-        /// They follow this one.
+        /// Time after which the due times start.
         after_ms: u64,
-        /// The first of those that were missed.
+        /// First missed due time, if any.
         missed_ms: Option<u64>,
-        /// Those that come, in order.
+        /// Upcoming due times, in ascending order.
         times: Vec<u64>,
-        /// There are no more.
+        /// Whether the schedule has no due times after these.
         is_over: bool,
         /// The time that the plan is based on. The plan is void if the clock was set back since.
         #[serde(default)]
         now_ms: u64,
     },
-    /// An executor has a run, or may have it.
+    /// Records that an executor has accepted a run, or may have.
     Sent {
-        /// The run.
+        /// Run ID.
         run: u64,
-        /// Who.
+        /// Address of the executor.
         executor: String,
     },
-    /// No executor has taken a run, for sure.
+    /// Records that no executor has accepted a run.
     Refused {
-        /// The run.
+        /// Run ID.
         run: u64,
-        /// Who said so, if anybody.
+        /// Address of the executor that rejected the run, if one was reached.
         executor: Option<String>,
-        /// Why.
+        /// Code and message of the failure.
         outcome: Outcome,
     },
-    /// An executor was busy with another run of the job, and this one is left out.
+    /// Records that a run was skipped because its executor was busy with another run of the job.
     Skipped {
-        /// The run.
+        /// Run ID.
         run: u64,
-        /// Who.
+        /// Address of the executor.
         executor: String,
-        /// What it said.
+        /// Response of the executor.
         outcome: Outcome,
     },
-    /// The result of a run.
+    /// Records the result that an executor reported for a run.
     Result {
-        /// The run.
+        /// Run ID.
         run: u64,
-        /// What came of it.
+        /// Code and message of the result.
         outcome: Outcome,
     },
-    /// A run has no result, and nobody has it any more.
+    /// Records that a run has no result and that its executor no longer has it.
     Lost {
-        /// The run.
+        /// Run ID.
         run: u64,
-        /// What is known.
+        /// Reason why the run is considered lost.
         outcome: Outcome,
     },
-    /// Somebody has been told, or cannot be told.
+    /// Removes an alarm that was delivered or could not be delivered.
     Alarmed(u64),
-    /// An executor lives.
+    /// Registers an executor or renews its registration.
     Register {
-        /// Its application.
+        /// Application of the executor.
         app: String,
-        /// Its URL.
+        /// URL of the executor.
         address: String,
     },
-    /// An executor has stopped.
+    /// Deregisters an executor that is shutting down.
     Deregister {
-        /// Its application.
+        /// Application of the executor.
         app: String,
-        /// Its URL.
+        /// URL of the executor.
         address: String,
     },
-    /// Time has passed.
+    /// Advances the time, to decide due runs and expire executors.
     Tick,
     /// The leader's wall clock. Entries that carry their own wall time ignore the fields.
     Time {
-        /// Its leadership: from another one it says nothing.
+        /// Epoch of the leader that sent the time. The time is ignored in any other epoch.
         epoch: u64,
-        /// In milliseconds since 1970.
+        /// Wall time, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
-    /// The log was restored from a backup: runs up to then may have had numbers.
+    /// Records a restore from a backup, and skips the run IDs that may have been used since the
+    /// backup.
     Restored {
-        /// When, in milliseconds since 1970.
+        /// Time of the restore, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
 }
 
-/// What came of a command: the run or job that it concerns, else 0.
+/// Result of a command: the ID of the affected run or job, the number of killed runs, or 0.
 pub type CommandResult = Result<u64, Rejection>;
 
-/// Why a command changed nothing.
+/// Reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// There is no such job.
-    #[error("there is no job {0:?}")]
+    /// The job does not exist.
+    #[error("job {0:?} does not exist")]
     NoJob(String),
-    /// A job would run because it has run.
-    #[error("children: {0:?} would run again and again")]
+    /// The job's children would trigger the job itself.
+    #[error("children: job {0:?} would trigger itself in a cycle")]
     Cycle(String),
-    /// Too many of its runs have no result.
-    #[error("{0} runs of this job have no result yet")]
+    /// There are too many unfinished runs.
+    #[error("too many unfinished runs: {0} runs of this job have no result yet")]
     TooManyRuns(u32),
-    /// The run is not known, or has ended.
-    #[error("there is no run {0} without a result")]
+    /// The run does not exist or has already ended.
+    #[error("run {0} does not exist or has already ended")]
     NoRun(u64),
 }
 
-/// What the leader is to do.
+/// An action that the leader must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Work out when a job is due; see [`PlanRequest::answer`].
+    /// Compute a job's next due times. See [`PlanRequest::answer`].
     Plan(PlanRequest),
-    /// Bring a run to an executor, if none has it yet, and see to it that there is a result.
+    /// Send a run to an executor unless one already has it, and watch for its result.
     Send(Box<Trigger>),
-    /// Tell somebody.
+    /// Deliver an alarm to its webhook.
     Alarm(Box<Alarm>),
 }
 
-/// A run that an executor is to have.
+/// A run to dispatch to an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trigger {
-    /// The run.
+    /// The run to dispatch.
     pub run: Arc<Run>,
-    /// What it is.
+    /// Definition of the job for this run.
     pub spec: Arc<Spec>,
-    /// When the job was changed: a script that is newer replaces the one that an executor has.
+    /// Time of the job's last change. An executor replaces its cached script if this time differs.
     pub changed_ms: u64,
-    /// An earlier leader may have sent it.
+    /// Whether an earlier leader may already have sent the run.
     pub is_repeated: bool,
 }

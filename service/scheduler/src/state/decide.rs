@@ -1,4 +1,4 @@
-//! Which runs there are: for due times, because somebody asks, and after a job that has succeeded.
+//! Creation of runs: for due times, for manual triggers and for child jobs.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use super::{
 };
 use crate::schedule::PlanRequest;
 
-/// With fewer planned due times more are asked for.
+/// Number of planned due times below which more are requested.
 const PLANNED_MIN: usize = 16;
-/// So long it is remembered what was taken back: it may have been sent all the same.
+/// Time for which a withdrawn run is remembered, in milliseconds. It may have been sent anyway.
 const TAKEN_BACK_MS: u64 = 600_000;
 
-/// A run before it has a number.
+/// Parameters of a run that has no ID yet.
 pub(super) struct NewRun {
     pub(super) due_ms: u64,
     pub(super) send_at_ms: u64,
@@ -56,7 +56,7 @@ pub(super) fn request(job: &Job, now_ms: u64) -> PlanRequest {
 }
 
 impl Scheduler {
-    /// Asks for more due times if there are few.
+    /// Requests more due times for a job if few are planned.
     pub(super) fn plan(&mut self, id: i32, output: &mut Output<Self>) {
         let Head { now_ms, epoch, .. } = self.head;
         let Some(job) = self.jobs.get(id) else {
@@ -83,7 +83,7 @@ impl Scheduler {
         self.jobs.arm(id);
     }
 
-    /// Decides what is due of a job.
+    /// Creates the runs for a job's due times that have arrived.
     pub(super) fn decide(&mut self, id: i32, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
         let mut late = None;
@@ -98,13 +98,17 @@ impl Scheduler {
                 && job.template.misfire != Misfire::FireAll
                 && job.template.schedule.delay_ms.is_none()
             {
-                // Its plan says which ones were missed.
+                // Request a new plan, which reports the missed due times.
                 job.plan_anew();
                 break;
             }
             job.planned.pop_first();
-            // What is decided is never decided again.
-            assert!(due_ms > job.decided_until_ms, "{} at {due_ms}", job.name());
+            // A due time must never be decided twice.
+            assert!(
+                due_ms > job.decided_until_ms,
+                "due time {due_ms} of job {} was already decided",
+                job.name()
+            );
             job.decided_until_ms = due_ms;
             late = late.or(is_late.then_some(due_ms));
             if !self.is_decided(id, due_ms, output) {
@@ -112,12 +116,18 @@ impl Scheduler {
             }
         }
         if let Some(due_ms) = late {
-            self.alarm(id, ("LATE", due_ms, None), "runs are late", output);
+            self.alarm(
+                id,
+                ("LATE", due_ms, None),
+                "the job's runs are late",
+                output,
+            );
         }
         self.plan(id, output);
     }
 
-    /// Whether a due time has its runs already, from before a change of the job. Those that were taken back are as they were.
+    /// Returns whether a due time already has runs from before a change of the job. Runs that were
+    /// withdrawn are reinstated.
     fn is_decided(&mut self, id: i32, due_ms: u64, output: &mut Output<Self>) -> bool {
         let epoch = self.head.epoch;
         let Some(job) = self.jobs.get_mut(id) else {
@@ -153,7 +163,8 @@ impl Scheduler {
         !taken_back.is_empty() || self.runs_of(id, 0).rev().any(is_same)
     }
 
-    /// Takes back what is decided and not due yet. It may have been sent nevertheless; then it counts, see [`Self::reinstate`].
+    /// Withdraws runs that are decided but not yet due. One that was sent anyway is restored by
+    /// [`Self::reinstate`].
     pub(super) fn take_back(&mut self, id: i32) {
         let now_ms = self.head.now_ms;
         let head = &mut self.head;
@@ -183,7 +194,7 @@ impl Scheduler {
         }
     }
 
-    /// A run that was taken back is one again.
+    /// Restores a withdrawn run.
     pub(super) fn reinstate(&mut self, run: u64) {
         if let Some(run) = self.head.taken_back.remove(&run) {
             self.head.totals.decided += 1;
@@ -195,12 +206,17 @@ impl Scheduler {
         }
     }
 
-    /// A run, or one for each executor. The number of the first.
+    /// Creates a run, or one per executor for a sharding broadcast. Returns the ID of the first.
     pub(super) fn fire(&mut self, id: i32, new: &NewRun, output: &mut Output<Self>) -> Option<u64> {
         let Head { now_ms, epoch, .. } = self.head;
-        // Nothing runs early, and what can still be taken back is not far ahead.
+        // A run must not be sent before it is due, or be decided far ahead while it can still be
+        // withdrawn.
         let is_early = new.due_ms > new.send_at_ms || new.due_ms > now_ms + AHEAD_MS;
-        assert!(!is_early, "job {id} at {}", new.due_ms);
+        assert!(
+            !is_early,
+            "a run of job {id} was created too early for its due time {}",
+            new.due_ms
+        );
         let job = self.jobs.get(id)?;
         let (spec, app) = (job.spec(), &job.template.app);
         let addresses: Vec<String> = self.addresses(app).map(str::to_owned).collect();
@@ -215,7 +231,8 @@ impl Scheduler {
         let mut first = None;
         for (shard, shards) in shards {
             let head = &mut self.head;
-            // Executors may still have results for a cluster that was here before.
+            // Start IDs at the current time, because executors may still hold results from a
+            // previous cluster.
             head.last_run = match head.last_run {
                 0 => now_ms,
                 last => last + 1,
@@ -295,7 +312,8 @@ impl Scheduler {
         Ok(run)
     }
 
-    /// Due times of a job have come; those since `missed_ms` were missed.
+    /// Applies a plan of due times. The due times from `missed_ms` until the first planned one were
+    /// missed.
     pub(super) fn planned(
         &mut self,
         id: i32,
@@ -304,7 +322,8 @@ impl Scheduler {
     ) {
         let now_ms = self.head.now_ms;
         let fires_once = |job: &Job| job.template.misfire == Misfire::FireOnceNow;
-        // A clock may jump just when a job is changed whose run was decided ahead.
+        // The missed time may already have a run if the clock jumped just as a job with a run
+        // decided ahead was changed.
         let has_run = self.head.version >= CLOCK_SINCE
             && self.jobs.get(id).is_some_and(fires_once)
             && missed_ms.is_some_and(|due_ms| self.is_decided(id, due_ms, output));
@@ -314,7 +333,8 @@ impl Scheduler {
         job.change_rare(|rare| rare.planning = None);
         job.is_over = is_over;
         if let Some(due_ms) = missed_ms {
-            // Those that waited for the end of other runs are earlier, and missed as well.
+            // Planned times that were waiting for other runs to end are even earlier, so they are
+            // also missed.
             job.planned = DueTimes::default();
             job.decided_until_ms = due_ms;
             job.last_due_ms = job.last_due_ms.max(due_ms);
@@ -334,7 +354,12 @@ impl Scheduler {
                 }
                 self.head.totals.missed += 1;
             }
-            self.alarm(id, ("MISSED", due_ms, None), "it was missed", output);
+            self.alarm(
+                id,
+                ("MISSED", due_ms, None),
+                "the job missed its due time",
+                output,
+            );
         }
         self.decide(id, output);
     }

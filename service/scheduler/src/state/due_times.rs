@@ -1,14 +1,16 @@
-//! Due times that come next, in little memory.
+//! Compact storage of a job's upcoming due times.
 
 use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-/// More than anybody plans: what claims to hold more is damaged.
+/// Maximum repeat count of one step. A larger count indicates corrupt data.
 const COUNT_MAX: u64 = 10_000;
 
-/// Times in milliseconds, each later than the one before. A million jobs may have 32 of them each, mostly evenly apart: what is kept is the
-/// first one, then in pairs of LEB128 numbers how far it is to the next one and how often that comes.
+/// Strictly increasing due times, in milliseconds since the Unix epoch.
+///
+/// A million jobs may have 32 times each, mostly evenly spaced. The first time is stored in full,
+/// and the rest as run-length encoded pairs of step and count in LEB128.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u64>", into = "Vec<u64>")]
 pub struct DueTimes {
@@ -38,29 +40,29 @@ fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 impl DueTimes {
-    /// The next one.
+    /// Returns the earliest time.
     pub fn first(&self) -> Option<u64> {
         self.first_ms.map(NonZeroU64::get)
     }
 
-    /// The one that is furthest away.
+    /// Returns the latest time.
     pub fn last(&self) -> Option<u64> {
         let ahead: u64 = self.steps().map(|(step_ms, count)| step_ms * count).sum();
         self.first().map(|first_ms| first_ms + ahead)
     }
 
-    /// How many there are.
+    /// Returns the number of times.
     pub fn len(&self) -> usize {
         let more: u64 = self.steps().map(|(_, count)| count).sum();
         usize::from(self.first_ms.is_some()) + more as usize
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no times.
     pub fn is_empty(&self) -> bool {
         self.first_ms.is_none()
     }
 
-    /// All of them, the next one first.
+    /// Iterates over the times, earliest first.
     pub fn iter(&self) -> impl Iterator<Item = u64> {
         let steps = self.steps();
         let steps = steps.flat_map(|(step_ms, count)| (0..count).map(move |_| step_ms));
@@ -72,12 +74,12 @@ impl DueTimes {
         self.first().into_iter().chain(later)
     }
 
-    /// Removes the next one.
+    /// Removes the earliest time.
     pub(super) fn pop_first(&mut self) {
         *self = self.iter().skip(1).collect();
     }
 
-    /// How far it is from one to the next, and how often in a row.
+    /// Iterates over the pairs of step and repeat count.
     fn steps(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut rest = &*self.steps;
         std::iter::from_fn(move || Some((take_number(&mut rest)?, take_number(&mut rest)?)))
@@ -94,7 +96,7 @@ impl DueTimes {
     }
 }
 
-/// What is not later than the one before is left out.
+/// Times that are not later than their predecessor are skipped.
 impl FromIterator<u64> for DueTimes {
     fn from_iter<T: IntoIterator<Item = u64>>(times: T) -> Self {
         let (mut first_ms, mut last_ms) = (None, 0);
@@ -121,7 +123,7 @@ impl Extend<u64> for DueTimes {
     }
 }
 
-/// The first one, then steps and how often each comes.
+/// Encodes the first time, followed by pairs of step and repeat count.
 impl From<DueTimes> for Vec<u64> {
     fn from(times: DueTimes) -> Self {
         let steps = times.steps().flat_map(|(step_ms, count)| [step_ms, count]);
@@ -148,7 +150,7 @@ impl TryFrom<Vec<u64>> for DueTimes {
                 let steps = steps.iter().map(|&[step_ms, count]| (step_ms, count));
                 Ok(Self::new(Some(first), steps))
             }
-            _ => Err("these are no due times"),
+            _ => Err("invalid encoding of due times"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who runs jobs.
+//! Registry of executors, and the routing of runs to them.
 
 use std::sync::Arc;
 
@@ -7,25 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use super::{AHEAD_MS, Block, Job, Outcome, Route, Run, RunState, Scheduler};
 
-/// An executor says every 30 s that it lives.
+/// Time without a heartbeat after which an executor expires, in milliseconds. Executors send one
+/// every 30 s.
+///
 /// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/constant/Const.java
 const SILENCE_MS_MAX: u64 = 90_000;
 
-/// An executor.
+/// A registered XXL-JOB executor.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Executor {
-    /// The application.
+    /// Application name.
     pub app: String,
-    /// Its URL.
+    /// URL of the executor.
     pub address: String,
 }
 
-/// What is known of an executor.
+/// Liveness of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Presence {
-    /// When it was last heard of.
+    /// Time of the last heartbeat, in milliseconds since the Unix epoch.
     pub(super) seen_ms: u64,
-    /// It takes no runs any more, but may still send results.
+    /// Whether the executor has deregistered. It gets no new runs but may still send results.
     pub(super) has_left: bool,
 }
 
@@ -39,7 +41,7 @@ impl Scheduler {
         })
     }
 
-    /// The executors of an application, in order of their addresses.
+    /// Returns the addresses of an application's executors, in sorted order.
     pub fn addresses(&self, app: &str) -> impl Iterator<Item = &str> {
         let first = Executor {
             app: app.to_owned(),
@@ -51,7 +53,7 @@ impl Scheduler {
         present.map(|(executor, _)| &*executor.address)
     }
 
-    /// Which run an executor is at, that has refused another one of the same job.
+    /// Returns the run of the same job that an executor is busy with, after it rejected `refused`.
     pub fn running(&self, refused: &Run, address: &str) -> Option<u64> {
         let is_on = |run: &&Arc<Run>| {
             run.id != refused.id && run.state.is_open() && run.executor.as_deref() == Some(address)
@@ -59,8 +61,12 @@ impl Scheduler {
         self.runs_of(refused.job, 0).find(is_on).map(|run| run.id)
     }
 
-    /// A run that the executor of `run` got later, for sure, and has: nothing is decided earlier than [`AHEAD_MS`] before it is due, and `run`
-    /// was taken when the log's time was `taken_ms`. One that has succeeded, if there is one. Nothing if a run does not wait for the others.
+    /// Returns a run that the executor of `run` certainly received after it, preferring one that
+    /// has succeeded.
+    ///
+    /// `run` was accepted at `taken_ms`, and no run is decided more than [`AHEAD_MS`] before it is
+    /// due. Any run due after the sum of both was therefore sent later. Returns `None` if the job's
+    /// runs do not wait for each other.
     pub fn later(&self, run: u64, taken_ms: u64) -> Option<Arc<Run>> {
         let run = self.runs.get(&run)?;
         if run.spec.as_ref()?.block == Block::CoverEarly {
@@ -80,7 +86,7 @@ impl Scheduler {
         first.cloned()
     }
 
-    /// An executor says that it lives, or that it stops.
+    /// Applies an executor's heartbeat or deregistration.
     pub(super) fn register(&mut self, executor: Executor, is_there: bool) {
         let seen_ms = self.head.now_ms;
         let executors = Arc::make_mut(&mut self.executors);
@@ -92,7 +98,8 @@ impl Scheduler {
         }
     }
 
-    /// When an executor is given up. After a change of leader it has the time to say again that it lives.
+    /// Returns the time at which an executor expires. After a leader change it gets a full timeout
+    /// to send a heartbeat.
     pub(super) fn silent_at_ms(&self, presence: &Presence) -> u64 {
         presence.seen_ms.max(self.head.leads_since_ms) + SILENCE_MS_MAX
     }
@@ -112,7 +119,10 @@ impl Scheduler {
             for run in lost {
                 let outcome = Outcome {
                     code: 500,
-                    message: format!("{} has gone without a result", executor.address),
+                    message: format!(
+                        "executor {} expired without reporting a result",
+                        executor.address
+                    ),
                 };
                 let _ = self.end(run, RunState::Unknown, outcome, output);
             }
@@ -120,7 +130,8 @@ impl Scheduler {
     }
 }
 
-/// FNV-1a, then mixed: the same on all nodes and in all releases.
+/// Returns an FNV-1a hash with a final mixing step. It must be identical on all nodes and in all
+/// releases.
 fn hash(parts: &[&[u8]]) -> u64 {
     let bytes = parts.iter().flat_map(|part| part.iter());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -131,7 +142,7 @@ fn hash(parts: &[&[u8]]) -> u64 {
 }
 
 impl Job {
-    /// The place among `addresses` of the executor that is asked first.
+    /// Returns the index in `addresses` of the executor to try first, according to the job's route.
     pub(super) fn choose(&mut self, addresses: &[String], run: u64, shard: u32) -> usize {
         let count = addresses.len().max(1);
         let known = &self.rare().usage;
@@ -151,7 +162,8 @@ impl Job {
             Route::Random => {
                 usize::try_from(hash(&[&run.to_le_bytes()]) >> 33).unwrap_or_default() % count
             }
-            // The executor whose hash with the job is the highest: if another one comes or goes, few jobs move.
+            // Rendezvous hashing: choose the executor with the highest hash, so that few jobs move
+            // when executors join or leave.
             Route::ConsistentHash => {
                 best(&|address| !hash(&[address.as_bytes(), &self.id.to_le_bytes()]))
             }

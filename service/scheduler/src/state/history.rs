@@ -1,4 +1,4 @@
-//! Why a job ran at a time, or did not.
+//! History that explains why a job did or did not run at a given time.
 
 use std::sync::Arc;
 
@@ -7,47 +7,47 @@ use serde::{Deserialize, Serialize};
 use super::job::Rare;
 use super::{Job, Rejection, Run, Scheduler};
 
-/// Gaps that are remembered of a job.
+/// Maximum number of gaps remembered per job.
 const GAPS_MAX: usize = 50;
 
-/// What kept a job from running.
+/// Reason why a job did not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Reason {
-    /// Somebody had paused it.
+    /// The job was paused.
     Paused,
-    /// Nobody led, or too many of its runs had no result, for longer than the job's misfire rule allows.
+    /// The due time was missed because there was no leader or the job had too many unfinished runs.
     Missed,
-    /// Its due times had already run, while the clock was ahead.
+    /// The job already ran for these due times while the clock was ahead.
     RanEarly,
 }
 
-/// A time in which a job did not run, whatever its schedule says.
+/// A period in which a job did not run, regardless of its schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The first moment of it.
+    /// Start of the period, in milliseconds since the Unix epoch.
     pub from_ms: u64,
-    /// The last one, unless it goes on.
+    /// Inclusive end of the period, or `None` if it is ongoing.
     pub until_ms: Option<u64>,
-    /// Why.
+    /// Reason for the gap.
     pub reason: Reason,
 }
 
-/// What is known of a job at a time, of which a schedule is not asked here.
+/// The recorded history of a job at a given time. The schedule is not evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It ran for this due time, or was to: its attempts and shards.
+    /// The runs for this due time, including all attempts and shards.
     Runs(Vec<Arc<Run>>),
-    /// It did not.
+    /// The time is in a period in which the job did not run.
     Gap(Gap),
-    /// Its schedule is younger.
+    /// The time is before the current schedule took effect.
     TooEarly {
-        /// It counts from here on.
+        /// Time when the schedule took effect, in milliseconds since the Unix epoch.
         since_ms: u64,
     },
-    /// That is not decided yet.
+    /// The time is in the future and has not been decided.
     NotYet,
-    /// Nothing kept it from running: it was not due.
+    /// There is no record: the job was not due, or its runs have been archived.
     Nothing,
 }
 
@@ -77,9 +77,11 @@ impl Job {
 }
 
 impl Scheduler {
-    /// What became of a job at a time.
+    /// Returns the recorded history of a job at `at_ms`.
+    ///
     /// # Errors
-    /// There is no such job.
+    ///
+    /// Returns an error if the job does not exist.
     pub fn why(&self, name: &str, at_ms: u64) -> Result<Why, Rejection> {
         let job = self
             .job(name)

@@ -1,4 +1,4 @@
-//! Jobs.
+//! Job definitions and their scheduling state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
@@ -11,90 +11,92 @@ use super::templates::Templates;
 use super::{DueTimes, Gap, OPEN_MAX};
 use crate::schedule::Schedule;
 
-/// A program that an executor runs in place of a handler of its own.
+/// A script that an executor runs instead of a built-in handler.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Script {
-    /// XXL-JOB's name of its language, such as `GLUE_SHELL`.
+    /// XXL-JOB's name for the script language, such as `GLUE_SHELL`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The program.
+    /// Source code.
     pub source: String,
 }
 
-/// A script that a job has had.
+/// One version in the history of a job's script.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptVersion {
-    /// When it came.
+    /// Time when this version was saved, in milliseconds since the Unix epoch.
     #[serde(rename = "changed")]
     pub changed_ms: u64,
-    /// What it is.
+    /// Language and source code.
     #[serde(flatten)]
     pub script: Script,
 }
 
-/// Scripts that are kept of a job.
+/// Number of script versions kept per job.
 const SCRIPTS_MAX: usize = 10;
 
-/// What a job is.
+/// Definition of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Spec {
-    /// The application whose executors run it.
+    /// Application whose executors run the job.
     pub app: String,
-    /// What they know it by.
+    /// Name of the handler in the executor.
     pub handler: String,
-    /// What the handler is told.
+    /// Parameters passed to the handler.
     pub params: String,
-    /// When it is due.
+    /// Schedule of due times.
     pub schedule: Schedule,
-    /// What happens to due times that were missed.
+    /// Policy for missed due times.
     pub misfire: Misfire,
-    /// Who runs it.
+    /// Strategy for choosing an executor.
     pub route: Route,
-    /// What happens if it runs already.
+    /// Blocking strategy, applied if the executor is already running the job.
     pub block: Block,
-    /// An executor ends a run after this, in whole seconds; 0: never.
+    /// Run timeout in milliseconds, rounded up to whole seconds for the executor. 0 means no
+    /// timeout.
     pub timeout_ms: u64,
-    /// How often a run that fails is tried again.
+    /// Maximum number of retries of a failed run.
     pub retries: u32,
-    /// How long to wait before that.
+    /// Delay before a retry, in milliseconds.
     pub retry_ms: u64,
-    /// What happens if its result is lost.
+    /// Policy for a run whose result is lost.
     pub on_unknown: OnUnknown,
-    /// Jobs that run once when this one has succeeded.
+    /// Jobs to trigger each time this job succeeds.
     pub children: Vec<String>,
-    /// Who is told of runs that failed, got lost or were late: an `http://` address.
+    /// URL of a webhook that is notified of failed, lost, missed and late runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarm: Option<String>,
-    /// In place of a handler.
+    /// Script to run instead of a handler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<Script>,
 }
 
-/// How often an executor had a run of a job, and which was the last.
+/// Number of a job's runs that an executor received, and the ID of the last one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub(super) runs: u64,
     pub(super) last: u64,
 }
 
-/// What most jobs have nothing of.
+/// Job state that is empty for most jobs and is therefore stored separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Rare {
-    /// When it did not run although it was due.
+    /// Periods in which the job did not run.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     pub(super) gaps: VecDeque<Gap>,
-    /// Executors and their runs, where the route asks for it.
+    /// Usage by executor, for the routes that choose the least frequently or least recently used
+    /// one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) usage: BTreeMap<String, Usage>,
-    /// The last scripts, the newest last.
+    /// Recent script versions, oldest first.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     pub(super) scripts: VecDeque<Arc<ScriptVersion>>,
-    /// The leadership that was asked for more due times.
+    /// Epoch of the leader that is computing more due times, if a request is pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) planning: Option<u64>,
-    /// Times that due times were missed and had no run.
+    /// Number of misfires in which due times were skipped.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) missed: u64,
     /// Inclusive periods whose due times already ran under a clock that was ahead. They apply only
@@ -117,9 +119,12 @@ static NOTHING_RARE: Rare = Rare {
     ran_early_until_ms: 0,
 };
 
-const _: () = assert!(size_of::<Job>() == 128, "a page of jobs fills 8 KiB");
+const _: () = assert!(
+    size_of::<Job>() == 128,
+    "a job must take 128 bytes, so that a page of jobs fills 8 KiB"
+);
 
-/// Until a job has its own.
+/// Returns the placeholder template for a job whose definition is not set yet.
 fn no_template() -> Arc<Spec> {
     static NONE: LazyLock<Arc<Spec>> = LazyLock::new(Arc::default);
     NONE.clone()
@@ -129,45 +134,47 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A job and what is known of its due times. There may be a million of them: each byte here is a megabyte.
+/// A job and its scheduling state. The struct is kept small, because there may be a million jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// What executors call it.
+    /// Job ID, as sent to executors.
     pub id: i32,
-    /// Counts its changes.
+    /// Version, incremented by each change of the definition.
     pub version: u32,
-    /// Its name and, behind a line feed, what its handler is told: one piece of memory in place of two.
+    /// Job name, optionally followed by a line feed and the handler parameters. Combining them
+    /// saves an allocation.
     pub(super) text: Box<str>,
-    /// What it is, but for `schedule.at` and `params`. In a snapshot it stands apart.
+    /// Shared definition, without `schedule.at` and `params`. Snapshots store it separately.
     #[serde(skip, default = "no_template")]
     pub(super) template: Arc<Spec>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at_ms: Option<NonZeroU64>,
-    /// The time of its last change.
+    /// Time of the last change, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
-    /// Due times that come next.
+    /// Upcoming due times.
     #[serde(default, skip_serializing_if = "DueTimes::is_empty")]
     pub planned: DueTimes,
-    /// Due times count from here on: the schedule is as old, or the last pause ended then.
+    /// Time from which the schedule applies: its last change or the end of the last pause.
     pub since_ms: u64,
-    /// Everything up to here is decided.
+    /// Time up to which all due times are decided.
     pub decided_until_ms: u64,
-    /// The latest due time that was ever decided: one that is not later may come again after a change.
+    /// Latest due time ever decided. After a job change, times up to this one may already have
+    /// runs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) last_due_ms: u64,
-    /// The due time by which [`Jobs`](super::jobs::Jobs) finds it.
+    /// Due time under which [`Jobs`](super::jobs::Jobs) indexes the job.
     #[serde(skip)]
     pub(super) armed_ms: Option<NonZeroU64>,
-    /// Runs that there were.
+    /// Total number of runs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub runs: u64,
-    /// Runs without a result.
+    /// Number of unfinished runs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open: u32,
-    /// Nothing is due.
+    /// Whether the schedule is paused.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
-    /// There are no more due times than those planned.
+    /// Whether the schedule has no due times beyond those planned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_over: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,14 +203,14 @@ impl Job {
         }
     }
 
-    /// What people call it. No name has a line feed.
+    /// Returns the job's name, which never contains a line feed.
     pub fn name(&self) -> &str {
         self.text
             .split_once('\n')
             .map_or(&self.text, |(name, _)| name)
     }
 
-    /// What it is.
+    /// Returns the job's full definition.
     pub fn spec(&self) -> Arc<Spec> {
         let params = self.text.split_once('\n').map(|(_, params)| params);
         if self.at_ms.is_none() && params.is_none() {
@@ -216,7 +223,7 @@ impl Job {
         })
     }
 
-    /// When it is due.
+    /// Returns the job's schedule.
     pub fn schedule(&self) -> Schedule {
         let schedule = self.template.schedule.clone();
         match self.at_ms {
@@ -228,7 +235,7 @@ impl Job {
         }
     }
 
-    /// Nothing is due by itself.
+    /// Returns whether the job has no schedule and runs only when triggered.
     pub(super) fn is_on_demand(&self) -> bool {
         self.at_ms.is_none() && self.template.schedule == Schedule::default()
     }
@@ -256,21 +263,21 @@ impl Job {
         self.rare = Some(rare).filter(|rare| **rare != NOTHING_RARE);
     }
 
-    /// Times that due times were missed and had no run.
+    /// Returns the number of misfires in which due times were skipped.
     pub fn missed(&self) -> u64 {
         self.rare().missed
     }
 
-    /// When something is to be decided next, as far as that is known.
+    /// Returns the next planned due time, unless the job is paused or has too many unfinished runs.
     pub(super) fn next_due(&self) -> Option<NonZeroU64> {
         let due_ms = self.planned.first().and_then(NonZeroU64::new);
         due_ms.filter(|_| !self.is_paused && self.open < OPEN_MAX)
     }
 
-    /// Its last scripts, the newest last.
+    /// Returns the recent versions of the job's script, oldest first.
     pub fn scripts(&self) -> VecDeque<Arc<ScriptVersion>> {
         let mut scripts = self.rare().scripts.clone();
-        // It may be older than the history.
+        // The current script may predate the version history.
         let script = self.template.script.as_ref();
         if let Some(script) = script.filter(|_| scripts.is_empty()) {
             scripts.push_back(Arc::new(ScriptVersion {
@@ -281,7 +288,7 @@ impl Job {
         scripts
     }
 
-    /// Before the job itself is changed.
+    /// Adds a changed script to the version history. Call this before updating the definition.
     pub(super) fn change_script(&mut self, script: Option<&Script>, now_ms: u64) {
         if let Some(script) = script.filter(|_| self.template.script.as_ref() != script) {
             let mut scripts = self.scripts();
@@ -296,19 +303,19 @@ impl Job {
         }
     }
 
-    /// After this more due times are wanted.
+    /// Returns the time up to which due times are planned or decided.
     pub(super) fn planned_until_ms(&self) -> u64 {
         self.planned.last().unwrap_or(self.decided_until_ms)
     }
 
-    /// Due times count from now on; those that were decided ahead have been taken back.
+    /// Restarts the schedule at `now_ms`. Runs that were decided ahead must already be withdrawn.
     pub(super) fn count_from(&mut self, now_ms: u64) {
         self.plan_anew();
         self.decided_until_ms = now_ms;
         self.since_ms = now_ms;
     }
 
-    /// Forgets what was planned, not what was decided.
+    /// Discards the planned due times. Decided runs are unaffected.
     pub(super) fn plan_anew(&mut self) {
         self.planned = DueTimes::default();
         self.change_rare(|rare| rare.planning = None);

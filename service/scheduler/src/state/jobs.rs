@@ -1,4 +1,4 @@
-//! Jobs by their numbers, their names and their due times, in little memory.
+//! Memory-efficient table of jobs, indexed by ID, name and due time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -9,17 +9,18 @@ use hashbrown::HashTable;
 
 use super::Job;
 
-/// Jobs whose numbers differ in so many bits at most are together. Whoever has frozen them shares them, until one of them is changed.
+/// Base-2 logarithm of the number of job IDs per page. A page is shared with snapshots until one of
+/// its jobs changes.
 const PAGE_BITS: u32 = 6;
-/// Names are in several tables, so that none of them takes long to grow.
+/// Number of hash tables for job names. Splitting them keeps each resize short.
 const NAME_TABLES: usize = 64;
 
-/// Jobs in the order of their numbers. Cheap to clone.
+/// Copy-on-write pages of jobs, in ID order. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct JobPages(BTreeMap<i32, Arc<Vec<Job>>>);
 
 impl JobPages {
-    /// All of them.
+    /// Iterates over all jobs in ID order.
     pub fn iter(&self) -> impl Iterator<Item = &Job> {
         self.0.values().flat_map(|page| page.iter())
     }
@@ -31,17 +32,20 @@ impl JobPages {
     }
 }
 
-/// All jobs.
+/// All jobs, with their indexes.
 #[derive(Clone, Debug)]
 pub(super) struct Jobs {
     pages: JobPages,
     len: usize,
-    /// Numbers by the hash of the name. Nothing depends on their order.
+    /// Job IDs by the hash of their name. The tables are never iterated, so their order cannot
+    /// affect determinism.
     names: Vec<HashTable<i32>>,
     hash: RandomState,
-    /// The next due time of each job that has one and may run. It belongs to the state, as all replicas decide in this order, and comes with the
-    /// jobs of a snapshot in one go: a wheel (`core/timer`) would have no order, and be a second truth. The edge has one for what only its node
-    /// waits for.
+    /// Next due time of each job that may run.
+    ///
+    /// This is an ordered set instead of a timer wheel (`core/timer`), because all replicas must
+    /// decide jobs in the same order and the set is rebuilt in bulk from a snapshot. The API layer
+    /// uses a wheel for node-local timers.
     armed: BTreeSet<(NonZeroU64, i32)>,
 }
 
@@ -57,7 +61,8 @@ impl Default for Jobs {
     }
 }
 
-/// A table uses the low and the seven highest bits of a hash itself.
+/// Selects a name table by the middle bits of a hash, because each table uses the low bits and the
+/// top seven itself.
 fn table(hash: u64) -> usize {
     (hash >> 32) as usize % NAME_TABLES
 }
@@ -75,7 +80,8 @@ impl Jobs {
         self.pages.get(id)
     }
 
-    /// A job that is to be changed. Whoever changes when it is due calls [`Self::arm`].
+    /// Returns a job for modification. The caller must call [`Self::arm`] if it changes the next
+    /// due time.
     pub(super) fn get_mut(&mut self, id: i32) -> Option<&mut Job> {
         let page = self.pages.0.get_mut(&(id >> PAGE_BITS))?;
         let place = page.binary_search_by_key(&id, |job| job.id).ok()?;
@@ -88,7 +94,7 @@ impl Jobs {
         self.get(*self.names[table(hash)].find(hash, is_it)?)
     }
 
-    /// Adds one of many jobs, after which [`Self::index`] is called.
+    /// Adds a job without indexing it, for bulk loading. Call [`Self::index`] afterwards.
     pub(super) fn load(&mut self, job: Job) {
         let page = self.pages.0.entry(job.id >> PAGE_BITS).or_default();
         let page = Arc::make_mut(page);
@@ -97,7 +103,7 @@ impl Jobs {
         self.len += 1;
     }
 
-    /// Adds a job whose number and name are new.
+    /// Adds a job with a new ID and a new name.
     pub(super) fn insert(&mut self, job: Job) {
         let (id, hash) = (job.id, self.hash.hash_one(job.name()));
         self.load(job);
@@ -129,7 +135,7 @@ impl Jobs {
         self.len -= 1;
     }
 
-    /// Takes note of when something is to be decided of a job.
+    /// Updates a job's entry in the due time index.
     pub(super) fn arm(&mut self, id: i32) {
         let Some(job) = self.get(id) else {
             return;
@@ -149,10 +155,11 @@ impl Jobs {
         }
     }
 
-    /// Makes what jobs are found by: for a million of them faster than one after the other.
+    /// Builds the name and due time indexes in bulk, which is faster than inserting a million jobs
+    /// one by one.
     pub(super) fn index(&mut self) {
         let mut armed = Vec::with_capacity(self.len);
-        // A few more than that if hashes are as even as they should be.
+        // Reserve slightly more than the average table size.
         let names_max = self.len / NAME_TABLES * 9 / 8;
         self.names = vec![HashTable::with_capacity(names_max); NAME_TABLES];
         for page in self.pages.0.values_mut() {

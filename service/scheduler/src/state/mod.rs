@@ -1,4 +1,4 @@
-//! Jobs, runs and executors, as a state machine on the log.
+//! The replicated state machine of jobs, runs and executors.
 
 mod alarm;
 mod clock;

@@ -1,4 +1,4 @@
-//! How runs end, and what follows from it.
+//! Completion of runs: retries, child jobs, alarms and archiving.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::{
     Scheduler, Spec,
 };
 
-/// Whether there is another attempt.
+/// Returns whether a run that ended in `state` is retried.
 fn is_repeated(spec: &Spec, state: RunState, attempt: u32) -> bool {
     match state {
         RunState::Failed => attempt <= spec.retries,
@@ -21,7 +21,7 @@ fn is_repeated(spec: &Spec, state: RunState, attempt: u32) -> bool {
 }
 
 impl Scheduler {
-    /// The end of a run, and what comes of it: the next attempt, other jobs, an alarm.
+    /// Ends a run, and starts its retry, its child jobs or an alarm as needed.
     pub(super) fn end(
         &mut self,
         id: u64,
@@ -61,7 +61,7 @@ impl Scheduler {
                 job.open -= 1;
             }
         }
-        // What was lost has had its next attempt already.
+        // A run that was marked as lost has already been considered for a retry.
         let has_next = was != RunState::Unknown && is_repeated(&spec, state, run.attempt);
         if has_next {
             // The due time is in the future if the clock has been set back since the first attempt.
@@ -72,7 +72,8 @@ impl Scheduler {
             };
             let again = NewRun {
                 due_ms,
-                // A result may come before the due time, from an executor that has not been sent the run.
+                // Do not send the retry before the due time. A result can arrive early from an
+                // executor that was never sent the run.
                 send_at_ms: (now_ms + spec.retry_ms).max(due_ms),
                 attempt: run.attempt + 1,
                 shard: Some((run.shard, run.shards)),
@@ -97,7 +98,7 @@ impl Scheduler {
         Ok(id)
     }
 
-    /// Starts the jobs that follow one that has succeeded, with all its shards.
+    /// Triggers the child jobs once all shards of a run have succeeded.
     fn follow(&mut self, run: &Run, children: &[String], output: &mut Output<Self>) {
         let is_complete = match run.firing {
             Some(firing) => self.head.firings.succeed(firing, run),
@@ -109,12 +110,12 @@ impl Scheduler {
         for child in children {
             let Some(job) = self.job(child).filter(|job| job.open < OPEN_MAX) else {
                 let message =
-                    format!("{child:?}, which follows it, is not there or has too many runs");
+                    format!("child job {child:?} does not exist or has too many unfinished runs");
                 self.alarm(run.job, ("FAILED", run.due_ms, None), &message, output);
                 continue;
             };
             let id = job.id;
-            // Its name keeps a result that comes twice from starting another one.
+            // The request ID prevents a duplicate result from triggering the child twice.
             let new = NewRun {
                 request_id: Some(format!("after {} at {}", run.name, run.due_ms)),
                 ..NewRun::due(self.head.now_ms)
@@ -135,7 +136,7 @@ impl Scheduler {
         shards.len() >= run.shards as usize
     }
 
-    /// Hands the oldest of too many runs to the archive.
+    /// Moves the oldest finished runs to the archive when too many are in memory.
     fn forget(&mut self, output: &mut Output<Self>) {
         while self.head.ended.len() > ENDED_KEPT
             && let Some(id) = self.head.ended.pop_front()
@@ -149,7 +150,7 @@ impl Scheduler {
         }
     }
 
-    /// Runs of a job without a result, as far as they are wanted.
+    /// Returns the IDs of a job's unfinished runs that `wanted` accepts.
     pub(super) fn open_runs_of(&self, job: i32, wanted: impl Fn(&Run) -> bool) -> Vec<u64> {
         let runs = self.runs_of(job, 0);
         let runs = runs.filter(|run| run.state.is_open() && wanted(run));

@@ -1,4 +1,4 @@
-//! Runs.
+//! Runs of jobs and their outcomes.
 
 use std::sync::Arc;
 
@@ -7,59 +7,60 @@ use serde::{Deserialize, Serialize};
 
 use super::Spec;
 
-/// How a run ended.
+/// Result of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// XXL-JOB's: 200 succeeded, 500 failed, 502 took too long.
+    /// XXL-JOB result code: 200 for success, 500 for failure, 502 for a timeout.
     pub code: i32,
-    /// What was said of it.
+    /// Result message.
     pub message: String,
 }
 
 /// An attempt to run a job for a due time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// Executors' `logId`.
+    /// Run ID, sent to executors as `logId`.
     pub id: u64,
-    /// The job.
+    /// Job ID.
     pub job: i32,
-    /// The job's name.
+    /// Job name.
     pub name: String,
-    /// What it was when this was decided. Gone with the result.
+    /// Definition of the job when the run was decided. Dropped once the run has a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) spec: Option<Arc<Spec>>,
-    /// When the job had been changed last.
+    /// Time of the job's last change, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub(super) changed_ms: u64,
-    /// When it is due, and executors' `logDateTime`, which is the same for each attempt.
+    /// Due time, in milliseconds since the Unix epoch. It is the same for all attempts and is sent
+    /// as `logDateTime`.
     pub due_ms: u64,
-    /// What the handler is told, if it is not what the job says.
+    /// Handler parameters that override those of the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub params: Option<String>,
-    /// Whoever asked for it with this name is not given another one.
+    /// Idempotency key of the trigger that created the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
     /// The ID of the first run of the same firing, if the job has children.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) firing: Option<u64>,
-    /// Which part of how many.
+    /// Shard index, starting at 0.
     pub shard: u32,
-    /// 1 if there are no parts.
+    /// Total number of shards. 1 for an unsharded run.
     pub shards: u32,
-    /// Counted from 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// It is not sent earlier.
+    /// Earliest time to send the run, in milliseconds since the Unix epoch.
     pub send_at_ms: u64,
-    /// Who is to run it, or does.
+    /// Address of the executor that was chosen or that accepted the run.
     pub executor: Option<String>,
-    /// How far it is.
+    /// Current state of the run.
     pub state: RunState,
-    /// What came of it.
+    /// Result, once the run has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
-    /// The leadership that decided it.
+    /// Epoch of the leader under which the run was decided.
     pub(super) epoch: u64,
-    /// The time of its end.
+    /// End time, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What commands do.
+//! The scheduler's state, and the application of commands to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -21,54 +21,58 @@ use super::{
     RunState, Spec, Trigger, snapshot,
 };
 
-/// From this version of the log on its leader says what its wall clock shows, and snapshots are short.
+/// Log version from which the leader reports its wall clock and snapshots use the compact format.
 pub(super) const CLOCK_SINCE: u32 = 2;
 /// From this version on, entries carry a wall time, the clock can be set back, and child jobs and
 /// request IDs do not depend on the shared history of runs.
 pub(super) const VERSION_3: u32 = 3;
-/// A run is in the log so long before it is due.
+/// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
-/// What is later than this was missed, as with XXL-JOB.
-/// Source: xuxueli/xxl-job:xxl-job-admin/src/main/java/com/xxl/job/admin/scheduler/thread/JobScheduleHelper.java
+/// Delay after which a due time counts as missed, in milliseconds, as in XXL-JOB.
+///
+/// Source:
+/// xuxueli/xxl-job:xxl-job-admin/src/main/java/com/xxl/job/admin/scheduler/thread/JobScheduleHelper.java
 pub const LATE_MS: u64 = 5_000;
-/// Runs of a job without a result. Until one has ended no other is decided.
+/// Maximum number of unfinished runs per job. At the limit, no run is decided until one ends.
 pub const OPEN_MAX: u32 = 1_000;
-/// Runs of all jobs without a result: what is due beyond that waits, and is late or missed after a while.
+/// Maximum number of unfinished runs of all jobs. At the limit, due times wait and eventually
+/// become late or missed.
 pub const OPEN_ALL_MAX: usize = 100_000;
-/// Runs with a result that are at hand; older ones are in the archive.
+/// Number of finished runs kept in memory. Older runs move to the archive.
 pub const ENDED_KEPT: usize = 10_000;
 
-/// What there was since the beginning.
+/// Cumulative counters since the log was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Totals {
-    /// Runs that were decided.
+    /// Number of runs created.
     pub decided: u64,
-    /// Runs that succeeded.
+    /// Number of runs that succeeded.
     pub succeeded: u64,
-    /// Runs that failed.
+    /// Number of runs that failed.
     pub failed: u64,
-    /// Runs that somebody killed.
+    /// Number of runs killed by an operator.
     pub killed: u64,
-    /// Runs that a busy executor left out, as their job says.
+    /// Number of runs skipped by the blocking strategy because the executor was busy.
     pub skipped: u64,
-    /// Runs whose executor has gone without a result.
+    /// Number of runs whose result was lost.
     pub unknown: u64,
-    /// Times that due times were missed and had no run.
+    /// Number of misfires in which due times were skipped.
     pub missed: u64,
-    /// Alarms that nobody was told, because too many waited.
+    /// Number of alarms dropped because too many were pending.
     pub alarms_lost: u64,
 }
 
-/// What there is one of.
+/// Global state of the scheduler, stored as the first line of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     /// The wall time of the last entry. It stands still while the clock is set back by a few seconds.
     pub(super) now_ms: u64,
-    /// By how much that is ahead of the log's time, which stands still while nobody leads and never jumps.
+    /// Offset of the wall time from the log's time, which is monotonic and pauses while there is no
+    /// leader.
     #[serde(default)]
     pub(super) ahead_ms: WallOffset,
-    /// The log's version.
+    /// Feature version of the log.
     #[serde(default)]
     pub(super) version: u32,
     pub(super) epoch: u64,
@@ -76,12 +80,12 @@ pub(super) struct Head {
     pub(super) last_job: i32,
     pub(super) last_run: u64,
     pub(super) totals: Totals,
-    /// Runs that have ended, the oldest first.
+    /// IDs of the finished runs in memory, oldest first.
     pub(super) ended: VecDeque<u64>,
-    /// Runs that were decided, and then taken back before they were due.
+    /// Runs that were decided and then withdrawn before they were due.
     pub(super) taken_back: BTreeMap<u64, Run>,
     pub(super) last_alarm: u64,
-    /// Those that nobody has been told yet.
+    /// Alarms that have not been delivered yet.
     pub(super) alarms: BTreeMap<u64, Alarm>,
     #[serde(default, skip_serializing_if = "Firings::is_empty")]
     pub(super) firings: Firings,
@@ -99,37 +103,39 @@ pub struct Scheduler {
     pub(super) runs: Arc<BTreeMap<u64, Arc<Run>>>,
     pub(super) executors: Arc<BTreeMap<Executor, Presence>>,
     pub(super) requests: Requests,
-    /// Runs by their jobs.
+    /// Index of runs by job, as pairs of job ID and run ID.
     pub(super) of_jobs: BTreeSet<(i32, u64)>,
 }
 
 impl Scheduler {
-    /// All jobs, in order of their numbers, to be looked at while others go on.
+    /// Returns a snapshot of all jobs in ID order, which can be read without holding the state
+    /// lock.
     pub fn jobs(&self) -> JobPages {
         self.jobs.pages().clone()
     }
 
-    /// How many jobs there are.
+    /// Returns the number of jobs.
     pub fn job_count(&self) -> usize {
         self.jobs.len()
     }
 
-    /// A job.
+    /// Returns the job with this name.
     pub fn job(&self, name: &str) -> Option<&Job> {
         self.jobs.named(name)
     }
 
-    /// The wall clock of whoever leads, as far as the log tells.
+    /// Returns the leader's wall time as of the last log entry, in milliseconds since the Unix
+    /// epoch.
     pub fn now_ms(&self) -> u64 {
         self.head.now_ms
     }
 
-    /// The leadership of the last entry.
+    /// Returns the leader epoch of the last entry.
     pub fn epoch(&self) -> u64 {
         self.head.epoch
     }
 
-    /// Runs whose numbers are greater than `after`, the oldest first.
+    /// Iterates over the runs with IDs greater than `after`, oldest first.
     pub fn runs(&self, after: u64) -> impl DoubleEndedIterator<Item = &Arc<Run>> {
         self.runs
             .range(after.saturating_add(1)..)
@@ -141,7 +147,7 @@ impl Scheduler {
         self.runs.range(ids).map(|(_, run)| run)
     }
 
-    /// Those of a job.
+    /// Iterates over the runs of a job with IDs greater than `after`.
     pub(super) fn runs_of(
         &self,
         job: i32,
@@ -166,12 +172,13 @@ impl Scheduler {
         Some(run)
     }
 
-    /// A run.
+    /// Returns the run with this ID, if it is in memory.
     pub fn run(&self, id: u64) -> Option<&Arc<Run>> {
         self.runs.get(&id)
     }
 
-    /// A run as it is to be sent now, unless it is on its way or has been taken back.
+    /// Returns the current dispatch data of a run, or `None` if it was already sent, has ended or
+    /// was withdrawn.
     pub fn to_send(&self, run: u64) -> Option<Trigger> {
         let run = self.runs.get(&run);
         let run = run.filter(|run| run.state == RunState::Decided)?;
@@ -181,12 +188,12 @@ impl Scheduler {
         }
     }
 
-    /// What there was since the beginning.
+    /// Returns the cumulative counters.
     pub fn totals(&self) -> Totals {
         self.head.totals
     }
 
-    /// Runs without a result.
+    /// Returns the number of unfinished runs.
     pub fn open(&self) -> usize {
         self.runs.len() - self.head.ended.len()
     }
@@ -207,7 +214,7 @@ impl Scheduler {
             .map(Arc::make_mut)
     }
 
-    /// Whether a job would run because it has run.
+    /// Returns whether `children` would trigger the job `name`, directly or indirectly.
     fn is_cycle(&self, name: &str, children: &[String]) -> bool {
         let (mut open, mut seen) = (children.to_vec(), BTreeSet::new());
         while let Some(child) = open.pop() {
@@ -250,7 +257,7 @@ impl Scheduler {
         if job.version == 0 || *job.spec() != spec {
             let is_same_schedule = job.schedule() == spec.schedule;
             if is_same_schedule {
-                // What is decided ahead keeps its time.
+                // Runs that were decided ahead keep their time and get the new definition.
                 let is_early = |run: &Run| run.state == RunState::Decided && run.due_ms > now_ms;
                 let early = self.open_runs_of(id, is_early);
                 let spec = Arc::new(spec.clone());
@@ -293,7 +300,7 @@ impl Scheduler {
             } else {
                 job.end_pause(now_ms)
             }
-            // What was due in the meantime was not missed.
+            // Due times during a pause do not count as missed.
             job.count_from(now_ms);
         }
     }
@@ -323,7 +330,8 @@ pub(super) fn send(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
     })))
 }
 
-/// More than a cluster can decide.
+/// Upper bound on the runs that a cluster can create per millisecond, used to skip IDs after a
+/// restore.
 const RUNS_PER_MS_MAX: u64 = 200;
 
 impl Service for Scheduler {
@@ -332,7 +340,7 @@ impl Service for Scheduler {
     type Effect = Effect;
     type Event = ();
 
-    /// What an executor says of a run may take 12 KB.
+    /// Maximum number of commands per log entry. A result command can take 12 KB.
     const BATCH_MAX: usize = 400;
 
     const WALL_TIME_VERSION: Option<u32> = Some(VERSION_3);
@@ -407,7 +415,7 @@ impl Service for Scheduler {
                         run.executor = Some(executor);
                         Ok(0)
                     }
-                    // Its result came first.
+                    // The result arrived before this command.
                     Some(ended) if !ended.state.is_open() => {
                         ended.executor = Some(executor);
                         Err(Rejection::NoRun(run))

@@ -1,4 +1,5 @@
-//! Snapshots: lines of JSON. The first holds what there is one of, then come executors, jobs, runs and request IDs.
+//! Scheduler snapshots, in JSON Lines. The first line holds the global state. Executors, jobs, runs
+//! and request IDs follow.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
@@ -19,9 +20,9 @@ const BUFFER_BYTES: usize = 1 << 18;
 enum LineRef<'a> {
     Executor(&'a Executor, &'a Presence),
     Job(Box<WholeJob>),
-    /// What jobs behind it have in common. They are numbered, from 0.
+    /// A definition that later jobs share. Templates are numbered from 0.
     Template(&'a Spec),
-    /// A job, behind the number of its template.
+    /// The number of a template, and a job that uses it.
     Timer(usize, &'a Job),
     Run(&'a Run),
     Request(&'a Request),
@@ -37,7 +38,7 @@ enum Line {
     Request(Request),
 }
 
-/// A job as it stands in snapshots of logs before [`CLOCK_SINCE`].
+/// Snapshot format of a job in log versions before [`CLOCK_SINCE`].
 #[derive(Serialize, Deserialize)]
 struct WholeJob {
     id: i32,
@@ -115,7 +116,7 @@ impl WholeJob {
     }
 }
 
-/// A state that is to be written while the log goes on.
+/// A frozen copy of the state, which is written while the log keeps applying commands.
 pub(super) struct Frozen {
     head: Head,
     executors: Arc<BTreeMap<Executor, Presence>>,
@@ -147,7 +148,7 @@ impl Frozen {
         }
         let mut templates = HashMap::new();
         for job in self.jobs.iter() {
-            // A member may still run a program that reads nothing else.
+            // A member may still run a release that reads only the old format.
             if self.head.version < CLOCK_SINCE {
                 line(LineRef::Job(Box::new(WholeJob::new(job))))?;
                 continue;
@@ -192,7 +193,11 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Scheduler> {
             Line::Template(spec) => templates.push(state.templates.share(spec)),
             Line::Timer(number, mut job) => {
                 let template = templates.get(number);
-                let missing = || io::Error::other("a job's template is missing");
+                let missing = || {
+                    io::Error::other(
+                        "corrupt scheduler snapshot: a job refers to a missing template",
+                    )
+                };
                 job.template = template.ok_or_else(missing)?.clone();
                 state.jobs.load(job);
             }

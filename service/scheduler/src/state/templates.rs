@@ -1,23 +1,23 @@
-//! What many jobs have in common is kept once.
+//! Interning of job definitions, so that identical ones are stored once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::Spec;
 
-/// Looking for more different ones would take longer than it is worth.
+/// Maximum number of interned definitions. Beyond it, lookups cost more than sharing saves.
 const TEMPLATES_MAX: usize = 1 << 16;
 
-/// Specs without what is a job's own. A million jobs have few.
+/// Interned job definitions, without the per-job fields. Even a million jobs typically share a few.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Templates {
     all: HashSet<Arc<Spec>>,
-    /// With so many it is looked which ones are of use to a job yet.
+    /// Size at which unused definitions are next removed.
     clean_at: usize,
 }
 
 impl Templates {
-    /// The same spec, shared with whoever else has it.
+    /// Returns a shared copy of `spec`.
     pub(super) fn share(&mut self, spec: Spec) -> Arc<Spec> {
         if let Some(known) = self.all.get(&spec) {
             return known.clone();
