@@ -226,7 +226,7 @@ fn an_operator_sees_and_decides_what_nobody_finishes() {
     );
     let stuck = world.until(&["list", "--stuck"], |said| said.contains(&id));
     assert!(
-        stuck.contains("no resource manager of jdbc:db is connected"),
+        stuck.contains("no resource manager for jdbc:db is connected"),
         "{stuck}"
     );
     let shown = world.text(&["show", &id]);

@@ -1,12 +1,17 @@
-//! The coordinator of distributed transactions, to which Seata's clients speak unchanged. [`state`] decides, and goes through the log;
-//! [`api`] brings it to clients.
+//! A coordinator for distributed transactions that works with unmodified Seata clients.
 //!
-//! # Why it is so
-//! - Requests of one turn of the coordinator's thread are one entry of the log: decided, written and synced together, so that a
-//!   transaction costs a few microseconds when there are many.
-//! - Any node takes clients, the leading one decides. Requests travel as the operations that they are, calls leave through the node
-//!   that has the connection, and what can be repeated without harm is repeated until somebody leads.
-//! - There is one log: transactions share row locks. Sagas do not, and may have many.
+//! Start with [`state`], the replicated state machine that makes all decisions. [`api`] connects it
+//! to clients.
+//!
+//! # Design
+//!
+//! - The requests from one turn of the coordinator's thread form one log entry. They are written
+//!   and synced together, so a transaction costs a few microseconds under load.
+//! - Every node accepts clients, and the leader decides. Requests are forwarded as operations, and
+//!   phase-two calls go through the node that holds the connection. Idempotent requests are retried
+//!   until there is a leader.
+//! - There is a single log, because transactions share row locks. Sagas share none and can use
+//!   several logs.
 
 pub mod api;
 pub mod role;

@@ -179,7 +179,7 @@ async fn transactions(handle: Handle, call: Call) -> Reply<TransactionList> {
         query: call.list()?.limited(DEFAULT_LIMIT, usize::MAX),
         status: status
             .transpose()
-            .map_err(|()| ApiError::invalid("there is no such status"))?,
+            .map_err(|()| ApiError::invalid("unknown transaction status"))?,
     };
     let open = handle.state().lock().len();
     let page = if wanted.ended {
@@ -215,7 +215,7 @@ async fn transaction(handle: Handle, call: Call) -> Reply<Transaction> {
     });
     ended.map(Json).ok_or_else(|| {
         ApiError::not_found(format!(
-            "there is no transaction {id}, or it has ended and is not in this node's archive"
+            "transaction {id} does not exist, or has ended and is not in this node's archive"
         ))
     })
 }
@@ -293,14 +293,14 @@ impl Handle {
         if let Some(reason) = result.refused {
             return Err(ApiError::new(ErrorCode::Conflict, reason));
         }
-        tracing::info!(?operate, "an operator has decided");
+        tracing::info!(?operate, "applied an operator's decision to a transaction");
         let status = u8::try_from(result.status).ok();
         Ok(status
             .and_then(GlobalStatus::from_byte)
             .map(GlobalStatus::name))
     }
 
-    /// Carries an operation out, wherever the node is that leads.
+    /// Submits an operation to the leader and returns its result.
     async fn carry_out(&self, kind: Kind) -> Result<CommandResult, String> {
         let (tell, told) = tokio::sync::oneshot::channel();
         let _ = self.tasks.send(Box::new(move |queue| {

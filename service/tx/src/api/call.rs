@@ -1,4 +1,4 @@
-//! Connections as they are called: who has which resources, and the calls on their way.
+//! Client connections, the resources that they serve, and phase-two calls in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,14 +14,17 @@ use tokio::time::Instant;
 
 use super::queue::RequestQueue;
 
-/// A resource manager that does not answer within this is asked again later, it or another.
-/// Source: apache/incubator-seata:common/src/main/java/org/apache/seata/common/DefaultValues.java (`DEFAULT_RPC_RM_REQUEST_TIMEOUT`).
+/// Timeout of a call to a resource manager. A timed-out call is retried later, possibly on another
+/// connection.
+///
+/// Source: apache/incubator-seata:common/src/main/java/org/apache/seata/common/DefaultValues.java
+/// (`DEFAULT_RPC_RM_REQUEST_TIMEOUT`).
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Between a request that is not answered and the end of its connection.
+/// Delay before a connection is closed in place of a response.
 const END_PAUSE: Duration = Duration::from_secs(1);
 
-/// What came of a call: where the branch is, or why nobody said.
+/// Result of a phase-two call: the branch status, or the reason why there is none.
 pub(super) type CallResult = Result<BranchStatus, String>;
 type Done = Box<dyn FnOnce(CallResult)>;
 
@@ -31,23 +34,24 @@ struct Pending {
     done: Done,
 }
 
-/// A connection.
+/// A client connection and its registration.
 pub(super) struct Channel {
     pub(super) connection: Rc<Connection>,
-    /// How its client spoke last; it is called in the same way.
+    /// Encoding of the client's last message, which is also used for calls to the client.
     pub(super) speech: Cell<Speech>,
     client: RefCell<Rc<Client>>,
     pub(super) resources: RefCell<Vec<Rc<str>>>,
     next_id: Cell<i32>,
     pending: RefCell<BTreeMap<i32, Pending>>,
     ends: Cell<bool>,
-    /// Requests of the client that have no answer yet.
+    /// Number of the client's requests that await a response.
     asked: Cell<usize>,
-    /// The last call over it had no answer within its time: others of the same resource are called first.
+    /// Whether the last call on this connection timed out. Other connections of the same resource
+    /// are then preferred.
     is_silent: Cell<bool>,
 }
 
-/// A connection over which a request came that has no answer yet.
+/// Guard that counts a pending request of a connection and holds its memory reservation.
 pub(super) struct Asking {
     channel: Rc<Channel>,
     _reservation: Option<Reservation>,
@@ -77,12 +81,12 @@ impl Drop for Asking {
     }
 }
 
-/// Who speaks over a connection.
+/// Identity of the client on a connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Client {
     pub(super) application: String,
     pub(super) group: String,
-    /// `application:ip:port`.
+    /// Client ID, as `application:ip:port`.
     pub(super) id: String,
 }
 
@@ -101,8 +105,8 @@ impl Channel {
         })
     }
 
-    /// Ends the connection after [`END_PAUSE`]: what else its client waits for may be answered meanwhile, and a client that asks again
-    /// at once does not come back too soon.
+    /// Closes the connection after [`END_PAUSE`]. The delay lets the client's other requests finish
+    /// and keeps it from retrying too soon.
     pub(super) fn end_soon(self: &Rc<Self>) {
         if !self.ends.replace(true) {
             let channel = self.clone();
@@ -137,12 +141,12 @@ impl Channel {
         id
     }
 
-    /// Says something that is not answered.
+    /// Sends a one-way message.
     pub(super) fn tell(&self, message: &Message) {
         self.write(Kind::Oneway, self.speech.get(), self.id(), message);
     }
 
-    /// Tells a branch to commit or to roll back; `done` is told once.
+    /// Sends a commit or rollback request for a branch. `done` is called exactly once.
     pub(super) fn call(&self, commit: bool, end: BranchEnd, done: Done) {
         let id = self.id();
         let branch = end.branch_id;
@@ -163,21 +167,21 @@ impl Channel {
     pub(super) fn answered(&self, id: i32, ended: &BranchEnded, queue: &RequestQueue) {
         let pending = self.pending.borrow_mut().remove(&id);
         let Some(pending) = pending.filter(|pending| pending.branch == ended.branch_id) else {
-            // Too late, or an answer to nothing.
+            // The response is late or matches no call.
             return queue.count_malformed();
         };
         self.is_silent.set(false);
         (pending.done)(match &ended.outcome.failure {
             None => Ok(ended.status),
-            Some(why) => Err(format!("its resource manager says: {why}")),
+            Some(why) => Err(format!("the resource manager returned an error: {why}")),
         });
     }
 
-    /// Ends the calls whose time is over; says when the next one's is.
+    /// Fails the calls that have timed out, and returns the next deadline.
     pub(super) fn expire(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut pending = self.pending.borrow_mut();
-            // Ids grow, and so do deadlines.
+            // Deadlines increase with IDs, so the first entry expires first.
             let first = pending.first_entry()?;
             if first.get().deadline > now {
                 return Some(first.get().deadline);
@@ -186,17 +190,17 @@ impl Channel {
             drop(pending);
             self.is_silent.set(true);
             (expired.done)(Err(format!(
-                "its resource manager has not answered within {CALL_TIMEOUT:?}"
+                "the resource manager did not respond within {CALL_TIMEOUT:?}"
             )));
         }
     }
 
-    /// Whether its client waits for an answer.
+    /// Returns whether the client is waiting for a response.
     pub(super) fn is_at_work(&self) -> bool {
         self.asked.get() > 0
     }
 
-    /// Whether it left the last call over it without an answer.
+    /// Returns whether the last call on this connection timed out.
     pub(super) fn is_silent(&self) -> bool {
         self.is_silent.get()
     }
@@ -204,12 +208,14 @@ impl Channel {
     pub(super) fn closed(self: &Rc<Self>, queue: &RequestQueue) {
         queue.remove_resources(self);
         for (_, pending) in std::mem::take(&mut *self.pending.borrow_mut()) {
-            (pending.done)(Err("the connection to its resource manager ended".into()));
+            (pending.done)(Err(
+                "the connection to the resource manager was closed".into()
+            ));
         }
     }
 }
 
-/// Who has which resource.
+/// Connections of resource managers, by resource ID.
 #[derive(Default)]
 pub(super) struct Resources {
     all: RefCell<BTreeMap<Rc<str>, Vec<Rc<Channel>>>>,
@@ -242,7 +248,7 @@ impl Resources {
         }
     }
 
-    /// A resource manager of each resource.
+    /// Returns one connection for each resource.
     pub(super) fn each(&self) -> Vec<(Rc<str>, Rc<Channel>)> {
         let all = self.all.borrow();
         let each = all
@@ -251,12 +257,19 @@ impl Resources {
         each.collect()
     }
 
-    /// Who can be told about a branch: one that answers first, among those its own client first, then one of the same machine, of the same application, and for AT any one
-    /// that has the database.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/ChannelManager.java (`getChannel`).
+    /// Selects the connection for a branch's phase-two call.
+    ///
+    /// Responsive connections are preferred. Among them the order is: the branch's own client, the
+    /// same application on the same host, the same application, and for AT any client of the
+    /// database.
+    ///
+    /// Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/ChannelManager.java
+    /// (`getChannel`).
     pub(super) fn of(&self, end: &BranchEnd, client: &str) -> Option<Rc<Channel>> {
         let all = self.all.borrow();
-        // A list of resources does not say which commas are a name's own: such a resource came in parts.
+        // Clients register resources as a comma-separated list, so an ID that contains commas was
+        // registered as several parts.
         let (first, more) = if all.contains_key(&*end.resource_id) {
             (&*end.resource_id, None)
         } else {

@@ -1,6 +1,10 @@
-//! What Seata's servers offer over HTTP: who leads, for clients whose registry is `raft`, and the console's questions and orders.
-//! Sources: apache/incubator-seata:server/src/main/java/org/apache/seata/server/{controller/ClusterController,console/controller/
-//! {GlobalSessionController,GlobalLockController}}.java, discovery/seata-discovery-raft/.../RaftRegistryServiceImpl.java.
+//! Seata's HTTP API: leader discovery for clients that use the `raft` registry, and the console's
+//! queries and operations.
+//!
+//! Sources:
+//! apache/incubator-seata:server/src/main/java/org/apache/seata/server/{controller/ClusterController,console/controller/
+//! {GlobalSessionController,GlobalLockController}}.java,
+//! discovery/seata-discovery-raft/.../RaftRegistryServiceImpl.java.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +24,7 @@ use super::admin::number;
 use super::peers::Ports;
 use crate::state::{Branch, Decision, Global, Operate, has_failed, is_stopped};
 
-/// A client's question waits so long for a change unless it says otherwise.
+/// Default and maximum time for which a watch request waits for a leader change.
 const WATCH: Duration = Duration::from_secs(28);
 
 #[derive(Clone)]
@@ -155,7 +159,8 @@ async fn cluster(State(console): State<Console>, Query(of): Query<Of>) -> Respon
     Json(json!({ "nodes": nodes, "storeMode": "raft", "term": leadership.epoch })).into_response()
 }
 
-/// Answers once another node leads than in the term that the client knows, or after a while.
+/// Responds when there is a leader in a term that differs from the client's, or when the watch
+/// times out.
 async fn watch(
     State(console): State<Console>,
     Form(terms): Form<HashMap<String, String>>,
@@ -206,7 +211,7 @@ impl Default for Sessions {
     }
 }
 
-/// A page of something.
+/// Builds a paginated response in the console's format.
 fn page(all: Vec<Value>, total: usize, number: usize, size: usize) -> Response {
     Json(json!({
         "code": "200", "message": "success", "success": true,
@@ -412,8 +417,10 @@ async fn branch_check(State(console): State<Console>, Query(of): Query<OneXid>) 
     succeeded(is_there)
 }
 
-/// Which of the console's orders are for which statuses.
-/// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java.
+/// Applies a console operation if `allowed` accepts the transaction's status.
+///
+/// Source:
+/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java.
 async fn decide(
     console: &Console,
     of: &OneXid,
@@ -421,7 +428,7 @@ async fn decide(
     allowed: impl Fn(GlobalStatus) -> bool,
 ) -> Response {
     let Some(id) = number(&of.xid) else {
-        return failed(StatusCode::BAD_REQUEST, "400", "that is no xid");
+        return failed(StatusCode::BAD_REQUEST, "400", "invalid XID");
     };
     let status = console
         .handle
@@ -430,7 +437,10 @@ async fn decide(
         .global(id)
         .map(|global| global.status);
     if let Some(status) = status.filter(|status| !allowed(*status)) {
-        let why = format!("that is not for a transaction that is {}", status.name());
+        let why = format!(
+            "this operation is not allowed for a transaction with status {}",
+            status.name()
+        );
         return failed(StatusCode::BAD_REQUEST, "400", why);
     }
     let mut operate = Operate {

@@ -1,5 +1,5 @@
-//! The coordinator on its port: Seata's clients, and the other nodes of the cluster. All connections live on one thread, beside what
-//! is proposed to the log and what comes out of it.
+//! The coordinator's network layer, for Seata clients and for the other nodes of the cluster. One
+//! thread handles all connections, proposals to the log and their results.
 
 mod admin;
 mod call;
@@ -31,35 +31,41 @@ use crate::state::{Shared, Signal};
 use peers::{PeerOperation, PeerRequest, PeerResponse, Ports};
 use queue::RequestQueue;
 
-/// A node that does not say where its ports are within this is not named.
+/// Timeout for querying another node's addresses. A node that does not respond is omitted from the
+/// cluster list.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a coordinator needs to run.
+/// Options for starting a coordinator.
 pub struct Options {
-    /// Where clients connect.
+    /// Listen address for Seata clients.
     pub listen: SocketAddr,
-    /// The same as clients see it, which is what xids begin with.
+    /// Address that clients use to reach this node. It is the prefix of every XID.
     pub advertise: String,
-    /// Where its console answers over HTTP, as others see it.
+    /// Advertised address of the HTTP API.
     pub control: String,
-    /// Limits of connections. It always runs on one thread.
+    /// Connection limits. The server always uses one worker thread.
     pub server: ServerOptions,
-    /// The state.
+    /// Replicated state of the coordinator.
     pub shared: Shared,
-    /// What its log says.
+    /// Notifications from the log.
     pub signals: mpsc::UnboundedReceiver<Signal>,
-    /// The way into the log.
+    /// Proposer that appends entries to the log.
     pub propose: Arc<dyn Proposer>,
-    /// Before the state is read.
+    /// Read barrier that confirms leadership before the state is read.
     pub barrier: Arc<dyn Barrier>,
-    /// The other nodes; None for one that is alone.
+    /// The other nodes of the cluster, or `None` for a standalone node.
     pub nodes: Option<peers::Nodes>,
-    /// For so long a request waits that is answered only with what was decided; see [`DECISION_TIMEOUT`].
+    /// Timeout for requests that have no safe error response, such as a commit. See
+    /// [`DECISION_TIMEOUT`].
     pub decision_timeout: Duration,
 }
 
-/// Clients are heard every 5 s; those that are not for three times as long are gone, as for Seata's server.
-/// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/NettyBaseConfig.java (`MAX_READ_IDLE_SECONDS`).
+/// Returns the default server options. Clients send a heartbeat every 5 s, and a connection is
+/// closed after 15 s of inactivity, as in Seata.
+///
+/// Source:
+/// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/NettyBaseConfig.java
+/// (`MAX_READ_IDLE_SECONDS`).
 pub fn server_options() -> ServerOptions {
     let mut options = ServerOptions::default();
     options.limits.idle_timeout = Duration::from_secs(15);
@@ -67,38 +73,39 @@ pub fn server_options() -> ServerOptions {
     options
 }
 
-/// Nearly as long as clients wait for an answer.
+/// Default timeout for requests that have no safe error response. It is slightly shorter than the
+/// timeout of Seata clients.
 pub const DECISION_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub use peers::{Nodes, TX_CLASS};
 
-/// Who leads, and since when.
+/// The current leader and its epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Leadership {
     leader: Option<String>,
     epoch: u64,
 }
 
-/// How a coordinator does.
+/// Statistics of a coordinator.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// Connections of clients.
+    /// Number of client connections.
     pub connections: u64,
-    /// Transactions that have begun since this process knows of them.
+    /// Number of transactions begun since this process loaded its state.
     pub begun: u64,
-    /// And ended, by how.
+    /// Number of transactions ended since this process loaded its state, by final status.
     pub ended: BTreeMap<GlobalStatus, u64>,
-    /// Open ones, by where they are.
+    /// Number of open transactions, by status.
     pub open: BTreeMap<GlobalStatus, u64>,
-    /// Open ones that wait for somebody.
+    /// Number of open transactions that need an operator or keep failing.
     pub stuck: u64,
-    /// Rows that are locked.
+    /// Number of locked rows.
     pub locked_rows: u64,
 }
 
 type Task = Box<dyn FnOnce(&Rc<RequestQueue>) + Send>;
 
-/// A coordinator that runs, as other threads see it.
+/// Thread-safe handle to a running coordinator.
 #[derive(Clone)]
 pub struct Handle {
     addr: SocketAddr,
@@ -115,7 +122,7 @@ impl Handle {
         self.leadership.clone()
     }
 
-    /// The nodes that answer, with their ports, and who leads.
+    /// Returns the responsive nodes with their addresses, and the current leader.
     async fn nodes(&self) -> (Vec<(String, Ports)>, Leadership) {
         let own = self.nodes.as_ref().map_or("", |nodes| &*nodes.name);
         let mut all = vec![(own.to_owned(), self.ports.clone())];
@@ -135,23 +142,23 @@ impl Handle {
         (all, self.leadership.borrow().clone())
     }
 
-    /// Where clients connect.
+    /// Returns the address on which clients connect.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// The state, as this node knows it.
+    /// Returns this node's replica of the state.
     pub fn state(&self) -> &Shared {
         &self.shared
     }
 
-    /// Connections of clients.
+    /// Returns the number of client connections.
     pub fn connections(&self) -> usize {
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
         server.as_ref().map_or(0, Server::connections)
     }
 
-    /// What its metrics say.
+    /// Returns the current statistics.
     pub fn status(&self) -> Status {
         let state = self.shared.lock();
         let mut status = Status {
@@ -170,14 +177,15 @@ impl Handle {
         status
     }
 
-    /// Another node speaks: to be given the answer, unless what it says makes no sense.
+    /// Handles a request from another node. `answer` is called with the response, unless the
+    /// request is malformed.
     pub fn received(&self, content: Bytes, answer: impl FnOnce(Bytes) + Send + 'static) {
         let _ = self.tasks.send(Box::new(move |queue| {
             peers::received(queue, &content, Box::new(answer));
         }));
     }
 
-    /// Ends all connections and stops.
+    /// Closes all connections and stops the coordinator.
     pub async fn stop(&self) {
         let server = self.server.lock();
         let server = server.unwrap_or_else(PoisonError::into_inner).take();
@@ -190,7 +198,8 @@ impl Handle {
 /// Starts a coordinator.
 ///
 /// # Errors
-/// Its address or its thread is not to be had.
+///
+/// Returns an error if the address cannot be bound or the thread cannot be spawned.
 pub fn start(options: Options) -> io::Result<Handle> {
     let (tasks, todo) = mpsc::unbounded_channel();
     let mut server = options.server.clone();
@@ -249,7 +258,7 @@ impl Protocol for Seata {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        // There is one worker, and it asks once.
+        // There is only one worker, so this runs once.
         let queue = once.map(|(options, todo, leadership)| {
             let (queue, signals) = RequestQueue::new(options, self.tasks.clone(), leadership);
             tokio::task::spawn_local(queue.clone().run(todo, signals));
@@ -267,7 +276,7 @@ impl ProtocolWorker for Worker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
         match &self.queue {
             Some(queue) => Box::new(session::SeataSession::new(queue.clone(), connection)),
-            None => unreachable!("there is one worker, and it has the queue"),
+            None => unreachable!("the coordinator's only worker must own the request queue"),
         }
     }
 }

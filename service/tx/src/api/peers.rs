@@ -1,5 +1,5 @@
-//! What the nodes of a coordinator say to each other: requests go to the one that leads, calls leave through the one that the resource
-//! manager is connected to.
+//! Protocol between coordinator nodes. Requests are forwarded to the leader, and phase-two calls to
+//! the node that the resource manager is connected to.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use super::call::CallResult;
 use super::queue::{ReplyTo, RequestQueue};
 use crate::state::{CommandResult, Operation};
 
-/// The class under which nodes speak.
+/// Message class of requests between coordinator nodes.
 pub const TX_CLASS: &str = "diwan.tx";
 
-/// The other nodes.
+/// Connection to the other coordinator nodes.
 #[derive(Clone)]
 pub struct Nodes {
-    /// This one.
+    /// Name of this node.
     pub name: String,
-    /// All of them.
+    /// Current names of all nodes.
     pub all: watch::Receiver<Vec<String>>,
     /// Sends requests to the other nodes.
     pub caller: Arc<dyn Caller>,
 }
 
-/// From one node to another.
+/// Request from one coordinator node to another.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PeerRequest {
     #[prost(oneof = "PeerOperation", tags = "1, 2, 3, 4")]
@@ -37,37 +37,37 @@ pub(super) struct PeerRequest {
 
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum PeerOperation {
-    /// To the one that leads.
+    /// An operation forwarded to the leader.
     #[prost(message, tag = "1")]
     Operation(Operation),
-    /// The same; to be read.
+    /// A read forwarded to the leader.
     #[prost(message, tag = "2")]
     Read(Read),
-    /// From the one that leads.
+    /// A phase-two call that the leader delegates to this node.
     #[prost(message, tag = "3")]
     Call(Call),
-    /// Where are your ports?
+    /// A request for the node's advertised addresses.
     #[prost(bool, tag = "4")]
     Ports(bool),
 }
 
-/// Where a node's ports are, `host:port` each.
+/// Advertised addresses of a node, each as `host:port`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Ports {
-    /// For clients.
+    /// Address for Seata clients.
     #[prost(string, tag = "1")]
     pub(super) transaction: String,
-    /// For questions over HTTP.
+    /// Address of the HTTP API.
     #[prost(string, tag = "2")]
     pub(super) control: String,
 }
 
-/// What is read.
+/// A query for the status of a transaction or for the availability of row locks.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Read {
     #[prost(sint64, tag = "1")]
     pub(super) transaction: i64,
-    /// Whether it could lock these rows; its status if there are none.
+    /// Rows to check for lock conflicts. If absent, the transaction's status is queried.
     #[prost(message, optional, tag = "2")]
     pub(super) rows: Option<Rows>,
 }
@@ -112,25 +112,25 @@ impl Call {
     }
 }
 
-/// The answer.
+/// Response to a request from another coordinator node.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PeerResponse {
-    /// To an operation or to what was read.
+    /// Result of an operation or a read.
     #[prost(message, optional, tag = "1")]
     pub(super) answer: Option<CommandResult>,
-    /// To a call: where the branch is.
+    /// Branch status returned by a phase-two call.
     #[prost(uint32, optional, tag = "2")]
     pub(super) status: Option<u32>,
-    /// To a call: nobody said where the branch is. To anything else: it was not carried out.
+    /// Reason why a call returned no status, or why another request failed.
     #[prost(string, optional, tag = "3")]
     pub(super) why: Option<String>,
-    /// To a call: no resource manager of the branch is connected here.
+    /// Whether no resource manager for the branch is connected to this node.
     #[prost(bool, tag = "4")]
     pub(super) nobody: bool,
-    /// It may have been carried out.
+    /// Whether the failed operation may have been applied anyway.
     #[prost(bool, tag = "5")]
     pub(super) unknown: bool,
-    /// Where its ports are.
+    /// Advertised addresses of the node.
     #[prost(message, optional, tag = "6")]
     pub(super) ports: Option<Ports>,
 }
@@ -149,7 +149,7 @@ impl PeerResponse {
         }
     }
 
-    /// What came of a call; None if nobody is there.
+    /// Returns the result of a call, or `None` if the node has no resource manager for the branch.
     pub(super) fn into_call(self) -> Option<CallResult> {
         if self.nobody {
             return None;
@@ -166,7 +166,7 @@ pub(super) fn reply(reply: Reply, answered: &PeerResponse) {
     reply(answered.encode_to_vec().into());
 }
 
-/// Another node speaks.
+/// Handles a request from another node.
 pub(super) fn received(queue: &Rc<RequestQueue>, content: &Bytes, to: Reply) {
     let said = PeerRequest::decode(&content[..])
         .ok()

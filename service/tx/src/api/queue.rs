@@ -1,4 +1,5 @@
-//! Requests on their way to the log and answers on their way back. What comes in one turn of the thread goes into the log as one batch.
+//! Queue of requests between clients and the log. Requests that arrive in one turn of the event
+//! loop are proposed as one batch.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -23,36 +24,40 @@ use crate::state::{
 
 /// How long to retry while there is no leader. Clients give up after 30 s.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait between tries.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How often it is looked whether something is due.
+/// Interval between checks for due timeouts and retries.
 const TICK: Duration = Duration::from_millis(50);
-/// Resource managers are told to delete old undo logs after this, and from then on once a day: what is older than so many days.
-/// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCoordinator.java (`undoLogDelete`).
+/// Delay before resource managers are first told to delete old undo logs. The request is then
+/// repeated daily, for logs older than `UNDO_LOG_DAYS`.
+///
+/// Source:
+/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCoordinator.java
+/// (`undoLogDelete`).
 const FIRST_UNDO_LOG_DELETE: Duration = Duration::from_secs(3 * 60);
 const UNDO_LOG_DELETE: Duration = Duration::from_secs(24 * 60 * 60);
 const UNDO_LOG_DAYS: i16 = 7;
-/// Requests that have no answer yet; one more is refused.
+/// Maximum number of pending requests. Further requests are rejected.
 const REQUESTS_MAX: usize = 100_000;
 
-/// Who gets the answer.
+/// Recipient of a response.
 pub(super) enum ReplyTo {
     Client(Responder, Shape),
-    /// Another node, which thinks that this one leads.
+    /// Another node, which forwarded the request to this node as the leader.
     Peer(Reply),
-    /// Somebody on this node.
+    /// A caller on this node, such as the admin API.
     Here(Reply),
-    /// Nobody asked.
+    /// No recipient, because the coordinator itself submitted the operation.
     Own,
 }
 
-/// A request that has no answer yet.
+/// A request that awaits its response.
 pub(super) struct PendingRequest {
     reply_to: ReplyTo,
     deadline: Instant,
 }
 
-/// What came of something that the log was asked.
+/// Result of a proposal or of a read barrier.
 enum LogReply {
     Batch(u64, Result<Bytes, AttemptError>),
     Read(u64, bool),
@@ -65,12 +70,12 @@ pub(super) struct RequestQueue {
     decision_timeout: Duration,
     nodes: Option<peers::Nodes>,
     tasks: mpsc::UnboundedSender<Task>,
-    /// What xids begin with.
+    /// Prefix of the XIDs that this node creates.
     pub(super) label: String,
     resources: Resources,
     leads: Cell<bool>,
     leadership: watch::Sender<Leadership>,
-    /// This node's.
+    /// Advertised addresses of this node.
     pub(super) ports: Ports,
     waking: Notify,
     batcher: RefCell<Batcher<Coordinator, PendingRequest>>,
@@ -78,13 +83,13 @@ pub(super) struct RequestQueue {
     next: Cell<u64>,
     proposed: RefCell<HashMap<u64, Batch<Coordinator, PendingRequest>>>,
     reading: RefCell<HashMap<u64, Vec<(Read, PendingRequest)>>>,
-    /// Decisions whose branches are being told.
+    /// Commit and rollback requests that wait for the first round of phase two, by transaction.
     waiting: RefCell<HashMap<i64, Vec<(Operation, PendingRequest)>>>,
-    /// Transactions whose decision is on its way through the log.
+    /// Transactions whose commit or rollback is being written to the log.
     deciding: RefCell<HashSet<i64>>,
-    /// Those of them that have settled before the answer to the decision was seen.
+    /// Transactions in `deciding` that settled before the result of their proposal arrived.
     settled: RefCell<HashMap<i64, GlobalStatus>>,
-    /// Requests that have no answer yet.
+    /// Number of pending requests.
     unanswered: Cell<usize>,
     ticking: Cell<bool>,
     malformed: Cell<u64>,
@@ -139,7 +144,7 @@ impl RequestQueue {
         loop {
             tokio::select! {
                 biased;
-                // What the log says comes before the answers to what was proposed.
+                // Handle the log's signals before the results of proposals.
                 signal = signals.recv() => {
                     let Some(signal) = signal else { return };
                     self.on_signal(signal);
@@ -161,7 +166,8 @@ impl RequestQueue {
         }
     }
 
-    /// Each node tells those that are connected to it. Whatever is no database does not mind.
+    /// Tells the resource managers on this node to delete old undo logs. Those that are not
+    /// databases ignore the message.
     fn delete_undo_logs(&self) {
         for (resource, channel) in self.resources.each() {
             let message = Spoken::UndoLogDelete {
@@ -177,18 +183,22 @@ impl RequestQueue {
         self.malformed.set(self.malformed.get() + 1);
     }
 
-    /// An operation is to be carried out, here or by the node that leads.
+    /// Submits an operation, forwarding it if this node is not the leader.
     pub(super) fn submit(self: &Rc<Self>, operation: Operation, reply_to: ReplyTo) {
         if let Some(request) = self.accept(reply_to) {
             self.dispatch(operation, request);
         }
     }
 
-    /// One more request, unless there are too many.
+    /// Admits a request, or rejects it if too many are pending.
     fn accept(&self, reply_to: ReplyTo) -> Option<PendingRequest> {
         self.unanswered.set(self.unanswered.get() + 1);
         if self.unanswered.get() > REQUESTS_MAX && !matches!(reply_to, ReplyTo::Own) {
-            self.refuse(reply_to, "too many requests wait for their answers", false);
+            self.refuse(
+                reply_to,
+                "the coordinator has too many pending requests",
+                false,
+            );
             return None;
         }
         let timeout = match &reply_to {
@@ -213,7 +223,7 @@ impl RequestQueue {
         }
     }
 
-    /// The state is to be looked at, here or by the node that leads.
+    /// Submits a read, forwarding it if this node is not the leader.
     pub(super) fn read(self: &Rc<Self>, read: Read, reply_to: ReplyTo) {
         if let Some(request) = self.accept(reply_to) {
             self.dispatch_read(read, request);
@@ -229,17 +239,22 @@ impl RequestQueue {
         }
     }
 
-    /// To the node that leads; what another node has forwarded goes back instead, and its own efforts go to nobody else.
+    /// Forwards a request to the leader. Requests that were already forwarded once, and the
+    /// coordinator's own operations, are rejected instead.
     fn forward(self: &Rc<Self>, question: PeerOperation, request: PendingRequest) {
         match request.reply_to {
             ReplyTo::Own | ReplyTo::Peer(_) => {
-                return self.refuse(request.reply_to, "this node does not lead", false);
+                return self.refuse(
+                    request.reply_to,
+                    "this node is not the leader of the coordinator",
+                    false,
+                );
             }
             ReplyTo::Client(..) | ReplyTo::Here(_) => {}
         }
         let leader = self.leadership.borrow().leader.clone();
         let (Some(nodes), Some(leader)) = (&self.nodes, leader) else {
-            return self.later(question, request, "nobody leads");
+            return self.later(question, request, "the coordinator has no leader");
         };
         let message = PeerRequest {
             kind: Some(question.clone()),
@@ -269,7 +284,8 @@ impl RequestQueue {
         });
     }
 
-    /// Something was not carried out, or that is unknown: it is tried again if that does no harm.
+    /// Handles a request that failed or has an unknown outcome. It is retried unless that could
+    /// apply a begin or a branch registration twice.
     fn not_done(
         self: &Rc<Self>,
         question: PeerOperation,
@@ -319,7 +335,7 @@ impl RequestQueue {
                 },
             ),
             ReplyTo::Client(responder, shape) => {
-                tracing::warn!(why, unknown, "a request is not carried out");
+                tracing::warn!(why, unknown, "a coordinator request failed");
                 let status = match shape.refusal() {
                     Rejection::Silence => return responder.end_connection(),
                     Rejection::Status(status) => status.byte().into(),
@@ -352,7 +368,7 @@ impl RequestQueue {
         }
     }
 
-    /// Sends to the log what has come since the last time.
+    /// Proposes the queued operations and starts a read barrier for the queued reads.
     fn flush(self: &Rc<Self>) {
         while let Some(batch) = self.batcher.borrow_mut().pop() {
             let (number, entry) = (self.number(), Coordinator::encode(&batch.commands));
@@ -375,7 +391,7 @@ impl RequestQueue {
         number
     }
 
-    /// Brings an answer of the log, which comes on another thread, back to this one.
+    /// Returns a callback that passes a result from the log's thread to the coordinator's thread.
     fn on_reply<T: Send + 'static>(
         &self,
         reply: impl FnOnce(T) -> LogReply + Send + 'static,
@@ -406,7 +422,11 @@ impl RequestQueue {
                 for (operation, request) in self.take_proposed(number) {
                     match answers.next() {
                         Some(answer) => self.answered(operation, request, answer),
-                        None => self.refuse(request.reply_to, "the log cannot read this", false),
+                        None => self.refuse(
+                            request.reply_to,
+                            "the log returned no result for the operation",
+                            false,
+                        ),
                     }
                 }
                 self.ticking.set(false);
@@ -426,7 +446,11 @@ impl RequestQueue {
                         let answer = self.answer_read(&read);
                         self.finish(request.reply_to, answer);
                     } else {
-                        self.later(PeerOperation::Read(read), request, "nobody leads")
+                        self.later(
+                            PeerOperation::Read(read),
+                            request,
+                            "the coordinator has no leader",
+                        )
                     }
                 }
             }
@@ -479,8 +503,8 @@ impl RequestQueue {
         }
     }
 
-    /// Whoever asks for a commit again, because the first answer was lost, is told that it was carried out: clients take `Finished` for a
-    /// rollback.
+    /// Responds to a repeated commit of an ended transaction. If the archive shows that it was
+    /// committed, reports `Committed`, because clients treat `Finished` as a rollback.
     fn answer_from_archive(
         self: &Rc<Self>,
         transaction: i64,
@@ -504,7 +528,7 @@ impl RequestQueue {
     }
 
     fn on_signal(self: &Rc<Self>, signal: Signal) {
-        // So that the clock runs from the entry on, not from the next tick.
+        // Sample the clock now, so that it advances from this entry instead of from the next tick.
         self.shared.clock();
         match signal {
             Signal::Leads { epoch } => {
@@ -513,7 +537,10 @@ impl RequestQueue {
                 self.leadership.send_replace(Leadership { leader, epoch });
                 let frozen = self.shared.lock().frozen();
                 let outstanding = frozen.outstanding();
-                tracing::info!(calls = outstanding.len(), "this node leads the coordinator");
+                tracing::info!(
+                    calls = outstanding.len(),
+                    "this node is now the leader of the transaction coordinator"
+                );
                 self.perform(outstanding);
             }
             Signal::Follows(leader) => {
@@ -529,10 +556,14 @@ impl RequestQueue {
                 });
                 self.deciding.borrow_mut().clear();
                 self.settled.borrow_mut().clear();
-                // Whoever waits asks the one that leads now.
+                // Retry the waiting requests at the new leader.
                 let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
                 for (operation, request) in waiting.into_values().flatten() {
-                    self.later(PeerOperation::Operation(operation), request, "nobody leads");
+                    self.later(
+                        PeerOperation::Operation(operation),
+                        request,
+                        "the coordinator has no leader",
+                    );
                 }
             }
             Signal::Effects(effects) => self.perform(effects),
@@ -564,7 +595,7 @@ impl RequestQueue {
                     None => {}
                 },
                 Effect::Ended { global, status } => {
-                    tracing::debug!(xid = global.xid(), %status, "a transaction has ended");
+                    tracing::debug!(xid = global.xid(), %status, "transaction ended");
                 }
             }
         }
@@ -611,7 +642,7 @@ impl RequestQueue {
             }
             let nobody = || {
                 Err(format!(
-                    "no resource manager of {} is connected",
+                    "no resource manager for {} is connected",
                     end.resource_id
                 ))
             };
@@ -634,7 +665,7 @@ impl RequestQueue {
                     branch,
                     commit,
                     why,
-                    "a branch was told in vain"
+                    "a phase-two call to a branch failed"
                 );
                 (None, why)
             }
@@ -664,7 +695,7 @@ impl RequestQueue {
         self.resources.went(channel);
     }
 
-    /// Says to the log that time has passed, if that makes a difference.
+    /// Proposes a tick if a timeout or a retry is due.
     fn tick(self: &Rc<Self>) {
         let clock = self.shared.clock();
         if !self.leads.get() || self.ticking.get() {

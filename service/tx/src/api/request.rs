@@ -1,4 +1,4 @@
-//! What clients ask in Seata's words, as operations; and the answers in their words again.
+//! Translates Seata requests to operations, and their results to Seata responses.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,19 +14,19 @@ use super::peers::{Read, Rows};
 use super::queue::{ReplyTo, RequestQueue};
 use crate::state::{Begin, CommandResult, GlobalReport, Kind, Register, Report, whole_lock_key};
 
-/// Who is to be answered.
+/// Destination of the response to a client's request.
 pub(super) enum Responder {
-    /// A client.
+    /// A single request on a connection.
     Here {
         channel: Asking,
         speech: Speech,
         id: i32,
     },
-    /// A client that asked for more at the same time.
+    /// One request within a merged message.
     Part { merged: Rc<Merged>, place: usize },
 }
 
-/// Requests that came in one frame: their answers leave in one.
+/// Requests that arrived in one merged frame. Their responses are also sent in one frame.
 pub(super) struct Merged {
     answers: RefCell<Vec<Option<Spoken>>>,
     left: Cell<usize>,
@@ -34,7 +34,7 @@ pub(super) struct Merged {
 }
 
 impl Responder {
-    /// There is no answer: the client sees its connection end instead, and asks again.
+    /// Closes the connection instead of responding, so that the client retries.
     pub(super) fn end_connection(self) {
         match self {
             Self::Here { channel, .. } => channel.end_soon(),
@@ -69,16 +69,16 @@ impl Responder {
     }
 }
 
-/// What a client is told when its request did not come into the log, or nobody knows whether it did.
+/// Response to a request that was not written to the log, or whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rejection {
-    /// Nothing: its connection ends, and it asks again.
+    /// Close the connection without a response, so that the client retries.
     Silence,
-    /// A failure with this status.
+    /// Send a failure with this status.
     Status(GlobalStatus),
 }
 
-/// Which answer is to be given.
+/// Type of response that a request expects.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
     Begin,
@@ -92,20 +92,27 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// What Seata's client makes of a failure decides. Sources, all of apache/incubator-seata:
-    /// tm/src/main/java/org/apache/seata/tm/DefaultTransactionManager.java, tm/.../tm/api/TransactionalTemplate.java,
-    /// rm/src/main/java/org/apache/seata/rm/AbstractResourceManager.java, rm-datasource/.../DataSourceManager.java.
+    /// Returns how to reject a request. This depends on how Seata's client handles a failure.
+    ///
+    /// Sources, all of apache/incubator-seata:
+    /// tm/src/main/java/org/apache/seata/tm/DefaultTransactionManager.java,
+    /// tm/.../tm/api/TransactionalTemplate.java,
+    /// rm/src/main/java/org/apache/seata/rm/AbstractResourceManager.java,
+    /// rm-datasource/.../DataSourceManager.java.
     pub(super) fn refusal(self) -> Rejection {
         match self {
-            // It looks at the status alone, and takes all for a success that does not say `TimeoutRollback...` or `Finished`.
+            // The client checks only the status, and treats anything except `TimeoutRollback...` or
+            // `Finished` as a success.
             Self::Commit => Rejection::Silence,
-            // It looks at nothing. A saga whose end is not known here is compensated when its time is over.
+            // The client ignores the response. A saga whose end is not recorded here would be
+            // compensated when it times out.
             Self::GlobalReport => Rejection::Silence,
-            // It looks at the status alone. Whatever comes of this request, the transaction is rolled back when its time is over.
+            // The client checks only the status. The transaction is rolled back at its timeout in
+            // any case.
             Self::Rollback => Rejection::Status(GlobalStatus::Rollbacking),
-            // Asked for by handlers of failures, which ask again until it is an end.
+            // Failure handlers poll the status until it is final.
             Self::Status => Rejection::Status(GlobalStatus::UnKnown),
-            // For these the failure itself counts: the client throws, or tries again.
+            // The client handles the failure itself: it throws or retries.
             Self::Begin | Self::Register | Self::Report | Self::LockQuery => {
                 Rejection::Status(GlobalStatus::UnKnown)
             }
@@ -114,7 +121,7 @@ impl Shape {
 }
 
 impl RequestQueue {
-    /// A client asks.
+    /// Handles a request from a client.
     pub(super) fn request(self: &Rc<Self>, client: &Client, message: Spoken, responder: Responder) {
         let xid = |xid: &str| transaction(xid);
         let (operation, shape): (Kind, Shape) = match message {
@@ -193,7 +200,7 @@ impl RequestQueue {
             }
             other => {
                 self.count_malformed();
-                tracing::warn!(client = client.id, message = ?other, "not a request to a coordinator");
+                tracing::warn!(client = client.id, message = ?other, "ignored a Seata message that is not a request to the coordinator");
                 return;
             }
         };
@@ -201,15 +208,16 @@ impl RequestQueue {
     }
 }
 
-/// The number at the end of an xid; -1, which is no transaction's, if there is none.
+/// Returns the transaction ID at the end of an XID, or -1, which matches no transaction, if the XID
+/// is invalid.
 fn transaction(xid: &str) -> i64 {
     let number = xid.rsplit(':').next().unwrap_or_default();
     number.parse().unwrap_or(-1)
 }
 
-/// A request that is refused before anybody else sees it.
+/// Rejects an invalid request without submitting it to the log.
 fn refuse(responder: Responder, shape: Shape, why: String, label: &str) {
-    tracing::warn!(why, "a request is refused");
+    tracing::warn!(why, "rejected a request with an invalid lock key");
     let answer = CommandResult {
         refused: Some(why),
         code: ExceptionCode::FailedToAddBranch.byte().into(),
@@ -229,8 +237,11 @@ fn register(one: BranchRegister, client: &str) -> Kind {
     })
 }
 
-/// Where a transaction is, for whoever wanted to commit it: clients believe only these names of a rollback, and take any other for a
-/// success. Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/GlobalStatus.java (`isOnePhaseTimeout`).
+/// Maps a status for a commit response. Clients recognize only the `TimeoutRollback...` statuses as
+/// a rollback and treat the other rollback statuses as a success.
+///
+/// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/GlobalStatus.java
+/// (`isOnePhaseTimeout`).
 fn not_committed(status: GlobalStatus) -> GlobalStatus {
     match status {
         GlobalStatus::Rollbacking => GlobalStatus::TimeoutRollbacking,
@@ -245,7 +256,7 @@ fn not_committed(status: GlobalStatus) -> GlobalStatus {
     }
 }
 
-/// An answer as clients want it.
+/// Converts the result of an operation to a Seata response.
 pub(super) fn message(shape: &Shape, answer: &CommandResult, label: &str) -> Spoken {
     let code = u8::try_from(answer.code).ok();
     let outcome = Outcome {

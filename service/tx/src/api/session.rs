@@ -1,4 +1,4 @@
-//! One connection of a TM or an RM, or of both.
+//! Session on one connection from a transaction manager (TM), a resource manager (RM) or both.
 
 use std::rc::Rc;
 use std::task::Context;
@@ -13,8 +13,8 @@ use super::call::{Asking, Channel};
 use super::queue::RequestQueue;
 use super::request::Responder;
 
-/// The version that clients are told. They look at it for what the coordinator can do: below 1.5 nothing is batched, from 2.0 on
-/// answers have the usual form.
+/// Server version reported to clients, which use it to detect features. Below 1.5 they do not
+/// batch, and from 2.0 responses have the standard format.
 const VERSION: &str = "2.0.0";
 /// The application ID and the group are copied into every transaction that a client begins.
 const NAME_BYTES_MAX: usize = 256;
@@ -28,7 +28,7 @@ pub(super) struct SeataSession {
 
 impl SeataSession {
     pub(super) fn new(queue: Rc<RequestQueue>, connection: Rc<Connection>) -> Self {
-        // Clients repeat what they were not answered.
+        // Closing is always safe, because clients retry requests that got no response.
         connection.set_may_end_any_time();
         Self {
             queue,
@@ -56,7 +56,7 @@ impl SeataSession {
             Ok(read) => read,
             Err(error) => {
                 self.queue.count_malformed();
-                tracing::warn!(peer = %self.channel.connection.remote(), %error, "a message was refused");
+                tracing::warn!(peer = %self.channel.connection.remote(), %error, "rejected a malformed Seata message");
                 return;
             }
         };
@@ -80,7 +80,7 @@ impl SeataSession {
                 );
             }
             Message::RegisterTm(identify) => {
-                tracing::info!(peer = %self.channel.connection.remote(), application = identify.application_id, "a transaction manager");
+                tracing::info!(peer = %self.channel.connection.remote(), application = identify.application_id, "a transaction manager registered");
                 self.channel.identify(identify);
                 self.answer(frame.id, speech, &Message::RegisterTmResult(accepted()));
             }
@@ -133,7 +133,7 @@ impl SeataSession {
             .filter(|resource| !resource.is_empty())
             .map(Rc::from)
             .collect();
-        tracing::info!(peer = %self.channel.connection.remote(), resources = resource_ids, "a resource manager");
+        tracing::info!(peer = %self.channel.connection.remote(), resources = resource_ids, "a resource manager registered");
         self.queue.add_resources(&self.channel, new);
     }
 }
@@ -187,7 +187,7 @@ impl Session for SeataSession {
     }
 
     fn closed(&mut self, reason: &CloseReason) {
-        tracing::debug!(peer = %self.channel.connection.remote(), %reason, "a client is gone");
+        tracing::debug!(peer = %self.channel.connection.remote(), %reason, "a Seata client disconnected");
         self.channel.closed(&self.queue);
     }
 }

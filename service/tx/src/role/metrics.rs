@@ -1,4 +1,4 @@
-//! The coordinator's metrics.
+//! Prometheus metrics of the transaction coordinator.
 
 use diwan_metrics::Readings;
 use diwan_seata::GlobalStatus;
@@ -9,39 +9,42 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
     let figures = [
         (
             "connections",
-            "Connections of transaction and resource managers to this node",
+            "Connections from transaction managers and resource managers to this node",
             status.connections,
         ),
         (
             "begun_total",
-            "Transactions that have begun since this process knows of them",
+            "Global transactions begun since this process loaded its state",
             status.begun,
         ),
         (
             "stuck",
-            "Transactions that wait for a decision, or for a resource manager that is missing",
+            "Global transactions that need an operator or whose phase two keeps failing",
             status.stuck,
         ),
         (
             "locked_rows",
-            "Rows that transactions have locked",
+            "Rows locked by global transactions",
             status.locked_rows,
         ),
     ];
     readings.add_all("diwan_tx_", figures);
     let seata = |status: &str, count: u64| {
         let labels = [("role", "tc"), ("meter", "counter"), ("status", status)];
-        let help = "Transactions that are open and have ended, under the original's name";
+        let help = "Open and ended global transactions, under Seata's metric name";
         readings.add("seata_transaction", help, &labels, count as f64);
     };
     seata("active", status.open.values().sum());
     for (status, count) in &status.open {
-        let (labels, help) = ([("status", status.name())], "Transactions that are open");
+        let (labels, help) = (
+            [("status", status.name())],
+            "Open global transactions, by status",
+        );
         readings.add("diwan_tx_open", help, &labels, *count as f64);
     }
     for (status, count) in &status.ended {
         let labels = [("status", status.name())];
-        let help = "Transactions that have ended since this process knows of them";
+        let help = "Global transactions ended since this process loaded its state, by final status";
         readings.add("diwan_tx_ended_total", help, &labels, *count as f64);
         if let Some(name) = seata_name(*status) {
             seata(name, *count);
@@ -49,7 +52,10 @@ pub(crate) fn read(status: &Status, readings: &Readings) {
     }
 }
 
-/// Source: apache/incubator-seata:metrics/seata-metrics-api/src/main/java/org/apache/seata/metrics/IdConstants.java.
+/// Returns the label that Seata's metrics use for a final status.
+///
+/// Source:
+/// apache/incubator-seata:metrics/seata-metrics-api/src/main/java/org/apache/seata/metrics/IdConstants.java.
 fn seata_name(status: GlobalStatus) -> Option<&'static str> {
     Some(match status {
         GlobalStatus::Committed => "committed",

@@ -1,4 +1,4 @@
-//! The role of a coordinator of distributed transactions: its port, and the group whose log holds the transactions.
+//! The `tx` role: the transaction coordinator's settings, ports and replicated log.
 
 mod metrics;
 
@@ -27,20 +27,20 @@ use tokio::sync::mpsc;
 use crate::api::{self, Handle, Nodes, TX_CLASS};
 use crate::state::{self, Coordinator, Shared, Signal};
 
-/// The group whose log holds the transactions. Its members are the coordinator's nodes.
+/// Name of the replicated log that holds the transactions. Its members are the coordinator nodes.
 const GROUP: &str = "tx";
-/// Another node may wait for its branches' first answers before it answers: longer than those may take.
+/// Timeout of a request to another node. It exceeds the timeout of a branch call, because the
+/// leader may wait for one before it responds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
-const ROUTES: &str = "\
-GET  /tx/v1/transactions          distributed transactions, if this node coordinates them; ?stuck=true, status=, contains=; /{xid}; locks
+const ROUTES: &str = "GET  /tx/v1/transactions          global transactions, if this node runs the coordinator; ?stuck=true, status=, contains=; /{xid}; locks
 POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
 ";
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "a coordinator of transactions",
-    off: ("no-tx", "Coordinate no distributed transactions"),
+    off: ("no-tx", "Disable the transaction coordinator"),
     logs: &[GROUP],
     came_later: false,
     strict_defaults: &[("login", true)],
@@ -68,13 +68,13 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { tx: Tx {
     /// coordinate distributed transactions
     enabled: bool = true,
-    /// Seata's clients
+    /// listen address for Seata clients
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8091)),
     /// address that clients are given, if it differs from the listening address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
-    /// Seata's clients that ask where the coordinator is, and its console
+    /// listen address of Seata's HTTP API, for leader discovery and the console
     http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7091)),
     /// file with a name and a password per line, for logins over HTTP
     users_file: Option<PathBuf> = None,
@@ -93,7 +93,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let users = users("tx.users_file", table.users_file.as_deref())?;
     if users.0.is_empty() && !table.login && !table.http.ip().is_loopback() {
         return Err(ConfigError(format!(
-            "tx.http = {}: whoever reaches it decides transactions; without tx.login or tx.users_file it must be an address of loopback",
+            "tx.http = {}: without a login, any client that can connect could commit or roll \
+             back transactions; set tx.login or tx.users_file, or use a loopback address",
             table.http
         )));
     }
@@ -155,7 +156,7 @@ impl Config {
             decision_timeout: api::DECISION_TIMEOUT,
         })
         .map_err(RoleError::io(format!(
-            "coordinator at {listen} (tx.listen; --no-tx if this node is not to be one)"
+            "transaction coordinator at {listen} (change tx.listen, or disable it with --no-tx)"
         )))?;
         let received = coordinator.clone();
         node.cluster.serve(
@@ -171,7 +172,7 @@ impl Config {
         let served = node.serve_http("tx.http", http, console).await;
         node.ports
             .served("coordinator over HTTP", ("tx.http", http), served)?;
-        tracing::info!(%listen, %http, "coordinator of transactions");
+        tracing::info!(%listen, %http, "transaction coordinator listening");
         Ok(coordinator)
     }
 }
@@ -198,7 +199,8 @@ impl Running for Handle {
     }
 }
 
-/// Who leads is said by whoever is asked; all else is to be known.
+/// Makes console requests wait until this node's state is current. Leader discovery requests do not
+/// wait.
 async fn ask_console(State(groups): State<Groups>, request: Request, next: Next) -> Response {
     if request.uri().path().starts_with("/api/v1/console/") {
         current(State(groups), request, next).await
@@ -207,7 +209,7 @@ async fn ask_console(State(groups): State<Groups>, request: Request, next: Next)
     }
 }
 
-/// The port for HTTP at the address that clients know.
+/// Returns the advertised HTTP address: the advertised host with the HTTP port.
 fn control(advertise: &str, http: SocketAddr) -> String {
     let host = advertise
         .rsplit_once(':')

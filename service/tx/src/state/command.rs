@@ -1,21 +1,21 @@
-//! What the coordinator is told, as it stands in the log, and what it answers. Commands come in batches: one entry of the log for all
-//! that came together.
+//! The coordinator's operations as stored in the log, and their results. Operations that arrive
+//! together form one log entry.
 
 use diwan_seata::{ExceptionCode, GlobalStatus};
 use prost::{Message, Oneof};
 
-/// Operations that are carried out one after the other.
+/// The operations of one log entry.
 #[derive(Clone, PartialEq, Message)]
 pub struct Batch {
-    /// In this order.
+    /// Operations, in the order in which they are applied.
     #[prost(message, repeated, tag = "1")]
     pub operations: Vec<Operation>,
 }
 
-/// One operation; without a kind it is one of a version that this one does not know, and changes nothing.
+/// One operation. An operation from a newer version decodes without a kind and has no effect.
 #[derive(Clone, PartialEq, Message)]
 pub struct Operation {
-    /// Which.
+    /// Type and arguments of the operation.
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<Kind>,
 }
@@ -26,176 +26,179 @@ impl From<Kind> for Operation {
     }
 }
 
-/// The operations there are.
+/// Type and arguments of an operation.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Kind {
-    /// A transaction begins.
+    /// Begins a global transaction.
     #[prost(message, tag = "1")]
     Begin(Begin),
-    /// A branch takes part.
+    /// Registers a branch.
     #[prost(message, tag = "2")]
     Register(Register),
-    /// How a branch does.
+    /// Reports the status of a branch.
     #[prost(message, tag = "3")]
     Report(Report),
-    /// A transaction is to be committed.
+    /// Commits the transaction with this ID.
     #[prost(sint64, tag = "4")]
     Commit(i64),
-    /// A transaction is to be rolled back.
+    /// Rolls back the transaction with this ID.
     #[prost(sint64, tag = "5")]
     Rollback(i64),
-    /// A saga says where it is.
+    /// Reports the status of a saga.
     #[prost(message, tag = "6")]
     GlobalReport(GlobalReport),
-    /// What came of a call to a branch.
+    /// Records the result of a phase-two call.
     #[prost(message, tag = "7")]
     Ended(Ended),
-    /// Time has passed: transactions whose time is over are rolled back, what is to be tried again is.
+    /// Advances the time: rolls back timed-out transactions and starts due retries.
     #[prost(uint32, tag = "8")]
     Tick(u32),
-    /// An operator decides.
+    /// Applies an operator's decision.
     #[prost(message, tag = "9")]
     Operate(Operate),
-    /// Somebody is there again who was missed: what waits to be tried again is tried now.
+    /// Retries a waiting transaction immediately, because one of its resource managers has
+    /// reconnected.
     #[prost(sint64, tag = "10")]
     TryNow(i64),
-    /// The log was restored from a backup, so many milliseconds after 1970: numbers up to then may have been given.
+    /// Records a restore from a backup at this time, in milliseconds since the Unix epoch. IDs up
+    /// to that time may have been used and are skipped.
     #[prost(uint64, tag = "11")]
     Restored(u64),
 }
 
-/// A transaction begins.
+/// Request to begin a global transaction.
 #[derive(Clone, PartialEq, Message)]
 pub struct Begin {
-    /// Its xid's part before the number.
+    /// Prefix of the XID, before the transaction ID.
     #[prost(string, tag = "1")]
     pub label: String,
-    /// Whose.
+    /// Application ID of the client.
     #[prost(string, tag = "2")]
     pub application: String,
-    /// Its group.
+    /// Transaction service group.
     #[prost(string, tag = "3")]
     pub group: String,
-    /// Its name.
+    /// Transaction name.
     #[prost(string, tag = "4")]
     pub name: String,
-    /// It may last so long.
+    /// Transaction timeout, in milliseconds.
     #[prost(uint32, tag = "5")]
     pub timeout_ms: u32,
 }
 
-/// A branch takes part.
+/// Request to register a branch.
 #[derive(Clone, PartialEq, Message)]
 pub struct Register {
-    /// In which transaction.
+    /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// Its kind, [`diwan_seata::BranchType`].
+    /// Branch type, as the code of a [`diwan_seata::BranchType`].
     #[prost(uint32, tag = "2")]
     pub branch_type: u32,
-    /// What it changes.
+    /// ID of the resource that the branch modifies.
     #[prost(string, tag = "3")]
     pub resource: String,
-    /// Whose: `application:ip:port`.
+    /// Client that registers the branch, as `application:ip:port`.
     #[prost(string, tag = "4")]
     pub client: String,
-    /// Its rows.
+    /// Rows to lock, as `table:key,key;table:key`.
     #[prost(string, tag = "5")]
     pub lock_key: String,
-    /// What it wants to be told in the second phase.
+    /// Opaque data that is passed back to the branch in phase two.
     #[prost(string, tag = "6")]
     pub application_data: String,
 }
 
-/// How a branch does.
+/// Status report of a branch.
 #[derive(Clone, PartialEq, Message)]
 pub struct Report {
-    /// In which transaction.
+    /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// Which branch.
+    /// Branch ID.
     #[prost(sint64, tag = "2")]
     pub branch: i64,
-    /// How, [`diwan_seata::BranchStatus`].
+    /// New status, as the code of a [`diwan_seata::BranchStatus`].
     #[prost(uint32, tag = "3")]
     pub status: u32,
-    /// What it wants to be told in the second phase; empty if what it said before stands.
+    /// New data for phase two. If empty, the earlier data is kept.
     #[prost(string, tag = "4")]
     pub application_data: String,
 }
 
-/// A saga says where it is.
+/// Status report of a saga, sent by Seata's saga engine.
 #[derive(Clone, PartialEq, Message)]
 pub struct GlobalReport {
-    /// Which transaction.
+    /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// Where, [`GlobalStatus`].
+    /// New status, as the code of a [`GlobalStatus`].
     #[prost(uint32, tag = "2")]
     pub status: u32,
 }
 
-/// What came of a call to a branch.
+/// Result of a phase-two call to a branch.
 #[derive(Clone, PartialEq, Message)]
 pub struct Ended {
-    /// Of which transaction.
+    /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// Which branch; [`SAGA`](super::SAGA) for the saga as a whole.
+    /// Branch ID, or [`SAGA`](super::SAGA) for a saga as a whole.
     #[prost(sint64, tag = "2")]
     pub branch: i64,
-    /// What was asked: to commit, or to roll back.
+    /// Whether the call was a commit rather than a rollback.
     #[prost(bool, tag = "3")]
     pub commit: bool,
-    /// Where it is, [`diwan_seata::BranchStatus`]; none if nobody was there to answer, or nobody did.
+    /// Returned status, as the code of a [`diwan_seata::BranchStatus`]. `None` if the call failed.
     #[prost(uint32, optional, tag = "4")]
     pub status: Option<u32>,
-    /// Why not, for people.
+    /// Human-readable reason why the call failed.
     #[prost(string, tag = "5")]
     pub why: String,
 }
 
-/// An operator decides.
+/// An operator's decision about a transaction.
 #[derive(Clone, PartialEq, Message)]
 pub struct Operate {
-    /// On which transaction.
+    /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// What, [`Decision`].
+    /// The decision, as the number of a [`Decision`].
     #[prost(uint32, tag = "2")]
     pub decision: u32,
-    /// On which of its branches, if on one alone.
+    /// Branch ID, for a decision about one branch.
     #[prost(sint64, tag = "3")]
     pub branch: i64,
-    /// On a row of which resource, if on one alone.
+    /// Resource ID, for a decision about one row lock.
     #[prost(string, tag = "4")]
     pub resource: String,
-    /// On which row, `table:key`.
+    /// Row to unlock, as `table:key`.
     #[prost(string, tag = "5")]
     pub row: String,
 }
 
-/// What an operator may decide.
+/// A decision that an operator can make about a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Decision {
-    /// Try now what is to be tried.
+    /// Retries phase two immediately.
     Retry = 1,
-    /// Commit.
+    /// Commits the transaction, even if it was being rolled back.
     Commit = 2,
-    /// Roll back.
+    /// Rolls back the transaction, even if it was being committed.
     Rollback = 3,
-    /// Forget it: whoever decides so has looked after its branches. Its locks are free.
+    /// Removes the transaction and releases its locks. The operator must have resolved its
+    /// branches.
     Forget = 4,
-    /// Tell its branches nothing more until somebody decides again.
+    /// Stops phase two until an operator decides again.
     Stop = 5,
-    /// Forget one of its branches, as if it had been told. Its locks are free.
+    /// Marks one branch as finished and releases its locks.
     ForgetBranch = 6,
-    /// Tell one of its branches nothing more until that one is started.
+    /// Stops phase two for one branch until it is started again.
     StopBranch = 7,
-    /// Tell a branch again that was stopped.
+    /// Resumes phase two for a stopped branch.
     StartBranch = 8,
-    /// Free a row that it has locked.
+    /// Releases one row lock of the transaction.
     FreeRow = 9,
 }
 
@@ -216,30 +219,31 @@ impl Decision {
     }
 }
 
-/// The answers to a batch, in its order.
+/// Results of a batch of operations.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandResults {
-    /// One for each operation.
+    /// One result per operation, in batch order.
     #[prost(message, repeated, tag = "1")]
     pub answers: Vec<CommandResult>,
 }
 
-/// The answer to an operation.
+/// Result of an operation.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandResult {
-    /// Why it was refused; none if it was not.
+    /// Reason for the rejection, or `None` if the operation succeeded.
     #[prost(string, optional, tag = "1")]
     pub refused: Option<String>,
-    /// The same for programs, [`ExceptionCode`].
+    /// Error code of the rejection, as an [`ExceptionCode`].
     #[prost(uint32, tag = "2")]
     pub code: u32,
-    /// The transaction that began, or the branch that was registered.
+    /// ID of the new transaction or branch. For a lock query, 1 if the rows can be locked.
     #[prost(sint64, tag = "3")]
     pub id: i64,
-    /// Where the transaction is, [`GlobalStatus`].
+    /// Status of the transaction, as the code of a [`GlobalStatus`].
     #[prost(uint32, tag = "4")]
     pub status: u32,
-    /// The transaction's branches are being told: whoever asked is answered when all of them were, once.
+    /// Whether phase two is in progress. The client gets its response when the first round of calls
+    /// has finished.
     #[prost(bool, tag = "5")]
     pub waiting: bool,
 }

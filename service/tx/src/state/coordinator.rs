@@ -1,4 +1,6 @@
-//! The transactions, and what clients ask of them. Sources of what each request does: apache/incubator-seata:
+//! The coordinator's state and its handling of client requests.
+//!
+//! Sources: apache/incubator-seata:
 //! server/src/main/java/org/apache/seata/server/{coordinator/{DefaultCore,AbstractCore},transaction/{at/ATCore,saga/SagaCore}}.java.
 
 use std::collections::BTreeSet;
@@ -15,20 +17,20 @@ use super::global::{Branch, Global, Origin, TO_BE_CALLED};
 use super::locks::{Locks, Owner};
 use super::record::Pools;
 
-/// Bounds and times.
+/// Limits and retry delays of the coordinator.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Transactions that are open at a time.
+    /// Maximum number of open transactions.
     pub transactions_max: usize,
-    /// Branches of one transaction.
+    /// Maximum number of branches per transaction.
     pub branches_max: usize,
-    /// Rows that one branch locks.
+    /// Maximum number of rows that one branch locks.
     pub rows_max: usize,
-    /// Bytes of what a branch wants to be told.
+    /// Maximum size of a branch's application data, in bytes.
     pub data_bytes_max: usize,
-    /// After so long what was done in vain is tried again, in microseconds; each time twice as long.
+    /// Delay before the first retry of phase two, in microseconds. It doubles with each retry.
     pub first_retry_us: u64,
-    /// But not longer than this.
+    /// Maximum delay between retries, in microseconds.
     pub longest_retry_us: u64,
 }
 
@@ -45,50 +47,52 @@ impl Default for Config {
     }
 }
 
-/// What is to be done in the world, by the node that leads.
+/// An action or event that the leader must handle.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// A branch is to be told to commit or to roll back, until [`Kind::Ended`] says what came of it.
+    /// Send a commit or rollback request to a branch. The call is outstanding until [`Kind::Ended`]
+    /// reports its result.
     Call {
-        /// Which transaction.
+        /// Transaction ID.
         transaction: i64,
-        /// Commit, or roll back.
+        /// Whether to commit rather than roll back.
         commit: bool,
-        /// What the branch is told.
+        /// Request to send to the branch.
         end: BranchEnd,
-        /// Whose it is: `application:ip:port`; empty for a saga.
+        /// Client that registered the branch, as `application:ip:port`. Empty for a saga.
         client: String,
     },
-    /// All branches were told once: whoever asked for the decision can be answered.
+    /// The first round of phase two has finished, so the client that requested the decision can get
+    /// its response.
     Settled {
-        /// Which transaction.
+        /// Transaction ID.
         transaction: i64,
-        /// Where it is.
+        /// Status after the first round.
         status: GlobalStatus,
     },
-    /// A transaction has ended and is forgotten.
+    /// A transaction has ended and was removed from the state.
     Ended {
-        /// It, as it was at last.
+        /// Final state of the transaction.
         global: Arc<Global>,
-        /// How.
+        /// Final status.
         status: GlobalStatus,
     },
 }
 
-/// A row and who has locked it.
+/// A row lock and its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockView {
-    /// Database.
+    /// Resource ID of the database.
     pub resource: String,
-    /// `table:key`.
+    /// Locked row, as `table:key`.
     pub row: String,
-    /// Of which transaction.
+    /// ID of the transaction that holds the lock.
     pub transaction: i64,
-    /// By which branch.
+    /// ID of the branch that holds the lock.
     pub branch: i64,
 }
 
-/// The state.
+/// The coordinator's state machine: open transactions and their row locks.
 #[derive(Debug)]
 pub struct Coordinator {
     pub(super) config: Config,
@@ -96,35 +100,36 @@ pub struct Coordinator {
     pub(super) globals: Table<i64, Arc<Global>>,
     pub(super) pools: Pools,
     pub(super) locks: Locks,
-    /// When something is to be done about which transaction.
+    /// Pending timeouts and retries, as due time and transaction ID.
     pub(super) due: BTreeSet<(u64, i64)>,
-    /// Of a transaction or branch.
+    /// Last ID assigned to a transaction or a branch.
     pub(super) last_id: i64,
     /// The log's time, in microseconds.
     pub(super) now_us: u64,
     /// Wall time minus log time for the operation that is being applied.
     pub(super) date_offset_ms: i64,
-    /// How many have begun and ended since this process knows, by how they ended.
+    /// Number of transactions begun since this state was loaded. `ended` counts those that ended,
+    /// by status.
     pub(super) begun: u64,
     pub(super) ended: [u64; GlobalStatus::ALL.len()],
     pub(super) effects: Vec<Effect>,
 }
 
-/// Transactions that one [`Kind::Tick`] looks at.
+/// Maximum number of transactions that one [`Kind::Tick`] processes.
 const TICK_MAX: usize = 1_000;
 
-/// Numbers are times: milliseconds since 2020 in the upper bits, so that a coordinator that has lost its data gives none again that
-/// stands in undo logs and fences.
+/// Epoch of IDs (2020-01-01). The upper bits of an ID are milliseconds since then, so a coordinator
+/// that has lost its data never reuses an ID that is still in undo logs or TCC fences.
 const EPOCH_MS: u64 = 1_577_836_800_000;
 const SEQUENCE_BITS: u32 = 22;
 
-/// Of a millisecond since 1970.
+/// Returns the first ID for a time in milliseconds since the Unix epoch.
 fn first_id(ms: u64) -> i64 {
     i64::try_from(ms.saturating_sub(EPOCH_MS) << SEQUENCE_BITS).unwrap_or(i64::MAX / 2)
 }
 
 impl Coordinator {
-    /// Nothing is known. `seed` is a secret of this process.
+    /// Creates an empty coordinator. `seed` is a per-process secret for hashing.
     pub fn new(config: Config, seed: u64) -> Self {
         Self {
             config,
@@ -142,7 +147,7 @@ impl Coordinator {
         }
     }
 
-    /// Carries out an operation at a time of the log, in microseconds.
+    /// Applies an operation at the log time `now_us`, in microseconds.
     pub fn apply(&mut self, operation: Operation, now_us: u64) -> CommandResult {
         self.now_us = self.now_us.max(now_us);
         match operation.kind {
@@ -173,69 +178,69 @@ impl Coordinator {
             }
             None => CommandResult::refusal(
                 ExceptionCode::Unknown,
-                "an operation of another version of Diwan".to_owned(),
+                "unknown operation, probably from a newer version of Diwan".to_owned(),
             ),
         }
     }
 
-    /// What is to be done in the world since this was last asked.
+    /// Takes the effects produced since the last call.
     pub fn effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// When [`Kind::Tick`] has something to do, by the log's time in microseconds.
+    /// Returns the log time, in microseconds, at which the next [`Kind::Tick`] is due.
     pub fn next_due_us(&self) -> Option<u64> {
         self.due.first().map(|(due_us, _)| *due_us)
     }
 
-    /// The log's time of the last operation, in microseconds.
+    /// Returns the log time of the last operation, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
 
-    /// Where a transaction is. One that is not known has finished, or never began.
+    /// Returns the status of a transaction. An unknown transaction is reported as `Finished`.
     pub fn status(&self, id: i64) -> GlobalStatus {
         self.globals
             .get(&id)
             .map_or(GlobalStatus::Finished, |global| global.status)
     }
 
-    /// A transaction.
+    /// Returns the open transaction with this ID.
     pub fn global(&self, id: i64) -> Option<&Global> {
         self.globals.get(&id).map(Arc::as_ref)
     }
 
-    /// All transactions that are open, in no order.
+    /// Iterates over the open transactions in no particular order.
     pub fn globals(&self) -> impl Iterator<Item = &Global> {
         self.globals.iter().map(|(_, global)| &**global)
     }
 
-    /// How many transactions are open.
+    /// Returns the number of open transactions.
     pub fn len(&self) -> usize {
         self.globals.len()
     }
 
-    /// Whether none is open.
+    /// Returns whether there are no open transactions.
     pub fn is_empty(&self) -> bool {
         self.globals.is_empty()
     }
 
-    /// How many have begun since this process knows of them.
+    /// Returns the number of transactions begun since this state was loaded.
     pub fn begun(&self) -> u64 {
         self.begun
     }
 
-    /// How many have ended since this process knows of them, by how.
+    /// Returns the number of transactions ended since this state was loaded, by final status.
     pub fn ended(&self) -> impl Iterator<Item = (GlobalStatus, u64)> {
         GlobalStatus::ALL.iter().copied().zip(self.ended)
     }
 
-    /// How many rows are locked.
+    /// Returns the number of locked rows.
     pub fn locked_rows(&self) -> usize {
         self.locks.count()
     }
 
-    /// All locks, in no order.
+    /// Iterates over the row locks in no particular order.
     pub fn locks(&self) -> impl Iterator<Item = LockView> {
         self.locks.iter().map(|(resource, row, owner)| LockView {
             resource: resource.to_owned(),
@@ -245,20 +250,20 @@ impl Coordinator {
         })
     }
 
-    /// Whether a transaction could lock rows now.
+    /// Returns whether `transaction` could lock the rows in `lock_key` without a conflict.
     pub fn is_lockable(&self, resource: &str, lock_key: &str, transaction: i64) -> bool {
         self.locks
             .conflict(resource, lock_key, transaction)
             .is_none()
     }
 
-    /// Whether a transaction waits until its branches are told again.
+    /// Returns whether a transaction is waiting to retry phase two.
     fn waits(&self, id: i64) -> bool {
         let global = self.globals.get(&id);
         global.is_some_and(|global| global.due_us > 0 && global.status != GlobalStatus::Begin)
     }
 
-    /// The calls that are on their way: a node that begins to lead makes them again.
+    /// Returns the calls that are in flight. A new leader resends them.
     pub fn outstanding(&self) -> Vec<Effect> {
         self.frozen().outstanding()
     }
@@ -271,7 +276,9 @@ impl Coordinator {
     fn begin(&mut self, begin: Begin) -> CommandResult {
         let limit = self.config.transactions_max;
         if self.globals.len() >= limit {
-            let why = format!("{limit} transactions are open");
+            let why = format!(
+                "cannot begin a transaction: the limit of {limit} open transactions is reached"
+            );
             return CommandResult::refusal(ExceptionCode::BeginFailed, why);
         }
         self.begun += 1;
@@ -296,11 +303,15 @@ impl Coordinator {
         };
         let branch_type = u8::try_from(register.branch_type).ok();
         let Some(branch_type) = branch_type.and_then(BranchType::from_byte) else {
-            return refuse_branch("it is of no kind that is known");
+            return refuse_branch("unknown branch type");
         };
-        // A saga adds steps while it is compensated.
+        // A saga registers branches even during compensation.
         if branch_type != BranchType::Saga && global.status != GlobalStatus::Begin {
-            let why = format!("transaction {} is {}", global.xid(), global.status);
+            let why = format!(
+                "transaction {} is no longer active: its status is {}",
+                global.xid(),
+                global.status
+            );
             return CommandResult::refusal(ExceptionCode::GlobalTransactionNotActive, why);
         }
         let Config {
@@ -310,10 +321,14 @@ impl Coordinator {
             ..
         } = self.config;
         if global.branches.len() >= branches_max {
-            return refuse_branch(&format!("{branches_max} branches take part already"));
+            return refuse_branch(&format!(
+                "the transaction already has the maximum of {branches_max} branches"
+            ));
         }
         if register.application_data.len() > data_bytes_max {
-            return refuse_branch(&format!("its data have more than {data_bytes_max} bytes"));
+            return refuse_branch(&format!(
+                "its application data exceeds {data_bytes_max} bytes"
+            ));
         }
         let locks = match branch_type {
             BranchType::At => register.lock_key.as_str(),
@@ -347,8 +362,10 @@ impl Coordinator {
         CommandResult::id(branch_id)
     }
 
-    /// Clients wait for a row and try again, unless its owner is being rolled back and waits for them: they hold the database's own
-    /// lock if they do not commit by themselves.
+    /// Rejects a branch because of a lock conflict. The client normally retries.
+    ///
+    /// It must fail fast if the owner is rolling back and the client is not in auto-commit mode.
+    /// The client then holds the database's row lock, which the rollback is waiting for.
     fn refuse_locks(&self, owner: Owner, application_data: &str) -> CommandResult {
         let xid = self
             .globals
@@ -385,13 +402,14 @@ impl Coordinator {
         };
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(BranchStatus::from_byte) else {
-            let why = format!("a branch has no status {}", report.status);
+            let why = format!("invalid branch status {}", report.status);
             return CommandResult::refusal(ExceptionCode::BranchReportFailed, why);
         };
         if !report.application_data.is_empty() {
             branch.application_data = report.application_data.into();
         }
-        // What its call comes to counts more than what was said while it was on its way.
+        // Ignore the reported status once the branch has been called, because the call's result
+        // takes precedence.
         if branch.call == TO_BE_CALLED {
             branch.status = status;
         }
@@ -430,7 +448,7 @@ impl Coordinator {
         if self.globals.get(&id).is_some() {
             CommandResult::waiting(status)
         } else if status == GlobalStatus::Committing {
-            // Nobody had to be told.
+            // No branch needed a call, so the transaction has already ended.
             CommandResult::status(GlobalStatus::Committed)
         } else {
             CommandResult::status(GlobalStatus::Rollbacked)
@@ -441,7 +459,7 @@ impl Coordinator {
         let id = report.transaction;
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(GlobalStatus::from_byte) else {
-            let why = format!("a transaction has no status {}", report.status);
+            let why = format!("invalid transaction status {}", report.status);
             return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
         };
         let Some(global) = self.globals.get(&id) else {
@@ -488,7 +506,7 @@ impl Coordinator {
         let commits = is_committing(status);
         match Decision::from_number(operate.decision) {
             Some(Decision::Retry) if status == GlobalStatus::Begin => {
-                let why = format!("transaction {id} is not decided yet");
+                let why = format!("transaction {id} has not been committed or rolled back yet");
                 return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
             }
             Some(Decision::Retry) => self.decide_again(id, commits),
@@ -507,12 +525,12 @@ impl Coordinator {
                 | Decision::StopBranch
                 | Decision::StartBranch,
             ) if status == GlobalStatus::Begin => {
-                let why = format!("transaction {id} is not decided yet");
+                let why = format!("transaction {id} has not been committed or rolled back yet");
                 return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
             }
             Some(Decision::Stop) if global.is_stuck() => {
                 let why = format!(
-                    "nothing is done about transaction {id}: it is {}",
+                    "cannot stop transaction {id}: it is not being retried (status {})",
                     status.name()
                 );
                 return CommandResult::refusal(ExceptionCode::GlobalTransactionStatusInvalid, why);
@@ -540,14 +558,14 @@ impl Coordinator {
                 self.free_row(id, resource, row);
             }
             None => {
-                let why = "a decision of another version of Diwan".to_owned();
+                let why = "unknown decision, probably from a newer version of Diwan".to_owned();
                 return CommandResult::refusal(ExceptionCode::Unknown, why);
             }
         }
         CommandResult::status(self.status(id))
     }
 
-    /// What stands in a snapshot comes back.
+    /// Restores a transaction from a snapshot, with its locks and its timer.
     pub(super) fn put_back(&mut self, global: Global) {
         for branch in &global.branches {
             let owner = Owner {
@@ -591,7 +609,8 @@ pub(super) fn branch_call(global: &Global, branch: &Branch, commit: bool) -> Eff
     }
 }
 
-/// The saga's own engine does what is to be done; it is told the status by its name.
+/// Builds the phase-two call for a saga. Seata's saga engine does the work, and receives the name
+/// of the status as application data.
 pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
     Effect::Call {
         transaction: global.id,
@@ -607,8 +626,10 @@ pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
     }
 }
 
-/// What an AT client says of itself in its branch's data.
-/// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/at/ATCore.java.
+/// Returns whether an AT branch is in auto-commit mode, according to its application data.
+///
+/// Source:
+/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/at/ATCore.java.
 fn commits_by_itself(application_data: &str) -> bool {
     if !application_data.contains("autoCommit") {
         return true;
@@ -617,15 +638,17 @@ fn commits_by_itself(application_data: &str) -> bool {
     data.ok().and_then(|data| data.get("autoCommit")?.as_bool()) != Some(false)
 }
 
-/// Whether an operator may decide about one branch alone, or why not.
+/// Checks whether an operator may apply `decision` to a single branch.
 fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), CommandResult> {
     let id = global.id;
     if global.is_saga() {
-        let why = "the branches of a saga are its engine's".to_owned();
+        let why =
+            "cannot operate on a single branch of a saga: its saga engine manages the branches"
+                .to_owned();
         return Err(CommandResult::refusal(ExceptionCode::Unknown, why));
     }
     let Some(found) = global.branches.iter().find(|one| one.id == branch) else {
-        let why = format!("transaction {id} has no branch {branch}, or it was told");
+        let why = format!("transaction {id} has no unfinished branch {branch}");
         return Err(CommandResult::refusal(
             ExceptionCode::BranchTransactionNotExist,
             why,
@@ -633,7 +656,7 @@ fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), C
     };
     let is_stopped = found.status == BranchStatus::StopRetry;
     let why = match decision {
-        Decision::StopBranch if is_stopped => "is stopped already",
+        Decision::StopBranch if is_stopped => "is already stopped",
         Decision::StartBranch if !is_stopped => "is not stopped",
         _ => return Ok(()),
     };
@@ -644,13 +667,13 @@ fn may_operate(global: &Global, branch: i64, decision: Decision) -> Result<(), C
 fn not_there(id: i64) -> CommandResult {
     CommandResult::refusal(
         ExceptionCode::GlobalTransactionNotExist,
-        format!("there is no transaction {id}, or it has finished"),
+        format!("transaction {id} does not exist or has finished"),
     )
 }
 
 fn refuse_branch(why: &str) -> CommandResult {
     CommandResult::refusal(
         ExceptionCode::FailedToAddBranch,
-        format!("the branch is refused: {why}"),
+        format!("cannot register the branch: {why}"),
     )
 }

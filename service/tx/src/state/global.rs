@@ -1,79 +1,79 @@
-//! A global transaction and its branches, as they are kept.
+//! In-memory state of a global transaction and its branches.
 
 use std::sync::Arc;
 
 use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
 
-/// A transaction.
+/// A global transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Global {
-    /// Its number.
+    /// Transaction ID.
     pub id: i64,
-    /// What it has in common with others.
+    /// Names that the transaction shares with others from the same source.
     pub origin: Arc<Origin>,
-    /// It may last so long.
+    /// Transaction timeout, in milliseconds.
     pub timeout_ms: u32,
-    /// When it began, in the log's microseconds.
+    /// Log time at which the transaction began, in microseconds.
     pub begun_us: u64,
-    /// The date at which it began, in milliseconds since 1970.
+    /// Wall time at which the transaction began, in milliseconds since the Unix epoch.
     pub begun_ms: u64,
-    /// Where it is.
+    /// Current status.
     pub status: GlobalStatus,
-    /// In the order in which they were registered.
+    /// Unfinished branches, in registration order.
     pub branches: Vec<Branch>,
-    /// Branches that need not be told anything any more, in the order in which they came to that.
+    /// Branches that need no further call, in the order in which they finished.
     pub told: Vec<Branch>,
-    /// How often its branches were told in vain.
+    /// Number of failed rounds of phase two.
     pub tries: u32,
-    /// When something is to be done about it, in the log's microseconds; 0 for never.
+    /// Log time of the timeout or of the next retry, in microseconds. 0 if neither is scheduled.
     pub due_us: u64,
-    /// Where the call for the saga as a whole is.
+    /// State of the phase-two call for a saga as a whole, in the current round.
     pub saga_call: u8,
-    /// What the last call in vain came to.
+    /// Error message of the last failed call.
     pub trouble: Box<str>,
-    /// The client that asked for the decision has been answered.
+    /// Whether the client that requested the decision has been sent its response.
     pub settled: bool,
 }
 
-/// Who begins a transaction, and what it is called: the same for many of them.
+/// Source and name of a transaction, which many transactions share.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Origin {
-    /// What stands before the number in xids.
+    /// Prefix of the XID, before the transaction ID.
     pub label: String,
-    /// Whose.
+    /// Application ID of the client.
     pub application: String,
-    /// Its group.
+    /// Transaction service group.
     pub group: String,
-    /// What it is called.
+    /// Transaction name.
     pub name: String,
 }
 
-/// A branch.
+/// A branch of a global transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Branch {
-    /// Its number.
+    /// Branch ID.
     pub id: i64,
-    /// Its kind.
+    /// Branch type.
     pub branch_type: BranchType,
-    /// What it changes.
+    /// ID of the resource that the branch modifies.
     pub resource: Arc<str>,
-    /// Whose: `application:ip:port`.
+    /// Client that registered the branch, as `application:ip:port`.
     pub client: Arc<str>,
-    /// Its rows, as long as they are locked.
+    /// Rows that the branch has locked. Empty once they are released.
     pub lock_key: Box<str>,
-    /// What it wants to be told.
+    /// Opaque data that is passed back to the branch in phase two.
     pub application_data: Box<str>,
-    /// Where it is.
+    /// Current status.
     pub status: BranchStatus,
-    /// Where the call to it is.
+    /// State of the phase-two call in the current round.
     pub call: u8,
 }
 
-/// A call that is to be made in this round.
+/// The call has not been sent in this round.
 pub(super) const TO_BE_CALLED: u8 = 0;
-/// One that is on its way.
+/// The call is in flight.
 pub(super) const CALLED: u8 = 1;
-/// One that was made in vain in this round.
+/// The call failed in this round.
 pub(super) const IN_VAIN: u8 = 2;
 
 impl Global {
@@ -103,18 +103,22 @@ impl Global {
         global
     }
 
-    /// Its name for clients: a label and the number.
+    /// Returns the XID by which clients identify the transaction: the label followed by the ID.
     pub fn xid(&self) -> String {
         format!("{}{}", self.origin.label, self.id)
     }
 
-    /// When its time is over.
+    /// Returns the log time at which the transaction times out, in microseconds.
     pub(super) fn deadline_us(&self) -> u64 {
         let timeout_us = u64::from(self.timeout_ms) * 1_000;
         self.begun_us.saturating_add(timeout_us)
     }
 
-    /// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/session/GlobalSession.java (`isSaga`).
+    /// Returns whether the transaction is a saga.
+    ///
+    /// Source:
+    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/session/GlobalSession.java
+    /// (`isSaga`).
     pub(super) fn is_saga(&self) -> bool {
         match self.branches.first() {
             Some(first) => first.branch_type == BranchType::Saga,
@@ -122,18 +126,18 @@ impl Global {
         }
     }
 
-    /// Whether all that a commit does to its branches can be done later.
+    /// Returns whether all branches are AT branches, which can be committed asynchronously.
     pub(super) fn is_at(&self) -> bool {
         let mut branches = self.branches.iter();
         !self.is_saga() && branches.all(|branch| branch.branch_type == BranchType::At)
     }
 
-    /// Whether nothing is done about it until somebody decides.
+    /// Returns whether the transaction makes no progress until an operator intervenes.
     pub fn is_stuck(&self) -> bool {
         has_failed(self.status) || is_stopped(self.status)
     }
 
-    /// These need not be told anything any more.
+    /// Moves the selected branches to the list of finished branches.
     pub(super) fn tell_no_more(&mut self, is: impl Fn(&Branch) -> bool) {
         let done = self.branches.extract_if(.., |branch| is(branch));
         self.told.extend(done);
@@ -143,13 +147,13 @@ impl Global {
         self.branches.iter_mut().find(|branch| branch.id == id)
     }
 
-    /// The resource of a saga as a whole.
+    /// Returns the resource ID of a saga as a whole.
     pub(super) fn saga_resource(&self) -> String {
         format!("{}#{}", self.origin.application, self.origin.group)
     }
 }
 
-/// Whether a branch has said that it never can.
+/// Returns whether the status means that a branch reported an unretryable failure.
 pub(crate) fn has_failed(status: GlobalStatus) -> bool {
     matches!(
         status,
@@ -159,7 +163,7 @@ pub(crate) fn has_failed(status: GlobalStatus) -> bool {
     )
 }
 
-/// Whether an operator wants the branches left alone.
+/// Returns whether the status means that an operator has stopped phase two.
 pub(crate) fn is_stopped(status: GlobalStatus) -> bool {
     matches!(
         status,
@@ -168,7 +172,7 @@ pub(crate) fn is_stopped(status: GlobalStatus) -> bool {
 }
 
 impl Branch {
-    /// Whether there is no second phase for it.
+    /// Returns whether the branch needs no second phase.
     pub(super) fn is_done(&self, commit: bool) -> bool {
         match self.status {
             BranchStatus::PhaseOneFailed => true,

@@ -1,25 +1,28 @@
-//! Global row locks: while a transaction may still be rolled back, nobody else changes the rows that it has changed.
+//! Global row locks. While a transaction may still be rolled back, no other transaction can modify
+//! the rows that it has changed.
 
 use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashSet};
 
-/// Whose a lock is.
+/// Owner of a row lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) transaction: i64,
-    /// The first branch of it that locked the row.
+    /// First branch of the transaction that locked the row.
     pub(super) branch: i64,
 }
 
-/// All locks. They are not in snapshots: branches say which rows they have locked.
+/// Table of all row locks. It is not stored in snapshots but rebuilt from the lock keys of the
+/// branches.
 #[derive(Debug, Default)]
 pub(super) struct Locks {
-    /// By resource; rows as `table:key`.
+    /// Lock owners by resource ID and row (`table:key`).
     resources: HashMap<Box<str>, HashMap<Box<str>, Owner, RandomState>, RandomState>,
     count: usize,
 }
 
-/// The rows of a lock key: `table:key,key;table:key`. It ends at what has no form: [`whole_lock_key`] leaves nothing behind that.
+/// Iterates over the rows of a lock key, `table:key,key;table:key`. It stops at the first malformed
+/// part, which [`whole_lock_key`] prevents.
 pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
     let tables = lock_key.split(';');
     let tables = tables.map_while(|table| table.split_once(':'));
@@ -29,14 +32,21 @@ pub(super) fn rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// A lock key of which [`rows`] reads all. Clients put primary keys into it as they are, with whatever separators they have in them:
-/// what stands after `;` and names no table goes on with the keys of the table before. A row too many is locked then, never one too few.
-/// It is written here, before the log, so that all replicas read the same whatever their version is.
-/// Source: apache/incubator-seata:rm-datasource/src/main/java/org/apache/seata/rm/datasource/exec/BaseTransactionalExecutor.java
-/// (`buildLockKey`); its server stops at the first part without a table (server/.../lock/AbstractLockManager.java).
+/// Normalizes a lock key so that [`rows`] reads all of it.
+///
+/// Clients do not escape separators in primary keys. A part after `;` that names no table is
+/// therefore treated as more keys of the previous table. This may lock an extra row but never
+/// misses one. The key is normalized before it enters the log, so that replicas of all versions
+/// read it identically.
+///
+/// Source:
+/// apache/incubator-seata:rm-datasource/src/main/java/org/apache/seata/rm/datasource/exec/BaseTransactionalExecutor.java
+/// (`buildLockKey`). Seata's server stops at the first part without a table
+/// (server/.../lock/AbstractLockManager.java).
 ///
 /// # Errors
-/// It begins without a table: nobody knows which rows those are.
+///
+/// Returns an error if the first part names no table.
 pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
     let mut whole = String::with_capacity(lock_key.len());
     for part in lock_key.split(';').filter(|part| !part.trim().is_empty()) {
@@ -49,7 +59,7 @@ pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
             (false, true) => {
                 let part: String = part.chars().take(100).collect();
                 return Err(format!(
-                    "the lock key begins with {part:?}, which names no table"
+                    "invalid lock key: it starts with {part:?}, which names no table"
                 ));
             }
         }
@@ -58,14 +68,14 @@ pub(crate) fn whole_lock_key(lock_key: &str) -> Result<String, String> {
     Ok(whole)
 }
 
-/// A lock key without this row, `table:key`.
+/// Returns `lock_key` without the given row (`table:key`).
 pub(super) fn without(lock_key: &str, row: &str) -> String {
     let kept = rows(lock_key).map(|(table, key)| format!("{table}:{key}"));
     let kept: Vec<String> = kept.filter(|one| one != row).collect();
     kept.join(";")
 }
 
-/// How a row is looked up.
+/// Writes the lookup key of a row, `table:key`, into `buffer`.
 fn row((table, key): (&str, &str), buffer: &mut String) {
     buffer.clear();
     buffer.push_str(table);
@@ -74,12 +84,12 @@ fn row((table, key): (&str, &str), buffer: &mut String) {
 }
 
 impl Locks {
-    /// How many there are.
+    /// Returns the number of locked rows.
     pub(super) fn count(&self) -> usize {
         self.count
     }
 
-    /// The first owner of one of these rows who is not this transaction.
+    /// Returns the owner of the first of these rows that another transaction has locked.
     pub(super) fn conflict(
         &self,
         resource: &str,
@@ -95,13 +105,13 @@ impl Locks {
         })
     }
 
-    /// Whether this transaction has locked this row, `table:key`.
+    /// Returns whether `transaction` holds the lock on `row` (`table:key`).
     pub(super) fn has(&self, resource: &str, row: &str, transaction: i64) -> bool {
         let owner = self.resources.get(resource).and_then(|rows| rows.get(row));
         owner.is_some_and(|owner| owner.transaction == transaction)
     }
 
-    /// Locks rows that nobody else has locked.
+    /// Locks the rows in `lock_key` that are not locked yet.
     pub(super) fn lock(&mut self, resource: &str, lock_key: &str, owner: Owner) {
         let mut rows = rows(lock_key).peekable();
         if rows.peek().is_none() {
@@ -123,7 +133,7 @@ impl Locks {
         }
     }
 
-    /// Frees the rows that a branch has locked.
+    /// Releases the rows in `lock_key` that `owner` holds.
     pub(super) fn free(&mut self, resource: &str, lock_key: &str, owner: Owner) {
         let Some(locked) = self.resources.get_mut(resource) else {
             return;
@@ -141,7 +151,7 @@ impl Locks {
         }
     }
 
-    /// Who holds what: resource, `table:key`, owner.
+    /// Iterates over the locks as resource ID, row (`table:key`) and owner.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str, Owner)> {
         self.resources.iter().flat_map(|(resource, rows)| {
             let rows = rows.iter();

@@ -12,29 +12,32 @@ use super::command::{Batch, CommandResult, CommandResults, Kind, Operation};
 use super::coordinator::{Coordinator, Effect};
 use super::global::Global;
 
-/// The state, between the log that changes it and the edge that reads it.
+/// Coordinator state shared between the log, which modifies it, and the network layer, which reads
+/// it.
 pub type Shared = State<Coordinator>;
-/// What the edge is told, on the log's thread.
+/// Notification from the log's thread to the network layer.
 pub type Signal = diwan_service_host::Signal<Coordinator>;
 
-/// Encodes messages as those of the one field that a [`Batch`] and [`CommandResults`] have: they would have to own them.
+/// Encodes messages as the single repeated field of a [`Batch`] or [`CommandResults`], without
+/// taking ownership of them.
 fn encode_field(messages: &[impl Message]) -> Bytes {
     const KEY: u8 = 1 << 3 | 2;
     let bytes = messages.iter().map(|message| {
         let bytes = message.encoded_len();
         1 + prost::length_delimiter_len(bytes) + bytes
     });
-    // No more than it takes: the log keeps them.
+    // Allocate the exact size, because the log retains the buffer.
     let mut out = Vec::with_capacity(bytes.sum());
     for message in messages {
         out.push(KEY);
-        // There is room.
+        // Encoding into a `Vec` cannot fail.
         let _ = message.encode_length_delimited(&mut out);
     }
     out.into()
 }
 
-/// Where there was no branch to commit there is nothing to tell.
+/// Returns whether a transaction was committed without any branch, in which case it is not
+/// archived.
 fn is_empty(global: &Global, status: GlobalStatus) -> bool {
     status == GlobalStatus::Committed
         && !global.is_saga()
@@ -63,7 +66,7 @@ impl Service for Coordinator {
     }
 
     fn decode(entry: &[u8]) -> Vec<Operation> {
-        // A batch that cannot be read answers nothing, everywhere alike.
+        // An undecodable batch is treated as empty on every replica.
         Batch::decode(entry).unwrap_or_default().operations
     }
 
@@ -106,7 +109,8 @@ impl Service for Coordinator {
         Kind::Tick(0).into()
     }
 
-    /// All calls without an outcome: leaderships do not matter, for who does not lead makes none.
+    /// Returns all calls without a result. The epoch is irrelevant, because a node sends no calls
+    /// before it becomes the leader.
     fn outstanding(&self, _: u64, piece: usize) -> Option<Vec<Effect>> {
         (piece == 0).then(|| self.outstanding())
     }

@@ -1,5 +1,5 @@
-//! What the coordinator knows and decides: a deterministic state machine, commands in, answers and calls out. It has no clock: time
-//! is the log's.
+//! The coordinator's deterministic state machine. It takes operations and returns results and
+//! calls. Its only time source is the log.
 
 mod command;
 mod coordinator;
@@ -20,5 +20,5 @@ pub(crate) use global::{has_failed, is_stopped};
 pub(crate) use locks::whole_lock_key;
 pub use machine::{Shared, Signal};
 
-/// The branch that stands for a saga as a whole.
+/// Branch ID that represents a saga as a whole.
 pub const SAGA: i64 = -1;

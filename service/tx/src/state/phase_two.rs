@@ -1,4 +1,4 @@
-//! The second phase: branches are told in order, in rounds, until each of them has done it.
+//! Phase two: calls the branches in order, in rounds, until all have committed or rolled back.
 
 use std::sync::Arc;
 
@@ -10,22 +10,27 @@ use super::coordinator::{Coordinator, Effect, branch_call, is_committing, saga_c
 use super::global::{Branch, CALLED, Global, IN_VAIN, TO_BE_CALLED};
 use super::locks::{Locks, Owner, without};
 
-/// An XA branch that its database does not know may not be there yet: for so long, or as long as its transaction may last.
-/// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCore.java (`isXaerNotaTimeout`).
+/// Minimum time after the transaction's deadline for which `XAER_NOTA` is retried, in microseconds.
+/// The XA branch may not exist in its database yet. The transaction's timeout applies instead if it
+/// is longer.
+///
+/// Source:
+/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCore.java
+/// (`isXaerNotaTimeout`).
 const XAER_NOTA_US: u64 = 60_000_000;
 
-/// What is done next about a transaction.
+/// Next step in a round of phase two.
 enum Next {
-    /// Calls are on their way.
+    /// Wait for the calls in flight.
     Wait,
-    /// There are more to be made.
+    /// Call the next branch.
     Call,
-    /// Every branch was told.
+    /// No more branches can be called in this round.
     RoundOver,
 }
 
 impl Coordinator {
-    /// A decision, and its first consequences.
+    /// Records a commit or rollback decision and starts phase two.
     pub(super) fn decide(&mut self, id: i64, status: GlobalStatus) {
         let commit = is_committing(status);
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
@@ -34,7 +39,8 @@ impl Coordinator {
         global.status = status;
         self.due.remove(&(global.due_us, id));
         global.due_us = 0;
-        // What is committed cannot be rolled back any more; what a branch that has failed or only read has locked, nobody needs.
+        // A commit is final, so it releases all locks. A branch that needs no second phase also
+        // releases its locks.
         unlock(&mut self.locks, global, |branch| {
             commit || branch.is_done(commit)
         });
@@ -44,7 +50,7 @@ impl Coordinator {
         self.go_on(id);
     }
 
-    /// An operator's decision: it may turn round what was decided.
+    /// Restarts phase two on an operator's request, which may reverse the earlier decision.
     pub(super) fn decide_again(&mut self, id: i64, commit: bool) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -60,7 +66,7 @@ impl Coordinator {
         self.go_on(id);
     }
 
-    /// The time of a transaction whose branches were told in vain.
+    /// Starts a new round of phase two after a failed one.
     pub(super) fn try_again(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -71,7 +77,7 @@ impl Coordinator {
         self.go_on(id);
     }
 
-    /// A saga's engine has said that it is not done: it is asked to go on, after a while.
+    /// Schedules a retry for a saga whose engine reported that it has not finished.
     pub(super) fn saga_waits(&mut self, id: i64, status: GlobalStatus) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.status = status;
@@ -80,7 +86,7 @@ impl Coordinator {
         self.wait(id);
     }
 
-    /// Tells the next branches, or ends the transaction, or waits.
+    /// Advances phase two: calls the next branches, ends the transaction or schedules a retry.
     fn go_on(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -126,7 +132,7 @@ impl Coordinator {
         }
     }
 
-    /// Nothing more in this round.
+    /// Ends the current round and schedules the next one with exponential backoff.
     fn wait(&mut self, id: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -153,7 +159,7 @@ impl Coordinator {
         }
     }
 
-    /// A transaction is over.
+    /// Ends a transaction, releases its locks and removes it from the state.
     pub(super) fn end(&mut self, id: i64, status: GlobalStatus) {
         let Some(mut kept) = self.globals.remove(&id) else {
             return;
@@ -175,8 +181,10 @@ impl Coordinator {
         });
     }
 
-    /// An operator wants its branches left alone.
-    /// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java
+    /// Stops phase two on an operator's request.
+    ///
+    /// Source:
+    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java
     /// (`stopGlobalRetry`).
     pub(super) fn stop(&mut self, id: i64, commits: bool) {
         let stopped = if commits {
@@ -187,7 +195,8 @@ impl Coordinator {
         self.fail(id, stopped);
     }
 
-    /// An operator has looked after a branch. The others are told what they were to be told.
+    /// Marks a branch as finished because an operator has resolved it. Phase two continues for the
+    /// others.
     pub(super) fn forget_branch(&mut self, id: i64, branch: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -197,8 +206,11 @@ impl Coordinator {
         self.on_branch_done(id);
     }
 
-    /// An operator wants this branch left alone; the others are told what they were to be told, also the older ones.
-    /// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractBranchService.java
+    /// Stops phase two for one branch. It continues for the others, including the older branches in
+    /// a rollback.
+    ///
+    /// Source:
+    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractBranchService.java
     /// (`stopBranchRetry`), server/coordinator/DefaultCore.java.
     pub(super) fn stop_branch(&mut self, id: i64, branch: i64) {
         let global = self.globals.get_mut(&id).map(Arc::make_mut);
@@ -209,7 +221,8 @@ impl Coordinator {
         self.on_branch_done(id);
     }
 
-    /// A branch that was stopped is told again, now unless the transaction as a whole is left alone.
+    /// Resumes a stopped branch. It is called immediately unless the whole transaction is stopped
+    /// or has failed.
     pub(super) fn start_branch(&mut self, id: i64, branch: i64) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -225,7 +238,7 @@ impl Coordinator {
         }
     }
 
-    /// An operator frees a row, whichever branch of the transaction has locked it.
+    /// Releases a row lock on an operator's request, whichever branch of the transaction holds it.
     pub(super) fn free_row(&mut self, id: i64, resource: &str, row: &str) {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -242,7 +255,7 @@ impl Coordinator {
         }
     }
 
-    /// Goes on with the others once one need not be told any more, or was told in vain.
+    /// Continues phase two after a branch has finished or its call has failed.
     fn on_branch_done(&mut self, id: i64) {
         let Some(global) = self.globals.get(&id) else {
             return;
@@ -255,7 +268,7 @@ impl Coordinator {
         }
     }
 
-    /// A branch says that it never can: nothing is done any more until somebody decides.
+    /// Suspends phase two with `status` until an operator intervenes.
     fn fail(&mut self, id: i64, status: GlobalStatus) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             self.due.remove(&(global.due_us, id));
@@ -265,7 +278,7 @@ impl Coordinator {
         self.settled(id);
     }
 
-    /// What came of a call.
+    /// Applies the result of a phase-two call.
     pub(super) fn call_ended(&mut self, ended: &Ended) {
         let id = ended.transaction;
         let status = ended.status.and_then(|status| u8::try_from(status).ok());
@@ -274,7 +287,7 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
-        // An answer to what was asked before an operator decided otherwise.
+        // Ignore the response to a call that was sent before an operator reversed the decision.
         if is_committing(global.status) != ended.commit || global.status == GlobalStatus::Begin {
             return;
         }
@@ -325,14 +338,16 @@ impl Coordinator {
         } else if branch.call == CALLED {
             branch.call = IN_VAIN;
         } else {
-            // The late answer to an earlier call.
+            // This is a late response to an earlier call.
             return;
         }
         self.on_branch_done(id);
     }
 
-    /// What the engine of a saga says.
-    /// Source: apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/saga/SagaCore.java.
+    /// Applies the response of Seata's saga engine to a phase-two call.
+    ///
+    /// Source:
+    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/transaction/saga/SagaCore.java.
     fn saga_call_ended(&mut self, id: i64, commit: bool, status: Option<BranchStatus>) {
         let Some(global) = self
             .globals
@@ -362,7 +377,7 @@ impl Coordinator {
                     },
                 );
             }
-            // It goes the other way from now on.
+            // The saga has changed direction.
             (Some(BranchStatus::PhaseTwoRollbackFailedRetryable), true) => {
                 self.saga_waits(id, GlobalStatus::RollbackRetrying);
             }
@@ -382,11 +397,12 @@ impl Coordinator {
     }
 }
 
-/// Frees what these branches have locked. A row that a later branch of the transaction has locked too is that one's then: it may
-/// have to be rolled back yet.
+/// Releases the locks of the selected branches. A row that a later branch has also locked passes to
+/// that branch, which may still need to roll back.
 fn unlock(locks: &mut Locks, global: &mut Global, these: impl Fn(&Branch) -> bool) {
     let transaction = global.id;
-    // The last one first: what goes too has no rows any more when what came before it looks for an heir.
+    // Iterate from last to first, so that a later branch that is also released cannot inherit a
+    // row.
     for place in (0..global.branches.len()).rev() {
         let (before, heirs) = global.branches.split_at_mut(place + 1);
         let branch = &mut before[place];
@@ -417,14 +433,14 @@ fn begin_round(global: &mut Global) {
 }
 
 fn next(global: &Global, commit: bool) -> Next {
-    // What an operator has stopped holds nobody else up.
+    // A branch that an operator has stopped does not block the others.
     let told = global.branches.iter();
     let told = told.filter(|branch| branch.status != BranchStatus::StopRetry);
     let any = |call| told.clone().any(|branch| branch.call == call);
     if any(CALLED) {
         Next::Wait
     } else if !commit && any(IN_VAIN) {
-        // What came before a branch is rolled back after it.
+        // Branches roll back in reverse order, so a failed one blocks all earlier ones.
         Next::RoundOver
     } else if any(TO_BE_CALLED) {
         Next::Call
@@ -442,7 +458,7 @@ fn is_timeout(status: GlobalStatus) -> bool {
     )
 }
 
-/// What a transaction in this status is once its branches have all been told.
+/// Returns the final status of a transaction once all its branches have finished.
 fn ended(status: GlobalStatus) -> GlobalStatus {
     match status {
         _ if is_committing(status) => GlobalStatus::Committed,
@@ -451,7 +467,7 @@ fn ended(status: GlobalStatus) -> GlobalStatus {
     }
 }
 
-/// What a transaction in this status is after a round in vain.
+/// Returns the status of a transaction after a failed round, if it changes.
 fn retrying(status: GlobalStatus) -> Option<GlobalStatus> {
     match status {
         GlobalStatus::Committing => Some(GlobalStatus::CommitRetrying),

@@ -1,4 +1,4 @@
-//! What many transactions have alike, kept once: the names that clients give, and their resources.
+//! Interning of values that many transactions share, such as client names and resource IDs.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use foldhash::quality::RandomState;
 use hashbrown::HashSet;
 
-/// Fewer than this are never looked through for what nobody uses any more.
+/// Minimum pool size at which unused values are removed.
 const SWEPT_MIN: usize = 1_024;
 
-/// Values that are given out as long as somebody uses them.
+/// A set of interned values. Unused ones are removed when the set grows.
 #[derive(Debug)]
 pub(super) struct Pool<T: ?Sized> {
     values: HashSet<Arc<T>, RandomState>,
-    /// With so many it is looked which of them nobody uses.
+    /// Size at which unused values are next removed.
     swept_at: usize,
 }
 
@@ -28,7 +28,7 @@ impl<T: ?Sized> Default for Pool<T> {
 }
 
 impl<T: Hash + Eq + ?Sized> Pool<T> {
-    /// The value that is equal to this one.
+    /// Returns a shared copy of `value`.
     pub(super) fn share(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
         if let Some(known) = self.values.get(value.borrow()) {
             return known.clone();

@@ -1,4 +1,4 @@
-//! A transaction as it stands in a snapshot and in the archive.
+//! Serialized form of a transaction, for snapshots and the archive.
 
 use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
 use prost::Message;
@@ -6,7 +6,7 @@ use prost::Message;
 use super::global::{Branch, Global, Origin};
 use super::pool::Pool;
 
-/// A transaction.
+/// Serialized form of a global transaction.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct GlobalRecord {
     #[prost(sint64, tag = "1")]
@@ -73,16 +73,16 @@ struct BranchRecord {
     call: u32,
 }
 
-/// What transactions have alike.
+/// Interned values that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Pools {
     pub(super) origins: Pool<Origin>,
-    /// Of resources and clients.
+    /// Resource IDs and client IDs.
     pub(super) names: Pool<str>,
 }
 
 impl Global {
-    /// As it stands in the archive.
+    /// Encodes an ended transaction for the archive.
     pub(super) fn to_bytes(&self, ended_ms: u64) -> Vec<u8> {
         let mut record = GlobalRecord::from(self);
         record.ended_ms = Some(ended_ms);
@@ -140,7 +140,7 @@ impl From<&Branch> for BranchRecord {
 }
 
 impl GlobalRecord {
-    /// None if its xid does not end with its number, as each one's does.
+    /// Converts the record to a transaction. Returns `None` if its XID does not end with its ID.
     pub(super) fn read(self, pools: &mut Pools) -> Option<Global> {
         let status = u8::try_from(self.status).ok();
         let origin = Origin {

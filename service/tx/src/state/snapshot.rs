@@ -1,4 +1,4 @@
-//! The state as it is written and read: a head, and every transaction.
+//! Snapshots of the coordinator: a header followed by all open transactions.
 
 use std::io::{self, Read, Write};
 
@@ -9,10 +9,10 @@ use super::coordinator::{Config, Coordinator};
 use super::record::GlobalRecord;
 
 const SNAPSHOT_VERSION: u32 = 1;
-/// A transaction with all its branches takes no more.
+/// Maximum encoded size of a transaction with all its branches, in bytes.
 const GLOBAL_BYTES_MAX: usize = 1 << 30;
 
-/// What stands at the beginning of a snapshot.
+/// Header of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 struct Head {
     #[prost(uint32, tag = "1")]
@@ -26,7 +26,7 @@ struct Head {
 }
 
 impl Coordinator {
-    /// Freezes the state; what is returned writes it.
+    /// Freezes the state and returns a function that writes it as a snapshot.
     pub fn snapshot(&self) -> SnapshotWriter {
         let head = Head {
             version: SNAPSHOT_VERSION,
@@ -44,14 +44,15 @@ impl Coordinator {
         })
     }
 
-    /// What a snapshot holds.
+    /// Restores a coordinator from a snapshot.
     ///
     /// # Errors
-    /// It is none of this version, or it is damaged.
+    ///
+    /// Returns an error if the snapshot has an unsupported version or is corrupt.
     pub fn restored(config: Config, seed: u64, snapshot: &mut dyn Read) -> io::Result<Self> {
         let head: Head = read_framed(snapshot)?;
         if head.version != SNAPSHOT_VERSION {
-            let why = format!("a snapshot of version {} of the coordinator", head.version);
+            let why = format!("unsupported coordinator snapshot version {}", head.version);
             return Err(invalid(&why));
         }
         let mut state = Self::new(config, seed);
@@ -59,9 +60,9 @@ impl Coordinator {
         state.now_us = head.now_us;
         for _ in 0..head.globals {
             let record: GlobalRecord = read_framed(snapshot)?;
-            let global = record
-                .read(&mut state.pools)
-                .ok_or_else(|| invalid("a transaction whose xid does not end with its number"))?;
+            let global = record.read(&mut state.pools).ok_or_else(|| {
+                invalid("corrupt coordinator snapshot: an XID does not end with its transaction ID")
+            })?;
             state.put_back(global);
         }
         Ok(state)
@@ -87,13 +88,17 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
             break;
         }
         if prefix.len() == 10 {
-            return Err(invalid("a length of more than ten bytes"));
+            return Err(invalid(
+                "corrupt coordinator snapshot: a length prefix is longer than ten bytes",
+            ));
         }
     }
     let length = prost::decode_length_delimiter(&prefix[..]);
     let length = length.map_err(|error| invalid(&error.to_string()))?;
     if length > GLOBAL_BYTES_MAX {
-        return Err(invalid("a transaction of more than a gibibyte"));
+        return Err(invalid(
+            "corrupt coordinator snapshot: a transaction is larger than 1 GiB",
+        ));
     }
     let mut bytes = Vec::new();
     input.take(length as u64).read_to_end(&mut bytes)?;

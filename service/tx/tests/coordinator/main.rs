@@ -1,5 +1,5 @@
-//! The coordinator in virtual time: what each request does, and that no schedule of calls, failures and changes of leader leaves a
-//! transaction half done.
+//! Tests of the coordinator in virtual time. They cover each request, and verify that no schedule
+//! of calls, failures and leader changes leaves a transaction half done.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod operator;
@@ -35,7 +35,7 @@ fn empty_transactions_end_at_once_and_numbers_grow_with_time() {
     );
     assert!(world.state.is_empty() && world.state.next_due_us().is_none());
     world.pass(SECOND);
-    // One that has lost its data gives none of these again.
+    // A coordinator that has lost its data does not reuse these IDs.
     let mut again = World::new();
     again.now_us = world.now_us;
     assert!(again.begin("c") > other);
@@ -89,7 +89,7 @@ fn what_was_told_in_vain_is_told_again_after_longer_and_longer() {
         assert_eq!(call.resource, "a");
         world.end(&call, None);
         if attempt == 0 {
-            // The other one is told all the same.
+            // The other branch is still called.
             let other = world.take().remove(0);
             world.end(&other, COMMITTED);
             assert_eq!(world.settled, [(id, GlobalStatus::CommitRetrying)]);
@@ -101,12 +101,16 @@ fn what_was_told_in_vain_is_told_again_after_longer_and_longer() {
     }
     assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30, 30]);
     assert_eq!(&*world.state.global(id).unwrap().trouble, "nobody");
-    // The late answer to the first call counts, too.
+    // A late response to the first call is also accepted.
     let call = world.take().remove(0);
     world.end(&call, COMMITTED);
     world.end(&call, COMMITTED);
     assert_eq!(world.ended, [(id, GlobalStatus::Committed)]);
-    assert_eq!(world.settled.len(), 1, "whoever asked is answered once");
+    assert_eq!(
+        world.settled.len(),
+        1,
+        "the client must get exactly one response"
+    );
 }
 
 #[test]
@@ -177,7 +181,7 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     let mut world = World::new();
     let (one, other) = (world.begin("a"), world.begin("b"));
     world.register(one, BranchType::At, "db", "t:1,2;u:1");
-    // The same rows again, in another branch of its own.
+    // A second branch of the same transaction locks overlapping rows.
     world.register(one, BranchType::At, "db", "t:2,3");
     assert_eq!(world.state.locked_rows(), 4);
     let refused = world.register(other, BranchType::At, "db", "t:4,3");
@@ -188,7 +192,8 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     );
     assert!(world.state.is_lockable("db", "t:1", one));
     assert!(world.state.is_lockable("other", "t:1", other));
-    // A row of the second branch is free when that is rolled back; one that both have locked is the first one's.
+    // Rolling back the second branch releases its own rows. A row that both branches locked stays
+    // with the first.
     world.apply(Kind::Rollback(one));
     let call = world.take().remove(0);
     world.end(&call, ROLLBACKED);
@@ -197,7 +202,7 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     let call = world.take().remove(0);
     world.end(&call, ROLLBACKED);
     assert_eq!(world.state.locked_rows(), 0);
-    // Committed: free at once, before anybody was told.
+    // A commit releases the locks immediately, before any branch is called.
     world.register(other, BranchType::At, "db", "t:1");
     let answer = world.apply(Kind::Commit(other));
     assert_eq!(
@@ -360,8 +365,8 @@ fn a_saga_is_told_as_a_whole_and_may_go_the_other_way() {
     }
 }
 
-/// Ten thousand want the same rows at once, and again and again: one has them, each other is told so and holds nothing, and when the one
-/// ends the next has them.
+/// Ten thousand transactions repeatedly contend for the same rows. One gets the locks, the others
+/// are rejected and hold nothing, and the next gets them when it ends.
 #[test]
 fn a_storm_for_the_same_rows_lets_one_through_after_the_other() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! What an operator decides, and what waits for a decision.
+//! Tests for operator decisions, and for transactions that need one.
 
 use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use diwan_tx::state::{Decision, Kind, Operate};
@@ -70,7 +70,7 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
         assert!(world.state.global(id).unwrap().is_stuck());
         let twice = operate(&mut world, Decision::Stop, 0);
         assert_eq!(code(&twice), ExceptionCode::GlobalTransactionStatusInvalid);
-        // What was on its way counts, and nobody else is told.
+        // The result of the call in flight is applied, but no other branch is called.
         world.end(&call, done);
         world.pass(1_000 * SECOND);
         assert_eq!(world.take(), []);
@@ -84,14 +84,14 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
         operate(&mut world, Decision::Retry, 0);
         let call = world.take().remove(0);
         assert!(call.branch != branches[1]);
-        // Its participant is away for good.
+        // The branch's resource manager is permanently unavailable.
         world.end(&call, None);
         operate(&mut world, Decision::ForgetBranch, call.branch);
         assert_eq!(world.ended, [(id, end)]);
     }
 }
 
-/// In the original too a branch that is stopped holds nobody else up, and keeps its transaction open.
+/// As in Seata, a stopped branch does not block the others but keeps its transaction open.
 #[test]
 fn an_operator_stops_one_branch_and_starts_it_again() {
     for commit in [true, false] {
@@ -109,18 +109,18 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         });
         let refused = operate(&mut world, Decision::StartBranch, branches[1]);
         assert!(refused.refused.unwrap().contains("is not stopped"));
-        // Once before it is told, once while it is.
+        // Stop one branch before its call and another while its call is in flight.
         let first = world.take().remove(0);
         operate(&mut world, Decision::StopBranch, branches[1]);
         operate(&mut world, Decision::StopBranch, first.branch);
         let twice = operate(&mut world, Decision::StopBranch, first.branch);
-        assert!(twice.refused.unwrap().contains("is stopped already"));
+        assert!(twice.refused.unwrap().contains("is already stopped"));
         let last = world.take().remove(0);
         assert!(!branches[1..2].contains(&last.branch) && last.branch != first.branch);
         world.end(&last, done);
         world.pass(1_000 * SECOND);
         assert_eq!((world.take(), world.ended.len()), (vec![], 0));
-        // The late answer to a call that was on its way counts.
+        // The late response to the call in flight is applied.
         world.end(&first, done);
         operate(&mut world, Decision::Retry, 0);
         assert_eq!(world.take(), []);
@@ -132,7 +132,8 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
     }
 }
 
-/// A branch fails after it has locked a row; the transaction tries again with another. The row is locked until that one is rolled back.
+/// A branch fails after locking a row, and the transaction retries with another branch. The row
+/// stays locked until that branch is rolled back.
 #[test]
 fn a_row_stays_locked_as_long_as_any_branch_needs_it() {
     let mut world = World::new();

@@ -1,4 +1,5 @@
-//! What Seata's clients are told when the log takes nothing: real frames over a real connection, beside a log that refuses.
+//! Tests of the responses to Seata clients when the log rejects all proposals, using real frames
+//! over a real connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -38,7 +39,7 @@ impl Client {
         self.0.write_all(&frame).unwrap();
     }
 
-    /// What comes that is no pong, if it comes soon.
+    /// Returns the next message other than a pong, if one arrives within `timeout`.
     fn receive_within(&mut self, timeout: Duration) -> Option<Spoken> {
         self.0.set_read_timeout(Some(timeout)).unwrap();
         let mut buffer = [0; 4096];
@@ -53,7 +54,7 @@ impl Client {
         None
     }
 
-    /// The answer; None if the connection ends instead.
+    /// Sends a request and returns the response, or `None` if the connection is closed instead.
     fn ask(&mut self, message: &Spoken) -> Option<Spoken> {
         self.send(message);
         let mut input = Vec::new();
@@ -103,7 +104,8 @@ fn what_a_silent_resource_manager_left_is_done_by_another() {
         lock_key: String::new(),
         application_data: String::new(),
     }));
-    // It is told to commit, and neither answers nor says anything again; its connection stays open.
+    // The first resource manager receives the commit and then hangs, with its connection still
+    // open.
     let mut other = join();
     let mut tm = Client::connect(&coordinator);
     tm.send(&Spoken::GlobalCommit(Xid {
@@ -126,14 +128,14 @@ fn xid() -> Xid {
     }
 }
 
-/// A coordinator that leads, beside a log that takes nothing.
+/// Starts a leader whose log rejects all proposals.
 fn start() -> Handle {
     start_beside(|_| {
         proposer_fn(|_, _| async { Err(AttemptError::Rejected("the disk is full".into())) })
     })
 }
 
-/// A coordinator that leads, beside a log of one replica.
+/// Starts a leader with a single-replica log.
 fn start_alone() -> Handle {
     start_beside(|machine| {
         let log = Mutex::new((0, machine));
@@ -183,7 +185,7 @@ fn a_commit_that_is_not_decided_is_not_answered() {
             xid: xid(),
             status: Some(GlobalStatus::Committed),
         },
-        // Beside others, too.
+        // The same applies within a merged request.
         Spoken::Merge {
             messages: vec![Spoken::GlobalStatus(xid()), Spoken::GlobalCommit(xid())],
             ids: vec![8, 9],
@@ -194,7 +196,7 @@ fn a_commit_that_is_not_decided_is_not_answered() {
     }
 }
 
-/// Clients take any status for a success that is not one of `TimeoutRollback...` or `Finished`.
+/// Clients treat any status except `TimeoutRollback...` or `Finished` as a successful commit.
 #[test]
 fn who_commits_what_is_rolled_back_is_told_so_that_it_is_believed() {
     let coordinator = start_alone();

@@ -1,4 +1,4 @@
-//! Schedules of calls, failures and changes of leader, at random.
+//! Property tests with random schedules of calls, failures and leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use diwan_tx::state::{Config, Coordinator, Decision, Kind};
 
 use crate::world::{COMMITTED, Call, ROLLBACKED, SECOND, World, status};
 
-/// What happens in a schedule.
+/// One step of a schedule.
 #[derive(Clone, Debug)]
 enum Step {
     Begin,
@@ -18,17 +18,17 @@ enum Step {
     Fail(usize),
     Commit(usize),
     Rollback(usize),
-    /// An operator stops its last branch, or starts it again.
+    /// An operator stops the last branch. `Start` resumes it.
     Stop(usize),
     Start(usize),
-    /// A call comes to something; which one, and to what.
+    /// A call finishes. The fields select the call and its result.
     Answer(usize, u8),
-    /// The last answer comes again.
+    /// The last response is delivered again.
     Again,
     Pass(u64),
-    /// Another node leads: what is on its way is asked for again.
+    /// A new leader takes over and resends the calls in flight.
     Leader,
-    /// The state goes through a snapshot.
+    /// The state is saved to a snapshot and restored.
     Snapshot,
 }
 
@@ -53,8 +53,8 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// Whatever happens, a branch is done one way only, all branches of a transaction the same way, the way that was promised; and
-    /// once everybody answers, nothing is left, no lock and no transaction.
+    /// In every schedule, all branches of a transaction end the same way, as acknowledged to the
+    /// client. Once all resource managers respond, no lock or transaction remains.
     #[test]
     fn nothing_is_left_half_done(steps in prop::collection::vec(step(), 1..120)) {
         let mut world = World::new();
@@ -118,7 +118,7 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
                         let result = match how {
                             0 => None,
                             1 => Some(failed),
-                            // It did it, and nobody heard of it.
+                            // The branch executed the call, but the response was lost.
                             2 => {
                                 done.entry(call.transaction).or_default().insert(call.branch, call.commit);
                                 None
@@ -154,7 +154,7 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
                 }
             }
         }
-        // Everybody is there and does what is asked.
+        // From here on, all resource managers are available and succeed.
         let stopped: Vec<(i64, i64)> = world.state.globals().flat_map(|global| {
             let branches = global.branches.iter();
             branches.filter(|branch| branch.status == BranchStatus::StopRetry).map(|branch| (global.id, branch.id))
@@ -187,11 +187,12 @@ BranchStatus::PhaseTwoRollbackFailedRetryable
             }
         }
         let told: BTreeSet<i64> = done.values().flat_map(|branches| branches.keys().copied()).collect();
-        prop_assert!(register.is_subset(&told), "every branch was told");
+        prop_assert!(register.is_subset(&told), "every branch must have been called");
     }
 }
 
-/// Rows, a branch that was told, one that was told in vain: written by the version before transactions shared their names.
+/// The snapshot format is stable. The fixture has row locks, a finished branch and a failed call,
+/// and was written before transactions shared their names.
 #[test]
 fn a_snapshot_stays_as_it_is_written() {
     let mut world = World::new();
@@ -212,7 +213,7 @@ fn a_snapshot_stays_as_it_is_written() {
     assert_eq!(bytes[..bytes.len() / 2], bytes[bytes.len() / 2..]);
 }
 
-/// The state as another node would have it from this one's snapshot.
+/// Returns the state that another node would restore from this one's snapshot.
 fn through_a_snapshot(state: &Coordinator) -> Coordinator {
     let mut bytes = Vec::new();
     state.snapshot()(&mut bytes).unwrap();

@@ -9,7 +9,7 @@ use diwan_tx::state::{
 pub(crate) const SECOND: u64 = 1_000_000;
 const NOON: u64 = 1_800_000_000 * SECOND;
 
-/// A coordinator, and the calls that it wants made.
+/// A coordinator and the calls that it has requested.
 pub(crate) struct World {
     pub(crate) state: Coordinator,
     pub(crate) now_us: u64,
@@ -111,7 +111,7 @@ impl World {
         }))
     }
 
-    /// The branch says that its first phase has failed.
+    /// Reports that the first phase of a branch has failed.
     pub(crate) fn fail(&mut self, transaction: i64, branch: i64) -> CommandResult {
         self.apply(Kind::Report(Report {
             transaction,
@@ -121,7 +121,7 @@ impl World {
         }))
     }
 
-    /// Which rows are locked, and whose they are.
+    /// Returns the locked rows and their owners.
     pub(crate) fn locked(&self) -> BTreeMap<String, (i64, i64)> {
         let sorted = |mut locks: Vec<diwan_tx::state::LockView>| {
             locks.sort_by(|one, other| {
@@ -165,7 +165,7 @@ impl World {
         self.calls.iter().map(|call| &*call.resource).collect()
     }
 
-    /// Time passes, and the log is told so.
+    /// Advances the time and applies a tick.
     pub(crate) fn pass(&mut self, us: u64) {
         self.now_us += us;
         self.apply(Kind::Tick(0));
