@@ -10,6 +10,7 @@ mod certificate;
 mod clock;
 mod cluster;
 mod console;
+mod console_link;
 mod console_port;
 pub mod dev_certificates;
 mod engine;

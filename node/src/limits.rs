@@ -57,10 +57,10 @@ pub(crate) fn apply(limits: &Limits) {
 
 /// Returns the body limit of a request to the admin API or the console.
 pub(crate) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
-    if head.uri.path().starts_with("/config/v1/") {
-        (diwan_config::api::ADMIN_BODY_BYTES_MAX, Syntax::Json)
-    } else {
-        (meta::VALUE_BYTES_MAX, Syntax::Detect)
+    let area = head.uri.path().split('/').nth(1);
+    match ROLES.iter().find(|role| area == Some(role.name)) {
+        Some(role) => (role.admin_body_bytes_max, Syntax::Json),
+        None => (meta::VALUE_BYTES_MAX, Syntax::Detect),
     }
 }
 

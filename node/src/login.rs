@@ -6,14 +6,16 @@ use diwan_role::RoleDescriptor;
 use super::settings::Settings;
 use super::transport::is_set;
 
+/// Returns true if the settings give one of a role's `keys` a value that turns it on.
+fn has_any(settings: &Settings, role: &RoleDescriptor, keys: &[&str]) -> bool {
+    keys.iter()
+        .any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
+}
+
 /// Returns true if an enabled role has one of its `keys` set.
 fn any_set(settings: &Settings, keys: fn(&RoleDescriptor) -> &[&str]) -> bool {
     let mut enabled = settings.roles.iter().filter(|(_, config)| config.is_some());
-    enabled.any(|(role, _)| {
-        keys(role)
-            .iter()
-            .any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
-    })
+    enabled.any(|(role, _)| has_any(settings, role, keys(role)))
 }
 
 /// Returns true if any port of the node requires a user or an access key.
@@ -25,12 +27,8 @@ pub(crate) fn is_configured(settings: &Settings) -> bool {
 /// count, because other members of the cluster may run them.
 pub(crate) fn has_credentials(settings: &Settings) -> bool {
     let has_key = |role: &&RoleDescriptor| {
-        let mut keys = role
-            .shared_logins
-            .iter()
-            .chain(role.own_logins)
-            .chain(role.secrets);
-        keys.any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
+        let lists = [role.shared_logins, role.own_logins, role.secrets];
+        lists.iter().any(|keys| has_any(settings, role, keys))
     };
     is_set(&settings.table, "console.listen") || crate::ROLES.iter().any(has_key)
 }

@@ -80,9 +80,11 @@ pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
     Ok(listener)
 }
 
-/// Turns a role off whose default port is taken, so that a node starts beside whatever runs already. An address that was set is bound as
-/// it is, and ends the start if it is taken.
-pub(crate) fn yield_taken(settings: &mut Settings) {
+/// Turns off each role whose default port is in use, so that a node can start next to the product
+/// that it replaces. Returns the keys of those ports. An explicit address that is in use fails the
+/// start instead.
+pub(crate) fn yield_taken(settings: &mut Settings) -> Vec<&'static str> {
+    let mut keys = Vec::new();
     let Settings { given, roles, .. } = settings;
     for (role, config) in roles {
         let ports = config.iter().flat_map(|config| config.required_ports());
@@ -93,6 +95,8 @@ pub(crate) fn yield_taken(settings: &mut Settings) {
         if let Some((key, addr)) = taken {
             tracing::warn!(%addr, key, "this node is not {}, for its default port is taken; set another address, or stop who has it", role.title);
             *config = None;
+            keys.push(key);
         }
     }
+    keys
 }

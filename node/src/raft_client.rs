@@ -2,16 +2,13 @@
 //! nodes. Without a list of members, it starts from the admin API of a local node.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use diwan_admin::logs::{RaftError, RaftGroup};
-use diwan_http::client::{Client, Limits, Origin};
-use diwan_http::{Method, Request, Response};
+use diwan_admin_client::{Address, Request};
+use diwan_http::Method;
 use diwan_raft::{ErrorCode, PeerId};
 use diwan_runtime::{CliClient, CliError};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::raft_operation::{MemberResponse, Operation};
 
@@ -20,7 +17,6 @@ const ACCESS_DENIED: ErrorCode = ErrorCode::Other(1016);
 /// Maximum wait for an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An operation has failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -29,8 +25,8 @@ pub enum RaftClientError {
     Member(#[from] CliError),
     #[error("{0}")]
     NoLeader(CliError),
-    #[error("administration at {0}: {1}; or name some members with --peers")]
-    Admin(SocketAddr, String),
+    #[error("{0}; or name some members with --peers")]
+    Admin(String),
     #[error("{0} does not name its members")]
     NoMembers(PeerId),
     #[error("{0} is no learner of {1}; learners: {2}")]
@@ -60,7 +56,7 @@ pub struct RaftClient {
     group: String,
     members: Vec<PeerId>,
     /// The admin APIs of local nodes. It is empty if the operator has named members.
-    admins: Vec<SocketAddr>,
+    admins: Vec<Address>,
     timeout: Duration,
 }
 
@@ -71,7 +67,7 @@ impl RaftClient {
         client: CliClient,
         group: String,
         members: Vec<PeerId>,
-        admins: &[SocketAddr],
+        admins: &[Address],
         timeout: Duration,
     ) -> Self {
         let admins = if members.is_empty() {
@@ -88,30 +84,14 @@ impl RaftClient {
         }
     }
 
-    async fn send(
-        &self,
-        admin: SocketAddr,
-        method: Method,
-        path: &str,
-    ) -> Result<Response<Bytes>, diwan_http::client::Error> {
-        let request = Request::builder().method(method).uri(path);
-        let limits = Limits::new(self.timeout, RESPONSE_BYTES_MAX);
-        Client::default()
-            .send(&Origin::plain(admin), request, Bytes::new(), limits)
-            .await
-    }
-
     async fn discover_members(&mut self) -> Result<()> {
-        for &admin in &self.admins {
-            let failed = |why: String| RaftClientError::Admin(admin, why);
-            let path = format!("/raft/{}", self.group);
-            let response = self.send(admin, Method::GET, &path).await;
-            let response = response.map_err(|error| failed(error.to_string()))?;
-            if !response.status().is_success() {
-                return Err(failed(rejection(response.body()).error));
-            }
-            let view: RaftGroup = serde_json::from_slice(response.body())
-                .map_err(|error| failed(error.to_string()))?;
+        for admin in &self.admins {
+            let failed = RaftClientError::Admin;
+            let request = Request::new(Method::GET, "/raft", &[&self.group]);
+            let reply = request.fetch(admin, self.timeout).await;
+            let reply = reply.map_err(|error| failed(error.to_string()))?;
+            let view: RaftGroup =
+                serde_json::from_value(reply.body).map_err(|error| failed(error.to_string()))?;
             for name in [view.node].iter().chain(&view.peers).chain(&view.learners) {
                 let peer = name
                     .parse::<PeerId>()
@@ -149,7 +129,7 @@ impl RaftClient {
             Err(CliError::Refused {
                 code: ACCESS_DENIED,
                 ..
-            }) if let Some(&admin) = self.admins.first()
+            }) if let Some(admin) = self.admins.first()
                 && let Some(change) = operation.to_parameters() =>
             {
                 return Ok(self.through_admin(admin, member, change).await?);
@@ -164,27 +144,18 @@ impl RaftClient {
     /// Lets the local node forward a change that a node port without a token does not accept.
     async fn through_admin(
         &self,
-        admin: SocketAddr,
+        admin: &Address,
         member: &PeerId,
-        (name, parameters): (&str, BTreeMap<String, String>),
+        (name, mut parameters): (&str, BTreeMap<String, String>),
     ) -> Result<MemberResponse, CliError> {
-        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let mut path = format!(
-            "/raft/{}/{name}?at={}",
-            self.group,
-            encode(&member.to_string())
-        );
-        for (key, value) in parameters {
-            path += &format!("&{key}={}", encode(&value));
-        }
+        parameters.insert("at".to_owned(), member.to_string());
         let unknown = |why: &dyn ToString| CliError::NoAnswer {
             peer: member.clone(),
-            what: format!("administration at {admin}: {}", why.to_string()),
+            what: why.to_string(),
         };
-        let response = self
-            .send(admin, Method::POST, &path)
-            .await
-            .map_err(|error| unknown(&error))?;
+        let request = Request::new(Method::POST, "/raft", &[&self.group, name]).query(&parameters);
+        let response = request.send(admin, self.timeout).await;
+        let response = response.map_err(|error| unknown(&error))?;
         if !response.status().is_success() {
             let RaftError { error, code, .. } = rejection(response.body());
             return Err(CliError::Refused {

@@ -9,6 +9,7 @@ use std::sync::{Arc, MutexGuard, PoisonError, RwLock};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse as _, Response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_net::{Binding, Listener, PortPolicy};
@@ -17,6 +18,7 @@ use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
 use super::audit::Audit;
+use super::console_link::{ConsoleLink, redirect};
 use super::limits::client_body_rules;
 use super::ports::of_roles;
 use super::settings::Settings;
@@ -38,6 +40,7 @@ pub(crate) struct RolePorts {
     all: Arc<Mutex<HashMap<SocketAddr, SharedPort>>>,
     transport: Transport,
     audit: Audit,
+    console: ConsoleLink,
     /// The keys that the settings contain.
     given: BTreeSet<String>,
     /// The keys of default ports that another process is using.
@@ -53,6 +56,7 @@ impl RolePorts {
         let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
         Self {
             audit,
+            console: ConsoleLink::new(settings),
             given: settings.given.clone(),
             transport: settings.transport.clone(),
             everywhere: everywhere.map(|(key, addr, _)| (key, addr)).collect(),
@@ -105,6 +109,7 @@ impl RolePorts {
         ports.insert(addr, port);
         let state = (sites, self.audit.at(addr));
         let service = Router::new().fallback(dispatch).with_state(state);
+        let service = service.layer(from_fn_with_state(self.console.clone(), redirect));
         let service = with_body_rules(service, client_body_rules);
         tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, service));
         Ok(addr)

@@ -151,7 +151,7 @@ async fn serve(
             "another node answers under this name; give each one its own, by --node or --host";
         return Err(io(&settings.node)(std::io::Error::other(why)));
     }
-    ports::yield_taken(&mut settings);
+    let taken = ports::yield_taken(&mut settings);
     summary.add_ports(&settings);
     for role in &settings.off_by_engine {
         tracing::info!(
@@ -182,6 +182,7 @@ async fn serve(
         registry: Arc::default(),
     };
     let ports = Arc::new(RolePorts::new(&settings, audit.clone()));
+    ports.taken().extend(taken);
     let (segment_bytes, has_login) = (settings.wal.segment_bytes, login::is_configured(&settings));
     let needs_users = login::needs_users(&settings);
     let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());
@@ -255,6 +256,7 @@ async fn serve(
         roles: roles.clone(),
         certificate,
         transport,
+        ports: ports.clone(),
         audit,
         pages: std::sync::Arc::default(),
         users: own.users.clone(),

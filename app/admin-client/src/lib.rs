@@ -1,88 +1,186 @@
-//! One request to a node's administration.
+//! A client for the admin API of a Diwan node.
+//!
+//! Build a [`Request`] from the types of `diwan_admin`, and send it to an [`Address`].
 
-use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+mod address;
+
+use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_admin::ApiError;
-use diwan_http::client::{Client, Error, Limits, Origin};
-use diwan_http::header::HeaderValue;
-use diwan_http::{Method, Request};
+use diwan_admin::{ApiError, STALE_HEADER};
+use diwan_http::client::{Client, Limits};
+use diwan_http::{Method, Response};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
 use serde_json::Value;
 
-use diwan_role::read_barrier::STALE;
+pub use self::address::{Address, AddressError};
 
-/// Sends a request and returns the JSON response. An error contains the node's message.
-pub(super) async fn send(
-    method: Method,
-    addr: SocketAddr,
-    path: &str,
-    body: String,
-    timeout: Duration,
-) -> Result<Value, String> {
-    let failed = |why: &dyn std::fmt::Display| format!("administration at {addr}: {why}");
-    let response = exchange(method, addr, path, body, timeout).await;
-    let (is_success, body) = response.map_err(|why| failed(&why))?;
-    let not_json = |_| failed(&String::from_utf8_lossy(&body));
-    if is_success {
-        return serde_json::from_slice(&body).map_err(not_json);
-    }
-    let error: ApiError = serde_json::from_slice(&body).map_err(not_json)?;
-    Err(format!("{addr}: {error}"))
+/// All characters except the unreserved ones of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// The reason why a request has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "no response from the admin API at {0}: {1}; check that the node is running and that \
+         --admin has its address"
+    )]
+    Unreachable(Address, String),
+    #[error("{0}: {1}")]
+    Rejected(Address, ApiError),
+    #[error("invalid response from the admin API at {0}: {1}")]
+    InvalidResponse(Address, String),
+    #[error("cannot write the response: {0}")]
+    Output(std::io::Error),
 }
 
-async fn exchange(
+/// A successful response.
+#[derive(Debug)]
+pub struct Reply {
+    pub body: Value,
+    /// The reason why the data may be out of date or incomplete.
+    pub stale: Option<String>,
+}
+
+/// A request to the admin API.
+#[must_use]
+#[derive(Debug)]
+pub struct Request {
     method: Method,
-    addr: SocketAddr,
-    path: &str,
-    body: String,
-    timeout: Duration,
-) -> Result<(bool, Bytes), Error> {
-    let request = Request::builder().method(method).uri(path);
-    // An operator may list everything that a node stores.
-    let limits = Limits::new(timeout, usize::MAX);
-    let response = Client::default()
-        .send(&Origin::plain(addr), request, body.into(), limits)
-        .await?;
-    if let Some(why) = response.headers().get(STALE) {
-        // Who asks again and again is not told the same each time.
-        static TOLD: Mutex<Option<HeaderValue>> = Mutex::new(None);
-        let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.replace(why.clone()).as_ref() != Some(why) {
-            eprintln!("note: {}", why.to_str().unwrap_or("stale"));
+    path: String,
+    body: Bytes,
+}
+
+impl Request {
+    /// Starts a request for a path below `prefix`. Each segment is percent-encoded.
+    pub fn new(method: Method, prefix: &str, segments: &[&str]) -> Self {
+        let mut path = prefix.to_owned();
+        for segment in segments {
+            let _ = write!(path, "/{}", utf8_percent_encode(segment, RESERVED));
         }
+        let body = Bytes::new();
+        Self { method, path, body }
     }
-    Ok((response.status().is_success(), response.into_body()))
-}
 
-/// GETs a stream and gives `each` its pieces. What is no success is an error with what the node says.
-pub(crate) async fn stream(
-    addr: SocketAddr,
-    path: &str,
-    mut each: impl FnMut(Bytes) -> Result<(), String>,
-) -> Result<(), String> {
-    let failed = |why: &dyn std::fmt::Display| format!("administration at {addr}: {why}");
-    let response = Client::default()
-        .stream(&Origin::plain(addr), Request::get(path), Bytes::new())
-        .await;
-    let response = response.map_err(|error| failed(&error))?;
-    let is_success = response.status().is_success();
-    let mut body = response.into_body();
-    let mut refusal = Vec::new();
-    while let Some(chunk) = body.chunk().await.map_err(|error| failed(&error))? {
-        if is_success {
-            each(chunk)?;
+    /// Adds the fields of a struct or map as query parameters.
+    pub fn query(mut self, parameters: &impl Serialize) -> Self {
+        // The types of the API always serialise.
+        if let Ok(Value::Object(parameters)) = serde_json::to_value(parameters) {
+            for (name, value) in &parameters {
+                self.append_parameter(name, value);
+            }
+        }
+        self
+    }
+
+    /// Appends a query parameter. Null is left out, and an array repeats the parameter.
+    fn append_parameter(&mut self, name: &str, value: &Value) {
+        let text = match value {
+            Value::Null => return,
+            Value::Array(values) => {
+                return values
+                    .iter()
+                    .for_each(|one| self.append_parameter(name, one));
+            }
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let separator = if self.path.contains('?') { '&' } else { '?' };
+        let text = utf8_percent_encode(&text, RESERVED);
+        let _ = write!(self.path, "{separator}{name}={text}");
+    }
+
+    pub fn body(self, body: String) -> Self {
+        let body = body.into();
+        Self { body, ..self }
+    }
+
+    /// Sends the request and returns the response, whatever its status is.
+    pub async fn send(self, to: &Address, timeout: Duration) -> Result<Response<Bytes>, Error> {
+        let head = diwan_http::Request::builder().method(self.method);
+        // An operator may list everything that a node stores, so the size is not limited.
+        let limits = Limits::new(timeout, usize::MAX);
+        let (client, origin) = (Client::default(), to.resolve().await?);
+        let response = client.send(&origin, head.uri(self.path), self.body, limits);
+        response.await.map_err(|error| to.unreachable(error))
+    }
+
+    /// Sends the request and returns the JSON body of a successful response.
+    pub async fn fetch(self, to: &Address, timeout: Duration) -> Result<Reply, Error> {
+        let response = self.send(to, timeout).await?;
+        let (status, body) = (response.status(), response.body());
+        if !status.is_success() {
+            return Err(rejection(to, status, body));
+        }
+        let stale = response.headers().get(STALE_HEADER);
+        Ok(Reply {
+            body: serde_json::from_slice(body).map_err(|_| invalid(to, status, body))?,
+            stale: stale.map(|reason| String::from_utf8_lossy(reason.as_bytes()).into_owned()),
+        })
+    }
+
+    /// Sends the request and passes each chunk of a successful response to `write`.
+    pub async fn stream(
+        self,
+        to: &Address,
+        mut write: impl FnMut(Bytes) -> std::io::Result<()>,
+    ) -> Result<(), Error> {
+        let head = diwan_http::Request::builder().method(self.method);
+        let (client, origin) = (Client::default(), to.resolve().await?);
+        let response = client.stream(&origin, head.uri(self.path), self.body).await;
+        let response = response.map_err(|error| to.unreachable(error))?;
+        let (status, mut body, mut error) = (response.status(), response.into_body(), Vec::new());
+        while let Some(chunk) = body.chunk().await.map_err(|error| to.unreachable(error))? {
+            if status.is_success() {
+                write(chunk).map_err(Error::Output)?;
+            } else {
+                error.extend_from_slice(&chunk);
+            }
+        }
+        if status.is_success() {
+            Ok(())
         } else {
-            refusal.extend_from_slice(&chunk);
+            Err(rejection(to, status, &error))
         }
     }
-    if is_success {
-        return Ok(());
+}
+
+fn rejection(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
+    match serde_json::from_slice(body) {
+        Ok(error) => Error::Rejected(from.clone(), error),
+        Err(_) => invalid(from, status, body),
     }
-    let error = serde_json::from_slice::<ApiError>(&refusal);
-    Err(failed(&error.map_or_else(
-        |_| "rejected".to_owned(),
-        |error| error.message,
-    )))
+}
+
+fn invalid(from: &Address, status: impl std::fmt::Display, body: &[u8]) -> Error {
+    let start = String::from_utf8_lossy(&body[..body.len().min(200)]);
+    Error::InvalidResponse(from.clone(), format!("HTTP {status} {start:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use diwan_admin::observe::TraceQuery;
+
+    use super::*;
+
+    #[test]
+    fn segments_and_parameters_are_encoded() {
+        let query = TraceQuery {
+            service: Some("S:1.0#@#T".into()),
+            conditions: vec!["a>1".into(), "b&c".into()],
+            ..TraceQuery::default()
+        };
+        assert_eq!(
+            Request::new(Method::GET, "/x/v1", &["a/b?", "c"])
+                .query(&query)
+                .path,
+            "/x/v1/a%2Fb%3F/c?service=S%3A1.0%23%40%23T&where=a%3E1&where=b%26c"
+        );
+    }
 }

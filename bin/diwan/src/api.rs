@@ -1,15 +1,16 @@
-//! Typed requests to the admin API.
+//! Sends requests to the admin API and prints the responses as text or JSON.
 
-use std::error::Error;
-use std::fmt::Write as _;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_http::Method;
+use diwan_terminal::print_text;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Node, encoded, fetch, print_text};
+use crate::Result;
+use crate::options::Node;
 
 /// One area of a node's admin API, such as `/job/v1`.
 #[derive(Clone, Copy)]
@@ -20,64 +21,41 @@ pub(crate) struct Api<'a> {
 }
 
 impl Node {
-    pub(crate) fn api(&self, prefix: &'static str, timeout_ms: u64) -> Api<'_> {
+    /// Returns the routes below `prefix`.
+    pub(crate) fn api(&self, prefix: &'static str) -> Api<'_> {
         Api {
             node: self,
             prefix,
-            timeout: Duration::from_millis(timeout_ms),
+            timeout: Duration::from_millis(self.request_timeout),
         }
     }
+}
+
+macro_rules! methods {
+    ($($name:ident $method:ident),*) => {$(
+        pub(crate) fn $name(self, segments: &[&str]) -> Request<'a> {
+            let inner = diwan_admin_client::Request::new(Method::$method, self.prefix, segments);
+            Request { api: self, inner, edit: None }
+        }
+    )*};
 }
 
 impl<'a> Api<'a> {
-    /// Starts a request. Each segment of the path is percent-encoded.
-    fn request(self, method: Method, segments: &[&str]) -> Request<'a> {
-        let mut path = self.prefix.to_owned();
-        for segment in segments {
-            let _ = write!(path, "/{}", encoded(segment));
-        }
-        Request {
-            api: self,
-            method,
-            path,
-            body: String::new(),
-        }
-    }
-
-    pub(crate) fn get(self, segments: &[&str]) -> Request<'a> {
-        self.request(Method::GET, segments)
-    }
-
-    pub(crate) fn put(self, segments: &[&str]) -> Request<'a> {
-        self.request(Method::PUT, segments)
-    }
-
-    pub(crate) fn post(self, segments: &[&str]) -> Request<'a> {
-        self.request(Method::POST, segments)
-    }
-
-    pub(crate) fn delete(self, segments: &[&str]) -> Request<'a> {
-        self.request(Method::DELETE, segments)
-    }
+    methods!(get GET, put PUT, post POST, delete DELETE);
 }
+
+type Edit<'a> = Box<dyn FnOnce(&mut Value) + 'a>;
 
 #[must_use]
 pub(crate) struct Request<'a> {
     api: Api<'a>,
-    method: Method,
-    path: String,
-    body: String,
+    inner: diwan_admin_client::Request,
+    edit: Option<Edit<'a>>,
 }
 
-impl Request<'_> {
-    /// Adds the fields of a struct as query parameters.
+impl<'a> Request<'a> {
     pub(crate) fn query(mut self, parameters: &impl Serialize) -> Self {
-        // The API's types always serialise.
-        if let Ok(Value::Object(parameters)) = serde_json::to_value(parameters) {
-            for (name, value) in &parameters {
-                append_parameter(&mut self.path, name, value);
-            }
-        }
+        self.inner = self.inner.query(parameters);
         self
     }
 
@@ -85,107 +63,116 @@ impl Request<'_> {
         self.body(serde_json::to_value(body).unwrap_or_default().to_string())
     }
 
-    pub(crate) fn body(self, body: String) -> Self {
-        Self { body, ..self }
+    pub(crate) fn body(mut self, body: String) -> Self {
+        self.inner = self.inner.body(body);
+        self
     }
 
-    fn send(self) -> Result<Value, Box<dyn Error>> {
-        fetch(
-            self.api.node,
-            self.api.timeout,
-            self.method,
-            &self.path,
-            self.body,
-        )
+    /// Keeps up to `limit` entries of the response's list `key`. It applies the filters that the
+    /// node lacks, so the request must ask for the whole list.
+    pub(crate) fn select(
+        mut self,
+        key: &'static str,
+        limit: Option<usize>,
+        keep: impl FnMut(&Value) -> bool + 'a,
+    ) -> Self {
+        self.edit = Some(Box::new(move |response| {
+            if let Some(Value::Array(entries)) = response.get_mut(key) {
+                entries.retain(keep);
+                let total = entries.len();
+                entries.truncate(limit.unwrap_or(total));
+                response["more"] = (entries.len() < total).into();
+                response["total"] = total.into();
+            }
+        }));
+        self
     }
 
-    /// Sends the request, and prints the unchanged response if `--json` is set.
-    fn send_and_echo(self) -> Result<Value, Box<dyn Error>> {
-        let is_json = self.api.node.json;
-        let response = self.send()?;
-        if is_json {
-            println!("{response:#}");
+    fn send(self) -> Result<Value> {
+        // A command that polls prints the same note only once.
+        static NOTED: Mutex<Option<String>> = Mutex::new(None);
+        let fetch = self.inner.fetch(&self.api.node.admin, self.api.timeout);
+        let mut reply = crate::block_on(fetch)??;
+        if let Some(reason) = reply.stale {
+            let mut noted = NOTED.lock().unwrap_or_else(PoisonError::into_inner);
+            if noted.replace(reason.clone()).as_ref() != Some(&reason) {
+                eprintln!("note: {reason}");
+            }
         }
-        Ok(response)
+        self.edit.into_iter().for_each(|edit| edit(&mut reply.body));
+        Ok(reply.body)
     }
 
     /// Returns the response without printing it.
-    pub(crate) fn fetch<T: DeserializeOwned>(self) -> Result<T, Box<dyn Error>> {
+    pub(crate) fn fetch<T: DeserializeOwned>(self) -> Result<T> {
         decode(self.send()?)
+    }
+
+    /// Like [`Self::fetch`], but returns `None` if the object does not exist.
+    pub(crate) fn fetch_if_exists<T: DeserializeOwned>(self) -> Result<Option<T>> {
+        use diwan_admin_client::Error::Rejected;
+        self.fetch()
+            .map(Some)
+            .or_else(|error| match error.downcast_ref() {
+                Some(Rejected(_, why)) if why.code == diwan_admin::ErrorCode::NotFound => Ok(None),
+                _ => Err(error),
+            })
     }
 
     /// Prints the response, as `text` formats it or as JSON, and returns it.
     pub(crate) fn print_and_return<T: DeserializeOwned>(
         self,
         text: impl FnOnce(&T) -> String,
-    ) -> Result<T, Box<dyn Error>> {
-        let is_json = self.api.node.json;
-        let response = decode(self.send_and_echo()?)?;
-        if !is_json {
-            print_text(&text(&response));
-        }
-        Ok(response)
+    ) -> Result<T> {
+        let node = self.api.node;
+        let response = self.send()?;
+        let typed = decode(response.clone())?;
+        node.print(&response, || text(&typed));
+        Ok(typed)
     }
 
     /// Prints the response, as `text` formats it or as JSON.
-    pub(crate) fn print<T: DeserializeOwned>(
-        self,
-        text: impl FnOnce(T) -> String,
-    ) -> Result<(), Box<dyn Error>> {
-        let is_json = self.api.node.json;
-        let response = self.send_and_echo()?;
-        if !is_json {
+    pub(crate) fn print<T: DeserializeOwned>(self, text: impl FnOnce(T) -> String) -> Result {
+        let node = self.api.node;
+        let response = self.send()?;
+        let note = truncation_note(&response);
+        if node.json {
+            println!("{response:#}");
+        } else {
             print_text(&text(decode(response)?));
         }
+        note.into_iter().for_each(|note| eprintln!("{note}"));
         Ok(())
     }
 
-    /// Prints a fixed line on success, or the response as JSON.
-    pub(crate) fn confirm(self, line: &str) -> Result<(), Box<dyn Error>> {
-        self.print(|_: Value| format!("{line}\n"))
+    /// Prints a line that names what was changed, or the response as JSON.
+    pub(crate) fn confirm(self, line: String) -> Result {
+        self.print(|_: Value| line + "\n")
     }
 }
 
-fn decode<T: DeserializeOwned>(response: Value) -> Result<T, Box<dyn Error>> {
-    serde_json::from_value(response).map_err(|error| format!("invalid response: {error}").into())
-}
-
-/// Appends a query parameter. Null is left out, and an array repeats the parameter.
-fn append_parameter(path: &mut String, name: &str, value: &Value) {
-    let text = match value {
-        Value::Null => return,
-        Value::Array(values) => {
-            return values
-                .iter()
-                .for_each(|value| append_parameter(path, name, value));
+impl Node {
+    /// Prints `json` if `--json` is set, and otherwise the result of `text`.
+    pub(crate) fn print(&self, json: &Value, text: impl FnOnce() -> String) {
+        if self.json {
+            println!("{json:#}");
+        } else {
+            print_text(&text());
         }
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
-    let separator = if path.contains('?') { '&' } else { '?' };
-    let _ = write!(path, "{separator}{name}={}", encoded(&text));
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use diwan_admin::observe::TraceQuery;
+fn truncation_note(response: &Value) -> Option<String> {
+    let total = response["total"].as_u64();
+    let total = total.map_or(String::new(), |total| {
+        format!(" ({total} entries in total)")
+    });
+    (response["more"] == true).then(|| {
+        format!("note: the list is truncated{total}; raise --limit or narrow it with --filter")
+    })
+}
 
-    use super::*;
-
-    #[test]
-    fn segments_and_parameters_are_encoded() {
-        let node = Node {
-            admin: ([127, 0, 0, 1], 1).into(),
-            json: false,
-        };
-        let query = TraceQuery {
-            service: Some("S:1.0#@#T".into()),
-            conditions: vec!["a>1".into(), "b&c".into()],
-            ..TraceQuery::default()
-        };
-        assert_eq!(
-            node.api("/x/v1", 1).get(&["a/b?", "c"]).query(&query).path,
-            "/x/v1/a%2Fb%3F/c?service=S%3A1.0%23%40%23T&where=a%3E1&where=b%26c"
-        );
-    }
+pub(crate) fn decode<T: DeserializeOwned>(response: Value) -> Result<T> {
+    let decoded = serde_json::from_value(response);
+    Ok(decoded.map_err(|error| format!("invalid response from the node: {error}"))?)
 }

@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::Value;
 
 /// A value that can be shown in a table.
-pub(crate) trait Cell {
+pub trait Cell {
+    /// Formats the value. A missing value is `-`.
     fn cell(&self) -> String;
 }
 
@@ -49,7 +50,12 @@ impl Cell for f64 {
 
 impl Cell for Value {
     fn cell(&self) -> String {
-        super::cell(self)
+        match self {
+            Self::String(text) => text.clone(),
+            Self::Null => "-".to_owned(),
+            Self::Bool(flag) => flag.cell(),
+            other => other.to_string(),
+        }
     }
 }
 
@@ -66,43 +72,13 @@ impl<T: Cell> Cell for Option<T> {
 }
 
 /// Formats a table: `columns!(for row in rows; "NAME" => row.name, "AGE" => row.age_ms)`.
+#[macro_export]
 macro_rules! columns {
     (for $row:pat in $rows:expr; $($heading:literal => $cell:expr),+ $(,)?) => {{
         let mut rows = Vec::new();
         for $row in $rows {
-            rows.push(vec![$($crate::operator::Cell::cell(&$cell)),+]);
+            rows.push(vec![$($crate::Cell::cell(&$cell)),+]);
         }
-        $crate::table::table(&[$($heading),+], &rows)
+        $crate::table(&[$($heading),+], &rows)
     }};
-}
-pub(crate) use columns;
-
-/// Formats a time in milliseconds since 1970.
-pub(crate) fn time(ms: u64) -> String {
-    let ms = i64::try_from(ms).ok();
-    let time = ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.map(|time| time.to_string()).cell()
-}
-
-/// Formats a duration as `12.3 s` or `4 min`.
-pub(crate) fn duration(ms: u64) -> String {
-    if ms < 120_000 {
-        format!("{:.1} s", ms as f64 / 1e3)
-    } else {
-        format!("{:.0} min", ms as f64 / 60e3)
-    }
-}
-
-/// Formats microseconds as milliseconds with one decimal.
-pub(crate) fn millis(us: Option<u64>) -> String {
-    us.map(|us| format!("{:.1}", us as f64 / 1e3)).cell()
-}
-
-/// Adds a hint to a table that does not show all matches.
-pub(crate) fn with_more(table: String, more: bool) -> String {
-    if more {
-        table + "there are more: --limit or --contains\n"
-    } else {
-        table
-    }
 }

@@ -2,10 +2,11 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::operator::printable;
+use crate::printable;
 
-/// A table with a heading; numbers stand to the right. No cell steers the terminal, or begins a line.
-pub(crate) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
+/// Formats a table with a heading. Columns of numbers are aligned to the right, and control
+/// characters in cells are replaced.
+pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     let is_number = |text: &str| text == "-" || text.parse::<f64>().is_ok();
     let columns: Vec<(usize, bool)> = heading
         .iter()

@@ -4,6 +4,7 @@ mod access;
 mod external_logs;
 pub(crate) mod health;
 pub(crate) mod raft;
+mod status;
 mod store;
 
 use std::sync::atomic::AtomicBool;
@@ -51,6 +52,7 @@ pub(crate) struct Admin {
     pub(crate) backups: Backups,
     pub(crate) certificate: certificate::End,
     pub(crate) transport: Transport,
+    pub(crate) ports: Arc<crate::role_ports::RolePorts>,
     pub(crate) audit: Audit,
     pub(crate) pages: Arc<PageCounts>,
     pub(crate) users: Authenticator,
@@ -78,6 +80,7 @@ impl Role {
 const ROUTES: &str = "\
 GET  /livez                       200 while the node works
 GET  /readyz                      200 while every group here has a leader and this member knows it
+GET  /status                      the health of this node and its roles
 GET  /metrics                     Prometheus text
 GET  /openapi.json                this API as an OpenAPI document
 GET  /raft                        the groups of this node
@@ -128,6 +131,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/metrics", get(health::prometheus))
         .with_state(admin.clone())
         .route("/openapi.json", on.get(openapi))
+        .route("/status", on.get(status::show))
         .route("/raft", on.get(raft::groups))
         .route("/raft/{group}", on.get(raft::group))
         .route("/raft/{group}/peers", on.get(raft::peers))
@@ -163,7 +167,9 @@ pub(crate) fn router(admin: Admin) -> Router {
         .routes()
         .merge(router)
         .route("/", get(list))
-        .layer(DefaultBodyLimit::max(meta::VALUE_BYTES_MAX))
+        .fallback(no_route)
+        // `limits::admin_body_rules` has already applied the limit of the route.
+        .layer(DefaultBodyLimit::disable())
         .layer(authorized)
         .layer(audit)
 }
@@ -188,6 +194,13 @@ pub(crate) fn stopped() -> ApiError {
 
 fn no_group(name: &str) -> ApiError {
     ApiError::not_found(format!("there is no group {name} here"))
+}
+
+async fn no_route(request: Request) -> ApiError {
+    let path = request.uri().path();
+    ApiError::not_found(format!(
+        "there is no route {path}; /openapi.json lists the routes"
+    ))
 }
 
 /// Passes a request to the routes of a role.
@@ -246,7 +259,7 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
             .ok_or("the node has stopped")
     } else {
         let change = cluster::Change::parse(change, &query).map_err(ApiError::invalid)?;
-        cluster::apply(&admin.node, &change).await
+        cluster::apply(&admin.node, &change, query.wait_ms).await
     };
     let result = result.map_err(|why| conflict(why.to_owned()))?;
     let audit_outcome = (!result.done).then_some(Extension(NotDone));

@@ -15,6 +15,9 @@ use crate::raft_operation::Operation;
 /// Maximum wait for a group that has no leader or is busy with another change.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Default wait for a new node that is still starting.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A change to the members of all groups.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
@@ -73,10 +76,25 @@ impl Change {
     }
 }
 
-/// Changes the members of all groups, one after the other. What failed can be repeated: what is done is not done again.
+/// Waits until a node accepts connections, or until `wait_ms` has passed. A node that never starts
+/// is reported by the change of each group.
+async fn wait_for_start(peer: &PeerId, wait_ms: Option<u64>) {
+    let address = (peer.host().trim_matches(['[', ']']), peer.port());
+    let connected = async {
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            tokio::time::sleep(super::PAUSE).await;
+        }
+    };
+    let wait = wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
+    let _ = tokio::time::timeout(wait, connected).await;
+}
+
+/// Changes the members of all groups, one group at a time. Repeating a change is safe, because
+/// groups that already have it are left alone.
 pub(crate) async fn apply(
     node: &NodeHandle,
     change: &Change,
+    wait_ms: Option<u64>,
 ) -> Result<MembershipResult, &'static str> {
     let (mut rows, mut done) = (Vec::new(), true);
     let (groups, unknown) = groups(node).await;
@@ -88,6 +106,13 @@ pub(crate) async fn apply(
             .iter()
             .any(|(_, voters)| voters.contains(&peer.to_string()))
     };
+    if let (_, Some(new)) = change.peers()
+        && !groups
+            .iter()
+            .all(|(_, voters)| voters.contains(&new.to_string()))
+    {
+        wait_for_start(new, wait_ms).await;
+    }
     // Leaders take a moment to notice who has gone.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
     let said = probe(node, members, ASK_TIMEOUT).await.into_iter();
@@ -165,7 +190,14 @@ async fn change_group(
         )),
         (Err(why), Some(new)) => {
             let said = probe(node, [&new.to_string()], PROBE_TIMEOUT).await;
-            let reason = said.into_values().find_map(Result::err);
+            // An earlier release reports no groups at all.
+            let reason = said.into_values().find_map(|report| match report {
+                Ok(it) if it.histories.is_empty() || it.histories.contains_key(group) => None,
+                Ok(_) => Some(format!(
+                    "the role of this group is off on {new}; see `diwan status` there"
+                )),
+                Err(why) => Some(why),
+            });
             Err(reason.map_or_else(|| why.clone(), |reason| format!("{why} ({reason})")))
         }
         (Err(why), None) => Err(why),

@@ -158,14 +158,21 @@ impl Transport {
     }
 }
 
+impl Transport {
+    /// Describes each address on which the node listens.
+    pub(crate) fn bound_ports(&self) -> impl Iterator<Item = PortReport> {
+        self.ports.iter().flat_map(|port| {
+            let mut addresses = port.policy.addresses();
+            addresses.sort();
+            addresses.into_iter().map(|address| assess(port, address))
+        })
+    }
+}
+
 /// Handles `GET /security/v1/ports`.
 pub(crate) async fn ports(admin: Admin, call: Call) -> Reply<SecurityReport> {
     let query = call.list()?;
-    let bound = admin.transport.ports.iter().flat_map(|port| {
-        let mut addresses = port.policy.addresses();
-        addresses.sort();
-        addresses.into_iter().map(|address| assess(port, address))
-    });
+    let bound = admin.transport.bound_ports();
     let page = query.page(bound.filter(|port| query.matches(&port.key)).collect());
     Ok(Json(SecurityReport {
         strict: admin.transport.is_strict,

@@ -34,6 +34,9 @@ pub struct RoleDescriptor {
     /// Returns the body limit and syntax of an HTTP request to one of the role's routes, if they
     /// are not the defaults. Roles can share a port, so the path must identify the role.
     pub body_rules: fn(&Parts) -> Option<(usize, Syntax)>,
+    /// The body limit of the role's admin routes. It must fit the largest object that the role
+    /// accepts, after JSON has escaped it.
+    pub admin_body_bytes_max: usize,
     /// Returns true if a request to one of the role's HTTP ports belongs in the audit log. The
     /// arguments are whether its method is GET or HEAD, and its path.
     pub is_audited: fn(bool, &str) -> bool,
@@ -67,6 +70,7 @@ impl RoleDescriptor {
             own_logins: &[],
             ports: &[],
             body_rules: |_| None,
+            admin_body_bytes_max: 64 << 10,
             is_audited: |_, _| false,
             logs: &[],
             keeps_entries: false,

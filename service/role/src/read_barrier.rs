@@ -14,7 +14,7 @@ use crate::Cluster;
 /// Maximum wait for the leader's confirmation.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The header on a response that may be outdated.
-pub const STALE: &str = "diwan-stale";
+pub const STALE: &str = diwan_admin::STALE_HEADER;
 
 /// The logs that a route reads.
 #[derive(Clone)]

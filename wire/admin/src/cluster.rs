@@ -17,6 +17,16 @@ pub struct ClusterStatus {
     pub groups: Vec<ClusterGroup>,
 }
 
+impl ClusterStatus {
+    /// Returns the problems, including that of a node which is not in any cluster. A cluster that
+    /// is too small to tolerate a failure has no problem while all its nodes work.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = self.troubles.clone();
+        problems.extend(self.groups.is_empty().then(|| self.verdict.clone()));
+        problems
+    }
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -62,6 +72,8 @@ pub struct MembershipQuery {
     pub with: Option<String>,
     /// `recover` requires the value `yes`.
     pub accept_loss: Option<String>,
+    /// The maximum time to wait for a new node to start. The default is 30 seconds.
+    pub wait_ms: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

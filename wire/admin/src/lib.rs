@@ -34,6 +34,9 @@ use serde::{Deserialize, Serialize};
 pub use error::{ApiError, ErrorCode};
 pub use paging::{ListQuery, Page, TOTAL_HEADER};
 
+/// The response header that explains why the data may be out of date or incomplete.
+pub const STALE_HEADER: &str = "diwan-stale";
+
 /// The response to a change that has no result.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -152,6 +152,8 @@ pub struct QueueOffset {
     pub broker: String,
     pub queue: u32,
     pub offset: u64,
+    /// The offset before the reset. Null if the group had none in this queue.
+    pub previous: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -159,6 +161,21 @@ pub struct QueueOffset {
 #[serde(default)]
 pub struct NewOffsets {
     pub offsets: Vec<QueueOffset>,
+}
+
+impl NewOffsets {
+    /// Returns how many messages the group skips, and how many it consumes again.
+    pub fn skipped_and_repeated(&self) -> (u64, u64) {
+        self.offsets
+            .iter()
+            .fold((0, 0), |(skipped, repeated), queue| {
+                let (old, new) = (queue.previous.unwrap_or(0), queue.offset);
+                (
+                    skipped + new.saturating_sub(old),
+                    repeated + old.saturating_sub(new),
+                )
+            })
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -169,6 +186,8 @@ pub struct SendMessage {
     pub tag: Option<String>,
     pub key: Option<String>,
     pub delay_ms: Option<u64>,
+    /// The queue that receives the message.
+    pub queue: u32,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -1,8 +1,35 @@
-//! Routes of a single node: its audit log, backups, logins and key-value store.
+//! Routes of a single node: its status, audit log, backups, logins and key-value store.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ApiError;
+
+/// The health of a node and its roles.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NodeStatus {
+    pub node: String,
+    pub version: String,
+    /// The result of `/readyz`.
+    pub ready: bool,
+    /// A one-line summary of the cluster's health.
+    pub cluster: String,
+    /// Problems of the node or its cluster. The list is empty if both are healthy.
+    pub problems: Vec<String>,
+    pub roles: Vec<RoleStatus>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RoleStatus {
+    pub name: String,
+    /// `running`, `starting` or `off`.
+    pub state: String,
+    /// The addresses on which the role serves its clients.
+    pub addresses: Vec<String>,
+}
 
 /// The newest matching changes, the oldest first. `offset` counts from the newest.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -13,67 +13,63 @@ use diwan::rpc::{Consumer, ConsumerOptions, RpcError};
 use diwan_generic::{CallError, MethodCall, SignatureCache};
 use diwan_java::{from_value, guess, to_value};
 
-pub(crate) const HELP: &str = r#"Examples:
-  diwan call bolt://127.0.0.1:12200 com.x.Hello:1.0 say '["Ann"]'
-  diwan call bolt://127.0.0.1:12200 com.x.Hello:1.0 'add(int,long)' '[1, 2]'
-  diwan call bolt://127.0.0.1:12200 com.x.Shop:1.0 order '[{"$class": "com.x.Order", "id": 7}]'
-  diwan call bolt://127.0.0.1:12200 com.x.Hello:1.0 say '["Ann"]' --repeat 10000
-
-Arguments are a JSON array. A signature may be given as method(type,...): then an object is of the class that it says.
-Otherwise it is guessed from the JSON and printed: numbers are int, else long, else double; arrays are java.util.List,
-objects java.util.Map. Where the server finds no such method, others that fit are asked for. To be exact: {"$long": 1},
-{"$double": 1}, {"$decimal": "1.50"}, {"$integer": "1"}, {"$date": MILLISECONDS}, {"$uuid": ".."}, {"$localDate": "2024-02-29"},
-{"$bytes": "00ff"}, {"$enum": "com.x.Color.RED"}, {"$class": "com.x.Order", ...}. With --types fields are what the class says.
-
-Exit codes: 0 answered, 1 not called or failed, 2 the method threw an exception."#;
-
 #[derive(Args)]
-pub(crate) struct CallArguments {
-    /// Server, or several separated by commas: bolt://HOST:PORT
+pub(super) struct Call {
+    /// Provider as bolt://HOST:PORT, or several separated by commas
     url: String,
-    /// Unique name: INTERFACE:VERSION or INTERFACE:VERSION:ID
+    /// Unique name of the service: INTERFACE:VERSION or INTERFACE:VERSION:ID
     service: String,
     /// Method name, or method(type,...) with Java types
     method: String,
     /// JSON array of the arguments
     #[arg(default_value = "[]")]
     arguments: String,
-    /// Wait for the answer for so long, in milliseconds
-    #[arg(long, default_value_t = 3000)]
-    timeout_ms: u64,
-    /// Call so many times, print the last answer and how long the calls took
-    #[arg(long, default_value_t = 1)]
+    /// Maximum time to wait for the response
+    #[arg(
+        long,
+        alias = "timeout-ms",
+        value_name = "DURATION",
+        default_value = "3s"
+    )]
+    #[arg(value_parser = diwan_terminal::time::parse_millis)]
+    timeout: u64,
+    /// Number of calls; after several, the last response and the latencies are printed
+    #[arg(long, value_name = "N", default_value_t = 1)]
     repeat: u32,
-    /// What is known of the application's classes, as `diwan saga types app.jar` writes it
+    /// Field types of the application's classes, from `diwan saga types`
     #[arg(long, value_name = "FILE")]
     types: Option<PathBuf>,
-    /// Baggage for the server, KEY=VALUE; may be repeated
-    #[arg(long)]
+    /// Baggage entry for the provider; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
     baggage: Vec<String>,
 }
 
 const STACK_FRAMES_SHOWN: usize = 10;
 
-/// Why there is no answer.
+/// The reason why a call has no result.
 enum CommandError {
     Usage(String),
     Call(Box<RpcError<Throwable>>),
 }
 
-pub(crate) fn run(arguments: &CallArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    match call(arguments) {
-        Ok(answer) => {
-            println!("{}", serde_json::to_string_pretty(&from_value(&answer))?);
-            Ok(ExitCode::SUCCESS)
-        }
-        Err(CommandError::Usage(problem)) => Err(problem.into()),
-        Err(CommandError::Call(error)) => match *error {
-            RpcError::Exception(thrown) => {
-                print_exception(&thrown);
-                Ok(ExitCode::from(2))
+impl super::Run for Call {
+    const ABOUT: &'static str = "Call a method of a SOFARPC service, with JSON arguments";
+
+    fn run(self) -> crate::Result<ExitCode> {
+        match call(&self) {
+            Ok(response) => {
+                println!("{}", serde_json::to_string_pretty(&from_value(&response))?);
+                Ok(ExitCode::SUCCESS)
             }
-            error => Err(error.to_string().into()),
-        },
+            Err(CommandError::Usage(problem)) => Err(problem.into()),
+            Err(CommandError::Call(error)) => match *error {
+                RpcError::Exception(thrown) => {
+                    print_exception(&thrown);
+                    Ok(ExitCode::from(2))
+                }
+                error => Err(error.to_string().into()),
+            },
+        }
     }
 }
 
@@ -96,14 +92,14 @@ fn print_exception(thrown: &Throwable) {
     }
 }
 
-fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
+fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let usage = |problem: String| CommandError::Usage(problem);
     let mut name = arguments.service.splitn(3, ':');
     let interface = name.next().unwrap_or_default();
     let options = ConsumerOptions {
         version: name.next().unwrap_or_default().to_owned(),
         unique_id: name.next().unwrap_or_default().to_owned(),
-        timeout: Duration::from_millis(arguments.timeout_ms),
+        timeout: Duration::from_millis(arguments.timeout),
         ..ConsumerOptions::default()
     };
     let (method, declared) = parse_method(&arguments.method).map_err(usage)?;
@@ -117,7 +113,7 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
         && declared.len() != json.len()
     {
         return Err(usage(format!(
-            "the signature has {} types, {} arguments are given",
+            "the signature has {} types, but {} arguments were given",
             declared.len(),
             json.len()
         )));
@@ -146,7 +142,7 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
     let baggage = arguments.baggage.iter().map(|pair| {
         let (key, value) = pair
             .split_once('=')
-            .ok_or_else(|| usage(format!("{pair:?} is not KEY=VALUE")))?;
+            .ok_or_else(|| usage(format!("invalid --baggage {pair:?}: expected KEY=VALUE")))?;
         Ok((key.to_owned(), value.to_owned()))
     });
     let call_options = CallOptions {
@@ -156,7 +152,7 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
 
     let consumer = Consumer::direct(interface, &arguments.url, options)
         .map_err(|error| usage(error.to_string()))?;
-    let sought = MethodCall {
+    let method_call = MethodCall {
         interface,
         method,
         arguments: &json,
@@ -166,35 +162,35 @@ fn call(arguments: &CallArguments) -> Result<Value<'static>, CommandError> {
     };
     let found = SignatureCache::default();
     let mut times = Vec::new();
-    let mut answer = Value::null();
+    let mut response = Value::null();
     for _ in 0..arguments.repeat.max(1) {
-        let began = Instant::now();
+        let started = Instant::now();
         let (consumer, options) = (&consumer, &call_options);
         let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
             let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
             consumer.generic(method, &signature, &values, options).await
         };
-        answer = block_on(sought.call(&found, attempt)).map_err(|failure| match failure {
+        response = block_on(method_call.call(&found, attempt)).map_err(|failure| match failure {
             CallError::Argument(why) => usage(why),
             CallError::Call(error) => CommandError::Call(error),
             CallError::NoMethod(error, ..) if json.is_empty() => CommandError::Call(error),
             CallError::NoMethod(error, first, others) => usage(format!(
-                "{error}\nsought as {first}{}: say the types, '{method}(String,Long)'",
+                "{error}\ntried {first}{}; give the parameter types, as in '{method}(String,Long)'",
                 match others {
                     0 => String::new(),
-                    others => format!(" and in {others} other ways"),
+                    others => format!(" and {others} other signatures"),
                 }
             )),
         })?;
-        times.push(began.elapsed());
+        times.push(started.elapsed());
     }
     if arguments.repeat > 1 {
         print_times(times);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// `say` or `say(java.lang.String,int)`.
+/// Parses `say` or `say(java.lang.String,int)` into the name and the parameter types.
 fn parse_method(text: &str) -> Result<(&str, Option<Vec<String>>), String> {
     let Some((name, rest)) = text.split_once('(') else {
         return Ok((text, None));
@@ -211,7 +207,8 @@ fn parse_method(text: &str) -> Result<(&str, Option<Vec<String>>), String> {
     Ok((name, Some(types)))
 }
 
-/// A Java type as a person writes it, as SOFARPC sends it: `String[]` is `[Ljava.lang.String;`.
+/// Converts a type as written in Java source to its name in SOFARPC: `String[]` becomes
+/// `[Ljava.lang.String;`.
 fn java_name(name: &str) -> String {
     if let Some(element) = name.strip_suffix("[]") {
         return array_of(&java_name(element));
@@ -231,7 +228,7 @@ fn print_times(mut times: Vec<Duration>) {
         times[(times.len() * percent / 100).min(times.len() - 1)].as_secs_f64() * 1e6
     };
     eprintln!(
-        "{} calls one after the other, {:.0}/s; p50 {:.0} us, p99 {:.0} us, first or slowest {:.0} us",
+        "{} sequential calls, {:.0}/s; p50 {:.0} us, p99 {:.0} us, maximum {:.0} us",
         times.len(),
         times.len() as f64 / total.as_secs_f64(),
         at(50),

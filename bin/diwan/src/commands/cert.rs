@@ -1,50 +1,61 @@
-//! `diwan cert`: certificates to begin with.
+//! `diwan cert`: certificates for development.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan_node::dev_certificates::Authority;
+use diwan_terminal::time::parse_duration;
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan cert dev 10.0.0.1 10.0.0.2 10.0.0.3    ca.pem, and a certificate and key for each node
-  diwan cert dev shop.example --dir certs      one more, of the authority that is there
-
-An authority whose key lies beside its certificates is for trying out and for closed networks: whoever has ca.key is everybody.
-
-Exit codes: 0 done, 1 not done, 2 command line.";
-
-#[derive(Subcommand)]
-pub(crate) enum Cert {
-    /// Make an authority, and a certificate for each name
-    Dev(DevArguments),
-}
+use super::{Result, Run};
 
 #[derive(Args)]
-pub(crate) struct DevArguments {
-    /// Addresses and host names, as others know them
-    #[arg(required = true)]
-    names: Vec<String>,
-    /// Where to write them
-    #[arg(long, default_value = ".")]
-    dir: PathBuf,
-    /// They end after so many days
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3650))]
-    days: u16,
+pub(super) struct Cert {
+    #[command(subcommand)]
+    command: Command,
 }
 
-pub(crate) fn run(command: &Cert) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let Cert::Dev(DevArguments { names, dir, days }) = command;
-    let authority = Authority::open(dir, *days)?;
-    for name in names {
-        let (certificate_file, key_file) = authority.issue(name)?;
-        println!(
-            "[tls]\ncertificate = {:?}\nkey = {:?}\nca = {:?}\n",
-            certificate_file.display().to_string(),
-            key_file.display().to_string(),
-            dir.join("ca.pem").display().to_string()
-        );
+#[derive(Subcommand)]
+enum Command {
+    /// Create a certificate authority, if there is none, and a certificate for each name
+    Dev {
+        /// IP addresses or host names under which the nodes are reached
+        #[arg(required = true)]
+        names: Vec<String>,
+        /// Directory for the certificates and keys
+        #[arg(long, default_value = ".")]
+        dir: PathBuf,
+        /// Validity period, from 1d to 3650d
+        #[arg(long, alias = "days", value_name = "DURATION", default_value = "365d")]
+        #[arg(value_parser = parse_days)]
+        validity: u16,
+    },
+}
+
+fn parse_days(text: &str) -> std::result::Result<u16, &'static str> {
+    const DAY_S: u64 = 86_400;
+    let days = parse_duration(text, Duration::from_secs(DAY_S)).ok();
+    let days = days.and_then(|it| u16::try_from(it.as_secs().div_ceil(DAY_S)).ok());
+    days.filter(|days| (1..=3650).contains(days))
+        .ok_or("expected a duration from 1d to 3650d")
+}
+
+impl Run for Cert {
+    const ABOUT: &'static str = "Create TLS certificates for development and closed networks";
+
+    fn run(self) -> Result<ExitCode> {
+        let Command::Dev {
+            names,
+            dir,
+            validity,
+        } = self.command;
+        let authority = Authority::open(&dir, validity)?;
+        for name in &names {
+            let (certificate_file, key_file) = authority.issue(name)?;
+            let [certificate, key, ca] = [certificate_file, key_file, dir.join("ca.pem")];
+            println!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}\n");
+        }
+        Ok(ExitCode::SUCCESS)
     }
-    Ok(ExitCode::SUCCESS)
 }

@@ -1,52 +1,50 @@
 //! `diwan clock`: the wall clock that dates, schedules and retention use.
 
-use std::error::Error;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
+use diwan_terminal::table;
 use jiff::Timestamp;
 
-use crate::operator::Node;
-use crate::table::table;
-use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan clock status     show the time that this node uses, and how far each node's clock is from it
-  diwan clock confirm    accept a jump of this node's clock now, instead of after an hour
-  diwan clock repair     discard the future times that a wrong clock has left in the logs
-
-Exit codes: 0 success, 1 the node is unreachable or a log was not repaired, 2 invalid command line.";
+use super::{Result, Run};
+use crate::options::{Node, default};
 
 #[derive(Args)]
-pub(crate) struct ClockArguments {
+#[command(mut_arg("request_timeout", default("2m")))]
+pub(super) struct Clock {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: ClockCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum ClockCommand {
+enum Command {
     /// Show the time that this node uses and the clocks of all nodes
     Status,
-    /// Accept a jump of this node's clock. Retention, timers and missed jobs follow the new time at once
+    /// Accept a jump of this node's clock; retention, timers and missed jobs follow immediately
     Confirm,
-    /// Reset all logs to the current time. Jobs that ran early under a wrong clock will run again
+    /// Reset all logs to the current time; jobs that ran early under a wrong clock will run again
     Repair,
 }
 
-pub(crate) fn run(arguments: &ClockArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let api = arguments.node.api("/clock", 120_000);
-    let is_done = match arguments.command {
-        ClockCommand::Status => api.get(&[]).print_and_return(status).map(|_| true)?,
-        ClockCommand::Confirm => api
-            .post(&["confirm"])
-            .print_and_return(confirmed)
-            .map(|_| true)?,
-        ClockCommand::Repair => api.post(&["repair"]).print_and_return(repaired)?.done,
-    };
-    Ok(ExitCode::from(u8::from(!is_done)))
+impl Run for Clock {
+    const ABOUT: &'static str = "Show the nodes' clocks, confirm a jump, or repair a future time";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/clock");
+        match self.command {
+            Command::Status => api.get(&[]).print(|it| status(&it))?,
+            Command::Confirm => api.post(&["confirm"]).print(|it| confirmed(&it))?,
+            Command::Repair => {
+                return Ok(crate::exit_code(
+                    api.post(&["repair"]).print_and_return(repaired)?.done,
+                ));
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
 }
 
 fn status(status: &ClockStatus) -> String {

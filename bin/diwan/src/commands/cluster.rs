@@ -1,57 +1,54 @@
-//! `diwan cluster`: the members of all groups at once.
+//! `diwan cluster`: shows and changes the members of all Raft groups together.
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::cluster::{ClusterStatus, MembershipQuery, MembershipResult};
 use diwan_raft::PeerId;
+use diwan_terminal::time::parse_millis;
+use diwan_terminal::{columns, progress};
 
-use crate::operator::{Node, columns};
+use super::{Result, Run};
+use crate::options::{Node, default};
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan cluster status                 who leads, who answers, who is behind, and how many nodes may fail
-  diwan cluster add 10.0.0.2:8701      make a node a member that was started with `diwan server --host 10.0.0.2 --join`
-  diwan cluster remove 10.0.0.3:8701   take a node out, whether it runs or not
-  diwan cluster replace 10.0.0.3:8701 10.0.0.4:8701
-                                       one for another, in one step
-  diwan cluster recover --accept-loss  after a majority is lost, or when two clusters conflict: keep this node's data
-
-A new member votes once it has caught up. Each command may be repeated: what is done is not done again. The node of this machine is asked, which
-asks the leader of each group. A single group, of JRaft's nodes as well, is what `diwan raft` looks after.
-
-Exit codes: 0 done, 1 not in all groups, 2 command line.";
+/// A new member must catch up with every group within this time.
+const CHANGE_TIMEOUT_MS: u64 = 3_600_000;
 
 #[derive(Args)]
-pub(crate) struct ClusterArguments {
+#[command(mut_arg("request_timeout", default("1m")))]
+pub(super) struct Cluster {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: ClusterCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum ClusterCommand {
-    /// Who leads, who answers, who is behind, and how many nodes may fail
-    Status,
-    /// Make a node a member of all groups
-    Add {
-        /// As it was started: IP:PORT
-        peer: PeerId,
+enum Command {
+    /// Show the members, their lag, and how many node failures the cluster tolerates
+    Status {
+        /// Exit with 1 if the cluster has a problem
+        #[arg(long)]
+        check: bool,
     },
-    /// Take a node out of all groups
+    /// Add a node to the cluster
+    Add(NewNode),
+    /// Remove a node from the cluster, whether it is running or not
+    #[command(aliases = ["delete", "rm"])]
     Remove {
-        /// Its name
-        peer: PeerId,
+        /// Member to remove: IP, or IP:PORT if its port is not 8701
+        #[arg(value_name = "NODE", value_parser = node_name)]
+        old: PeerId,
     },
-    /// Put a new node in the place of another
+    /// Replace a member with a new node in one step
     Replace {
-        /// The one that goes
-        peer: PeerId,
-        /// The one that comes, started with --join
-        with: PeerId,
+        /// Member to remove: IP, or IP:PORT if its port is not 8701
+        #[arg(value_parser = node_name)]
+        old: PeerId,
+        #[command(flatten)]
+        new: NewNode,
     },
-    /// Continue with the nodes that respond and share this node's data. Groups that work are left unchanged
+    /// Continue after the loss of a majority, with the nodes that share this node's data
     Recover {
         /// Confirm that writes which only the other nodes hold will be lost
         #[arg(long, required = true)]
@@ -59,64 +56,87 @@ enum ClusterCommand {
     },
 }
 
-/// A new member must catch up with every group.
-const CHANGE_TIMEOUT_MS: u64 = 3_600_000;
-const STATUS_TIMEOUT_MS: u64 = 60_000;
+#[derive(Args)]
+struct NewNode {
+    /// Node to add, which was started with --join: IP, or IP:PORT if its port is not 8701
+    #[arg(value_parser = node_name)]
+    new: PeerId,
+    /// Maximum time to wait for the new node to start
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_millis)]
+    wait: u64,
+}
 
-pub(crate) fn run(arguments: &ClusterArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let (change, peer, with) = match &arguments.command {
-        ClusterCommand::Status => {
-            arguments
-                .node
-                .api("/cluster", STATUS_TIMEOUT_MS)
-                .get(&[])
-                .print(status)?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Recover { .. } => ("recover", None, None),
-        ClusterCommand::Add { peer } => ("add", Some(peer), None),
-        ClusterCommand::Remove { peer } => ("remove", Some(peer), None),
-        ClusterCommand::Replace { peer, with } => ("replace", Some(peer), Some(with)),
-    };
-    let query = MembershipQuery {
-        peer: peer.map(PeerId::to_string),
-        with: with.map(PeerId::to_string),
-        accept_loss: (change == "recover").then(|| "yes".to_owned()),
-    };
-    let request = arguments
-        .node
-        .api("/cluster", CHANGE_TIMEOUT_MS)
-        .post(&[change]);
-    let result = request.query(&query).print_and_return(changed)?;
-    Ok(ExitCode::from(u8::from(!result.done)))
+fn node_name(text: &str) -> std::result::Result<PeerId, <PeerId as std::str::FromStr>::Err> {
+    if text.contains(':') && !text.ends_with(']') {
+        text.parse()
+    } else {
+        format!("{text}:8701").parse()
+    }
+}
+
+impl Run for Cluster {
+    const ABOUT: &'static str = "Show the health of the cluster, and add or remove nodes";
+
+    fn run(mut self) -> Result<ExitCode> {
+        let (change, peer, with, wait_ms) = match self.command {
+            Command::Status { check } => {
+                let request = self.node.api("/cluster").get(&[]);
+                let is_healthy = request.print_and_return(status)?.problems().is_empty();
+                return Ok(crate::exit_code(is_healthy || !check));
+            }
+            Command::Recover { .. } => ("recover", None, None, None),
+            Command::Add(new) => ("add", Some(new.new), None, Some(new.wait)),
+            Command::Remove { old } => ("remove", Some(old), None, None),
+            Command::Replace { old, new } => ("replace", Some(old), Some(new.new), Some(new.wait)),
+        };
+        let query = MembershipQuery {
+            peer: peer.map(|peer| peer.to_string()),
+            with: with.map(|peer| peer.to_string()),
+            accept_loss: (change == "recover").then(|| "yes".to_owned()),
+            wait_ms,
+        };
+        self.node.request_timeout = self.node.request_timeout.max(CHANGE_TIMEOUT_MS);
+        let waiting = progress::waiting("Changing the members:");
+        let request = self.node.api("/cluster").post(&[change]);
+        let response: serde_json::Value = request.query(&query).fetch()?;
+        drop(waiting);
+        let result: MembershipResult = crate::api::decode(response.clone())?;
+        self.node.print(&response, || changed(&result));
+        Ok(crate::exit_code(result.done))
+    }
 }
 
 fn names(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| names.join(" "))
 }
 
-fn status(status: ClusterStatus) -> String {
-    let mut text = status.verdict + "\n";
+fn status(status: &ClusterStatus) -> String {
+    let mut text = format!("{}\n", status.verdict);
     text.extend(
         status
             .troubles
             .iter()
             .map(|problem| format!("! {problem}\n")),
     );
-    text.extend(status.cluster_id.map(|id| format!("cluster ID {id}\n")));
+    text.extend(
+        status
+            .cluster_id
+            .iter()
+            .map(|id| format!("cluster ID {id}\n")),
+    );
     text + "\n"
         + &columns!(for node in &status.nodes;
-        "NODE" => node.node, "ANSWERS" => node.alive, "BEHIND" => node.behind,
-        "LEADS" => names(&node.leads))
+        "NODE" => node.node, "ALIVE" => node.alive, "LAG" => node.behind,
+        "LEADER OF" => names(&node.leads))
 }
 
 fn changed(result: &MembershipResult) -> String {
     let mut text = columns!(for group in &result.groups;
     "GROUP" => group.group, "VOTERS" => names(&group.voters),
-    "" => match &group.error {
-        Some(why) => format!("not done: {why}"),
-        None if group.changed => "done".to_owned(),
-        None => "as it was".to_owned(),
+    "RESULT" => match &group.error {
+        Some(why) => format!("failed: {why}"),
+        None if group.changed => "changed".to_owned(),
+        None => "unchanged".to_owned(),
     });
     text.extend(result.note.iter().map(|note| format!("{note}\n")));
     text

@@ -1,10 +1,9 @@
-//! `diwan guard`: limits and circuit breakers.
+//! `diwan guard`: the flow rules and circuit breakers that each process enforces itself.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -13,113 +12,117 @@ use diwan_admin::quota::{
     GuardedResource, NamespaceRules, RecordedCalls, RecordedResource, StartRecording, local_rules,
 };
 use diwan_guard::{Rules, Step, Timeline};
-use serde_json::Value;
+use diwan_terminal::time::{format_millis, parse_duration};
+use diwan_terminal::{CLEAR_SCREEN, Cell, InputError, columns, plural, progress, read_json};
+use serde_json::{Value, json};
 
-use super::quota;
-use crate::operator::{Api, CLEAR_SCREEN, Cell, Node, columns, millis, read_file};
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan guard top                                  resources of all programs, once a second: passed, refused, waiting, errors, breakers
-  diwan guard explain 'com.x.Hello#say(int)'       what refuses its calls now
-  diwan guard rules put shop rules.json            the rules of the programs called `shop`, for Rust and Java
-  diwan guard rules get shop                       also list, history, rollback, check
-  diwan guard record 'com.x.Hello#say(int)' > calls.jsonl   its calls of the next ten seconds, a line for each program
-  diwan guard replay calls.jsonl                   each timeline's name, a tab, and what its rules decide
-  diwan guard replay --rules new.json calls.jsonl  what these rules would have done to the same calls
-
-docs/guard.md describes rules and timelines. Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::quota::{self, Namespace};
+use super::{Result, Run};
+use crate::api::Api;
+use crate::options::{Filter, Node};
 
 #[derive(Args)]
-pub(crate) struct GuardArguments {
+pub(super) struct Guard {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    action: Action,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum Action {
-    /// Show what resources do, once a second
+enum Command {
+    /// Show the passed and blocked calls of each resource, refreshed every second
     Top {
-        /// Print it once
+        /// Print the table once and exit
         #[arg(long)]
         once: bool,
     },
-    /// Say what refuses the calls of a resource
-    Explain { resource: String },
-    /// Look after the rules that programs keep for themselves
-    #[command(subcommand)]
-    Rules(RulesAction),
-    /// Write down the calls of a resource as programs make them, to be replayed
-    Record {
+    /// Show which rule is blocking the calls of a resource
+    Explain {
+        /// Resource name, as `top` lists it
         resource: String,
-        /// For how long
-        #[arg(long, default_value_t = 10)]
-        seconds: u64,
     },
-    /// Play recorded calls through their rules and print what is decided
+    /// Manage the rules that the node pushes to applications
+    #[command(subcommand, alias = "rule")]
+    Rules(RulesCommand),
+    /// Record the calls of a resource, and print one timeline per process for `replay`
+    Record {
+        /// Resource name, as `top` lists it
+        resource: String,
+        /// Length of the recording
+        #[arg(long, alias = "seconds", default_value = "10s")]
+        #[arg(value_parser = |text: &str| parse_duration(text, Duration::from_secs(1)))]
+        duration: Duration,
+    },
+    /// Apply rules to recorded calls and print each decision; this needs no node
     Replay {
-        /// Files with a timeline a line
+        /// Files with one timeline per line
         #[arg(required = true)]
         files: Vec<PathBuf>,
-        /// Other rules than those of the timelines: a file of `{"flow": [..], ..}`
-        #[arg(long)]
+        /// Rule file to use instead of the rules in the timelines
+        #[arg(long, value_name = "FILE")]
         rules: Option<PathBuf>,
     },
 }
 
 #[derive(Subcommand)]
-enum RulesAction {
-    /// List applications with rules
-    List,
-    /// Print an application's rules
-    Get { app: String },
-    /// Replace an application's rules: `{"flow": [..], "degrade": [..], ..}`
+enum RulesCommand {
+    /// List the applications that have rules
+    List(Filter),
+    /// Print the rules of an application as JSON
+    Get(Namespace),
+    /// Replace the rules of an application
     Put {
+        /// Application: the `project.name` of Sentinel
         app: String,
+        /// JSON file with Sentinel's rules by kind: {"flow": [..], "degrade": [..], ..}
         file: PathBuf,
-        /// Take what Sentinel takes: programs leave out what it leaves out
+        /// Accept a file with invalid rules; applications skip them, as Sentinel does
         #[arg(long)]
         lenient: bool,
     },
-    /// Print earlier rules, newest first
-    History { app: String },
-    /// Go back to earlier rules
-    Rollback {
-        app: String,
-        /// To which revision; the one before if left out
-        #[arg(long)]
-        revision: Option<u64>,
-    },
-    /// Check files of rules
+    /// Print the earlier rules of an application, the newest first
+    History(Namespace),
+    /// Restore earlier rules of an application
+    Rollback(quota::Rollback),
+    /// Validate rule files; this needs no node
     Check {
-        /// Files of `{"flow": [..], ..}`
+        /// JSON files with Sentinel's rules by kind: {"flow": [..], "degrade": [..], ..}
         #[arg(required = true)]
         files: Vec<PathBuf>,
-        /// Take what Sentinel takes: leave out what it leaves out, and tell it
+        /// Report the invalid rules that Sentinel would skip, but exit with 0
         #[arg(long)]
         lenient: bool,
     },
 }
 
-pub(crate) fn run(arguments: GuardArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let api = quota::api(&arguments.node);
-    match arguments.action {
-        Action::Replay { files, rules } => return replay(&files, rules.as_ref()),
-        Action::Rules(action) => return rules(api, action),
-        Action::Top { once: true } => api.get(&["guarded"]).print(top)?,
-        Action::Top { once: false } => loop {
-            let request = api.get(&["guarded"]);
-            request.print(|all| format!("{CLEAR_SCREEN}{}", top(all)))?;
-            std::thread::sleep(Duration::from_secs(1));
-        },
-        Action::Record { resource, seconds } => record(api, resource, seconds)?,
-        Action::Explain { resource } => {
-            api.get(&["guarded"]).print(|all| explain(all, &resource))?;
+impl Run for Guard {
+    const ABOUT: &'static str =
+        "Manage and watch the flow rules and circuit breakers of each process";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = quota::api(&self.node);
+        match self.command {
+            Command::Replay { files, rules } => replay(&files, rules.as_deref())?,
+            Command::Rules(command) => return rules(api, command),
+            Command::Top { once: true } => api.get(&["guarded"]).print(top)?,
+            Command::Top { once: false } => loop {
+                let request = api.get(&["guarded"]);
+                request.print(|all| {
+                    print!("{CLEAR_SCREEN}");
+                    top(all)
+                })?;
+                std::thread::sleep(Duration::from_secs(1));
+            },
+            Command::Record { resource, duration } => {
+                record(api, resource, duration.as_secs_f64().ceil() as u64)?;
+            }
+            Command::Explain { resource } => {
+                api.get(&["guarded"]).print(|all| explain(all, &resource))?
+            }
         }
+        Ok(ExitCode::SUCCESS)
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Decodes the reports of processes. One invalid report must not hide the others.
@@ -131,72 +134,72 @@ fn top(reports: Vec<Value>) -> String {
     let mut all: Vec<_> = resources(reports).collect();
     all.sort_by_key(|one| std::cmp::Reverse((one.refused, one.pass)));
     columns!(for one in all;
-        "application" => one.app, "program" => one.program, "resource" => one.resource,
-        "passed" => one.pass, "refused" => one.refused, "waiting" => one.waiting,
-        "errors" => one.errors, "running" => one.threads, "shadow" => one.shadowed,
-        "p99 ms" => millis(one.p99_us),
-        "breakers" => one.breakers.iter().map(Cell::cell).collect::<Vec<_>>().join(" "))
+        "APPLICATION" => one.app, "PROCESS" => one.program, "RESOURCE" => one.resource,
+        "PASSED" => one.pass, "BLOCKED" => one.refused, "WAITING" => one.waiting,
+        "ERRORS" => one.errors, "RUNNING" => one.threads, "SHADOW" => one.shadowed,
+        "P99 MS" => format_millis(one.p99_us),
+        "BREAKERS" => one.breakers.iter().map(Cell::cell).collect::<Vec<_>>().join(" "))
 }
 
 fn explain(reports: Vec<Value>, resource: &str) -> String {
     let mut text = String::new();
     for one in resources(reports).filter(|one| one.resource == resource) {
         let reason = one.why.unwrap_or_else(|| match one.refused {
-            0 => "no call was refused in the last second".to_owned(),
+            0 => "no call was blocked in the last second".to_owned(),
             // Sentinel for Java does not report the rule.
             calls => format!(
-                "{calls} calls were refused in the last second; it does not say by which rule"
+                "{calls} calls were blocked in the last second; the client does not report the rule"
             ),
         });
         text += &format!("{} {}: {reason}\n", one.app, one.program);
     }
     if text.is_empty() {
-        return format!("no program has had calls of {resource} in the last second\n");
+        return format!("no process has reported calls of {resource} in the last second\n");
     }
     text
 }
 
-fn rules(api: Api<'_>, action: RulesAction) -> Result<ExitCode, Box<dyn Error>> {
-    match action {
-        RulesAction::List => api.get(&["rules"]).print(
-            |mut all: BTreeMap<String, NamespaceRules>| {
-                all.retain(|_, one| one.rules.contains_key("local"));
-                columns!(for (app, one) in all; "application" => app, "revision" => one.revision)
-            },
-        ),
-        RulesAction::Get { app } => {
-            let request = api.get(&["rules", &app]);
+fn rules(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
+    match command {
+        RulesCommand::List(filter) => quota::list(api, &filter, |kind| kind == "local"),
+        RulesCommand::Get(app) => {
+            let request = api.get(&["rules", &app.name()]);
             request.print(|one: NamespaceRules| format!("{:#}\n", local_rules(&one.rules)))
         }
-        RulesAction::History { app } => api.get(&["rules", &app]).print(|one: NamespaceRules| {
-            let line = |(number, rules)| format!("revision {number}: {}\n", local_rules(&rules));
-            one.earlier.into_iter().map(line).collect()
-        }),
-        RulesAction::Put { app, file, lenient } => {
-            let text = read_file(&file)?;
+        RulesCommand::History(app) => {
+            api.get(&["rules", &app.name()])
+                .print(|one: NamespaceRules| {
+                    let line =
+                        |(number, rules)| format!("revision {number}: {}\n", local_rules(&rules));
+                    one.earlier.into_iter().map(line).collect()
+                })
+        }
+        RulesCommand::Put { app, file, lenient } => {
+            let rules = read_json(&file)?;
             let in_file = |error| format!("{}: {error}", file.display());
-            for error in Rules::parse_lenient(&text).map_err(in_file)?.1 {
+            for error in Rules::from_json(&rules).map_err(in_file)?.1 {
                 if !lenient {
                     return Err(in_file(error).into());
                 }
                 eprintln!("{}", in_file(error));
             }
-            let body = format!("{{\"local\": {text}}}");
-            api.put(&["rules", &app]).body(body).print(quota::revision)
+            let request = api.put(&["rules", &app]).json(&json!({ "local": rules }));
+            request.print(quota::written("Replaced the rules", &app))
         }
-        RulesAction::Rollback { app, revision } => quota::rollback(api, &app, revision),
-        RulesAction::Check { files, lenient } => return check(&files, lenient, api.node.json),
+        RulesCommand::Rollback(rollback) => rollback.run(api),
+        RulesCommand::Check { files, lenient } => return check(&files, lenient, api.node.json),
     }?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints a timeline for each process.
-fn record(api: Api<'_>, resource: String, seconds: u64) -> Result<(), Box<dyn Error>> {
+fn record(api: Api<'_>, resource: String, seconds: u64) -> Result {
     let start = StartRecording { resource, seconds };
     let recording: RecordedResource = api.post(&["recordings"]).json(&start).fetch()?;
     let mut programs: BTreeMap<(String, String), (Vec<Step>, u64)> = BTreeMap::new();
     // Processes report once a second, and learn of the recording from the response.
-    for second in 1..=seconds + 3 {
+    let bar = progress::items("Recording", seconds as usize + 3);
+    for _ in bar.wrap_iter(0..seconds + 3) {
         std::thread::sleep(Duration::from_secs(1));
         let new: Vec<RecordedCalls> = api.get(&["recordings"]).query(&recording).fetch()?;
         for one in new {
@@ -204,13 +207,19 @@ fn record(api: Api<'_>, resource: String, seconds: u64) -> Result<(), Box<dyn Er
             calls.extend(serde_json::from_value::<Vec<Step>>(one.calls.into())?);
             *missed += one.missed;
         }
-        let count: usize = programs.values().map(|(calls, _)| calls.len()).sum();
-        eprint!("\r{second} s: {count} calls of {} programs", programs.len());
     }
-    eprintln!();
+    drop(bar);
+    let count: usize = programs.values().map(|(calls, _)| calls.len()).sum();
+    eprintln!(
+        "Recorded {} from {}.",
+        plural(count, "call"),
+        plural(programs.len(), "instance")
+    );
     for ((app, program), (mut calls, missed)) in programs {
         if missed > 0 {
-            eprintln!("{app} {program}: {missed} more calls were too many to keep");
+            eprintln!(
+                "{app} {program}: {missed} calls were not recorded, because the buffer was full"
+            );
         }
         calls.sort_by_key(|call| call.at);
         let epoch_ms = calls.first().map_or(0, |call| call.at);
@@ -229,58 +238,65 @@ fn record(api: Api<'_>, resource: String, seconds: u64) -> Result<(), Box<dyn Er
     Ok(())
 }
 
-fn replay(files: &[PathBuf], rules: Option<&PathBuf>) -> Result<ExitCode, Box<dyn Error>> {
-    let rules = match rules {
-        None => None,
-        Some(file) => {
-            let text = read_file(file)?;
-            Rules::parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-            Some(serde_json::from_str::<Value>(&text)?)
-        }
-    };
+fn replay(files: &[PathBuf], rule_file: Option<&Path>) -> Result {
+    let rules = rule_file.map(read_json).transpose()?;
+    if let (Some(file), Some(rules)) = (rule_file, &rules) {
+        Rules::parse(&rules.to_string()).map_err(|error| format!("{}: {error}", file.display()))?;
+    }
     for file in files {
         let open = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
         for (line, text) in BufReader::new(open).lines().enumerate() {
-            let place = |error: &dyn Error| format!("{}:{}: {error}", file.display(), line + 1);
-            let text = text.map_err(|error| place(&error))?;
+            let locate =
+                |error: &dyn std::error::Error| format!("{}:{}: {error}", file.display(), line + 1);
+            let text = text.map_err(|error| locate(&error))?;
+            let text = text.trim_start_matches('\u{feff}');
             if text.trim().is_empty() {
                 continue;
             }
-            let mut timeline = Timeline::parse(&text).map_err(|error| place(&error))?;
+            let mut timeline = Timeline::parse(text).map_err(|error| locate(&error))?;
             if let Some(rules) = &rules {
                 timeline.rules = rules.clone();
             }
-            let decided = timeline.play().map_err(|error| place(&error))?;
+            let decided = timeline.play().map_err(|error| locate(&error))?;
             println!("{}\t{decided}", timeline.name);
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
-/// Says how many rules each file has, and what is wrong with the others.
-fn check(files: &[PathBuf], lenient: bool, json: bool) -> Result<ExitCode, Box<dyn Error>> {
-    let mut code = ExitCode::SUCCESS;
+/// Prints the number of valid rules in each file, and reports the invalid ones.
+fn check(files: &[PathBuf], lenient: bool, is_json: bool) -> Result<ExitCode> {
+    let mut are_all_valid = true;
     for file in files {
-        let (count, wrong) = match Rules::parse_lenient(&read_file(file)?) {
-            Ok((rules, skipped)) => (Some(rules.count()), skipped),
-            Err(error) => (None, vec![error]),
+        let (count, errors) = match read_json(file).map(|json| Rules::from_json(&json)) {
+            Ok(Ok((rules, skipped))) => (Some(rules.count()), skipped),
+            Ok(Err(error)) => (None, vec![error]),
+            Err(error @ InputError::Json(..)) => {
+                eprintln!("{error}");
+                if is_json {
+                    println!(
+                        "{}",
+                        json!({ "file": file, "rules": null, "skipped": [error.to_string()] })
+                    );
+                }
+                are_all_valid = false;
+                continue;
+            }
+            Err(error) => return Err(error.into()),
         };
-        let is_taken = wrong.is_empty() || lenient && count.is_some();
-        if !is_taken {
-            code = ExitCode::FAILURE;
-        }
-        for error in &wrong {
-            eprintln!("{}: {error}", file.display());
-        }
-        let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-        match count {
-            _ if json => println!(
+        are_all_valid &= errors.is_empty() || lenient && count.is_some();
+        let errors = Vec::from_iter(errors.iter().map(ToString::to_string));
+        errors
+            .iter()
+            .for_each(|error| eprintln!("{}: {error}", file.display()));
+        if is_json {
+            println!(
                 "{}",
-                serde_json::json!({ "file": file, "rules": count, "skipped": wrong })
-            ),
-            Some(count) => println!("{}: {count} rules", file.display()),
-            None => {}
+                json!({ "file": file, "rules": count, "skipped": errors })
+            );
+        } else if let Some(count) = count {
+            println!("{}: {}", file.display(), plural(count, "rule"));
         }
     }
-    Ok(code)
+    Ok(crate::exit_code(are_all_valid))
 }

@@ -1,4 +1,4 @@
-//! `diwan log`: the logs that an engine keeps for a node, as an operator sees them.
+//! `diwan log`: the logs in an external log store (etcd or PostgreSQL).
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,86 +8,77 @@ use diwan_admin::logs::ExternalLogList;
 use diwan_external::Copied;
 use diwan_node::log_copy::copy;
 use diwan_raft::PeerId;
+use diwan_terminal::{columns, progress};
 
-use crate::operator::{Node, columns};
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan log status              who owns each log, how far this node is, block sizes, snapshots
-  diwan log snapshot tx         take a snapshot of a log now; at its owner
-  diwan log copy etcd://db1:2379/diwan 'postgres://diwan@db2/diwan'
-                                to another engine: stop all nodes, copy, start them with the other --log
-  diwan log copy /var/lib/diwan etcd://db1:2379/diwan
-                                from a node's own disk; of a cluster, a majority of its nodes' disks: DIR,DIR
-  diwan log copy etcd://db1:2379/diwan /var/lib/diwan --as 10.0.0.1:8701
-                                to the disk of a node, which is then the only member; others join it
-
-Status and snapshot are for a node that was started with --log etcd://... or --log postgres://... (see docs/log.md). A node that
-keeps its logs itself is looked after with `diwan raft`.
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::{Result, Run};
+use crate::options::Node;
 
 #[derive(Args)]
-pub(crate) struct LogArguments {
+pub(super) struct Log {
     #[command(flatten)]
     node: Node,
-    /// Wait for the answer for so long
-    #[arg(long, default_value_t = 10_000, global = true)]
-    timeout_ms: u64,
     #[command(subcommand)]
-    command: LogCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum LogCommand {
-    /// How the logs stand
+enum Command {
+    /// Show the status of each log
+    #[command(alias = "list")]
     Status,
-    /// Copy the logs of nodes that have been stopped elsewhere, and read them back from there
+    /// Copy the logs of stopped nodes to another store, and verify the copy
     Copy {
-        /// Where they are: an engine, or the data directory of a node that keeps them itself (of several nodes: DIR,DIR)
+        /// Source: the URL of a log store, or the data directories of a majority as DIR,DIR
         from: String,
-        /// Where they are to be: an engine, or a node's data directory
+        /// Destination: the URL of a log store, or a data directory
         to: String,
-        /// The node whose data directory it is to be
+        /// Name of the node that will own the destination directory
         #[arg(long = "as", value_name = "IP:PORT")]
         node: Option<PeerId>,
-        /// Which; all that a node has, if none is named
+        /// Logs to copy; the default is all logs
         logs: Vec<String>,
     },
-    /// Take a snapshot of a log as soon as it can be done
+    /// Request a snapshot of a log from its owner
     Snapshot {
-        /// The log
+        /// Name of the log, as `status` lists it
         log: String,
     },
 }
 
-pub(crate) fn run(arguments: &LogArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let api = arguments.node.api("/log", arguments.timeout_ms);
-    match &arguments.command {
-        LogCommand::Status => api.get(&[]).print(status)?,
-        LogCommand::Snapshot { log } => api.post(&[log, "snapshot"]).confirm("asked for")?,
-        LogCommand::Copy {
-            from,
-            to,
-            node,
-            logs,
-        } => {
-            let timeout = Duration::from_millis(arguments.timeout_ms);
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            runtime.block_on(copy(from, to, node.as_ref(), logs, timeout, report))?;
+impl Run for Log {
+    const ABOUT: &'static str = "Inspect and migrate logs that are stored in etcd or PostgreSQL";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/log");
+        match self.command {
+            Command::Status => api.get(&[]).print(status)?,
+            Command::Snapshot { log } => {
+                let line = format!("Requested a snapshot of log {log}.");
+                api.post(&[&log, "snapshot"]).confirm(line)?;
+            }
+            Command::Copy {
+                from,
+                to,
+                node,
+                logs,
+            } => {
+                let timeout = Duration::from_millis(self.node.request_timeout);
+                let bar = progress::waiting("Copying the logs:");
+                let report =
+                    |log: &str, copied: Option<&Copied>| bar.suspend(|| report(log, copied));
+                crate::block_on(copy(&from, &to, node.as_ref(), &logs, timeout, report))??;
+            }
         }
+        Ok(ExitCode::SUCCESS)
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn report(log: &str, copied: Option<&Copied>) {
     let Some(copied) = copied else {
-        return println!("{log}: there is no such log");
+        return println!("{log}: the source has no such log");
     };
     println!(
-        "{log}: up to command {}, {} blocks behind the snapshot, {} bytes, digest {:08x} on both sides",
+        "{log}: copied up to command {}, {} blocks after the snapshot, {} bytes, digest {:08x} on both sides",
         copied.index, copied.blocks, copied.bytes, copied.digest
     );
 }
@@ -102,11 +93,12 @@ fn status(list: ExternalLogList) -> String {
     for log in &list.logs {
         let (name, version, program) = (&log.log, log.version, log.program_version);
         if log.no_space {
-            text += &format!("{name}: the engine has no space: nothing is written until it has\n");
+            text +=
+                &format!("{name}: the log store is full; writes fail until it has free space\n");
         }
         if version != program {
             text += &format!(
-                "{name}: commands are of version {version} until all members know {program}\n"
+                "{name}: commands use version {version} until all members support {program}\n"
             );
         }
         text.extend(

@@ -5,55 +5,52 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_mesh::{Diagnostic, Mesh, RouteQuery, check, why};
+use diwan_mesh::{Diagnostic, RouteQuery, check, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-pub const HELP: &str = "\
-Runs a configuration written for MOSN, JSON or YAML by the file's name. Keys that have no effect are named in warnings.
-
-  diwan mesh --config mosn.json         run it; SIGHUP reads the file again, SIGTERM ends when all requests are answered.
-                                        A second one with the same uds_dir takes its place, with all that is open
-  diwan mesh check mosn.json            what would it do without? Ends with 0 (runs), 1 (runs without what it names)
-                                        or 2 (does not run)
-  diwan mesh why mosn.json dubbo com.x.Echo group=g
-  diwan mesh why mosn.json Http1 api.example.com/users
-                                        which listener, route, cluster and hosts, and what turned the others down";
-
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct MeshArguments {
+pub(super) struct Mesh {
     #[command(subcommand)]
     action: Option<Action>,
-    /// MOSN's configuration
+    /// MOSN configuration in JSON or YAML
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// End when standard input is closed
+    /// Stop when standard input is closed
     #[arg(long, hide = true)]
     lifeline: bool,
 }
 
 #[derive(Subcommand)]
 enum Action {
-    /// Say what is wrong with a configuration, and what in it has no effect
+    /// Report the errors in a configuration, and the keys that have no effect
     Check {
-        /// MOSN's configuration
+        /// MOSN configuration in JSON or YAML
         file: PathBuf,
     },
-    /// Say which way a request takes, and why no other
+    /// Show the listener, route and hosts for a request, and why the others do not match
     Why {
-        /// MOSN's configuration
+        /// MOSN configuration in JSON or YAML
         file: PathBuf,
-        /// bolt, boltv2, dubbo, Http1 or Http2
+        /// Protocol of the request: bolt, boltv2, dubbo, Http1 or Http2
         protocol: String,
-        /// The service, or a path with or without a host in front
+        /// Service name, or for HTTP a path with an optional host in front
         target: String,
-        /// A method, and headers or attachments as KEY=VALUE
+        /// Method name, and headers or attachments as KEY=VALUE
         more: Vec<String>,
     },
 }
 
-pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
+impl super::Run for Mesh {
+    const ABOUT: &'static str = "Run the network proxy with a MOSN configuration";
+
+    fn run(self) -> crate::Result<ExitCode> {
+        run(&self)
+    }
+}
+
+fn run(arguments: &Mesh) -> crate::Result<ExitCode> {
     match (&arguments.action, &arguments.config) {
         (Some(Action::Check { file }), _) => {
             let (problems, code) = match check(&file.to_string_lossy()) {
@@ -67,9 +64,12 @@ pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Er
                 println!("{problem}");
             }
             match code {
-                0 => println!("{} runs", file.display()),
-                1 => println!("{} runs without that", file.display()),
-                _ => println!("{} does not run", file.display()),
+                0 => println!("{} is valid", file.display()),
+                1 => println!(
+                    "{} is valid, but the keys above are ignored",
+                    file.display()
+                ),
+                _ => println!("{} is invalid", file.display()),
             }
             Ok(ExitCode::from(code))
         }
@@ -86,12 +86,12 @@ pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Er
                 Some((key, value)) => (key.to_owned(), value.to_owned()),
                 None => ("method".to_owned(), word.clone()),
             });
-            let question = RouteQuery {
+            let query = RouteQuery {
                 protocol: protocol.clone(),
                 target: target.clone(),
                 headers: headers.collect(),
             };
-            match why(&file.to_string_lossy(), &question) {
+            match why(&file.to_string_lossy(), &query) {
                 Ok(text) => {
                     print!("{text}");
                     Ok(ExitCode::SUCCESS)
@@ -105,19 +105,16 @@ pub fn run(arguments: &MeshArguments) -> Result<ExitCode, Box<dyn std::error::Er
             }
         }
         (None, Some(file)) => {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            let code = runtime.block_on(serve(&file.to_string_lossy(), arguments.lifeline));
-            diwan::trace::Tracer::global().close(TRACES_WITHIN);
+            let code = crate::block_on(serve(&file.to_string_lossy(), arguments.lifeline))?;
+            diwan::trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
             Ok(code)
         }
-        (None, None) => Err("which configuration? diwan mesh --config FILE".into()),
+        (None, None) => Err("--config FILE is required".into()),
     }
 }
 
-/// The last spans reach their node within this, or are lost.
-const TRACES_WITHIN: Duration = Duration::from_secs(2);
+/// Maximum time to export the remaining spans at shutdown.
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn warn(problems: &[Diagnostic]) {
     for problem in problems {
@@ -138,10 +135,10 @@ async fn ended(lifeline: &mut Option<oneshot::Receiver<()>>) {
 
 async fn serve(file: &str, lifeline: bool) -> ExitCode {
     if let Err(error) = diwan::trace::Tracer::global().connect_by_environment("mesh") {
-        tracing::error!(%error, "nobody is told of traces");
+        tracing::error!(%error, "cannot set up the export of traces");
         return ExitCode::from(2);
     }
-    let (mesh, problems) = match Mesh::start(file) {
+    let (mesh, problems) = match diwan_mesh::Mesh::start(file) {
         Ok(started) => started,
         Err(problems) => {
             warn(&problems);
@@ -169,7 +166,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
         SignalKind::hangup(),
     ];
     let [Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)] = kinds.map(signal) else {
-        tracing::error!("signals cannot be waited for");
+        tracing::error!("cannot install the signal handlers");
         return ExitCode::FAILURE;
     };
     let mut lifeline = lifeline.then(diwan_node::end_of_input);
@@ -179,7 +176,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             () = mesh.replaced() => {
-                // What callers want no answer to may still be on its way to a host.
+                // One-way requests may still be in flight to an upstream host.
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 return ExitCode::SUCCESS;
             }
@@ -187,7 +184,7 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
                 Ok(problems) => warn(&problems),
                 Err(problems) => {
                     warn(&problems);
-                    tracing::error!("the configuration stays as it was");
+                    tracing::error!("the configuration is invalid; keeping the previous one");
                 }
             },
         }

@@ -1,92 +1,133 @@
-//! One module per command.
+//! The table of commands. Each command has a module here and its examples in `help/`.
+//!
+//! All commands use the verbs `list`, `get`, `put` and `delete` and the options in
+//! [`crate::options`]. A released spelling stays as a hidden alias or a hidden subcommand.
 
-pub(crate) mod audit;
-pub(crate) mod backup;
-pub(crate) mod call;
-pub(crate) mod cert;
-pub(crate) mod clock;
-pub(crate) mod cluster;
+mod audit;
+mod backup;
+mod call;
+mod cert;
+mod clock;
+mod cluster;
 mod config;
 mod db;
-pub(crate) mod guard;
+mod demo;
+mod guard;
 mod job;
-pub(crate) mod log;
-pub(crate) mod mesh;
+mod log;
+mod mesh;
 mod mq;
-pub(crate) mod new;
+mod new;
 mod observe;
 mod quota;
-pub(crate) mod raft;
+mod raft;
 mod registry;
 mod saga;
-pub(crate) mod security;
-pub(crate) mod server;
-pub(crate) mod sim;
-pub(crate) mod top;
-pub(crate) mod trace;
+mod security;
+mod server;
+mod shell;
+mod sim;
+mod status;
+mod top;
+mod trace;
 mod tx;
-pub(crate) mod user;
+mod user;
 
-use std::error::Error;
-use std::fmt;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args};
+use diwan_node::logging;
 
-/// The commands that operate the roles of a node.
-pub(crate) static OPERATORS: [Operator; 9] = [
-    Operator::new::<registry::RegistryArguments>("registry"),
-    Operator::new::<tx::TxArguments>("tx"),
-    Operator::new::<saga::SagaArguments>("saga"),
-    Operator::new::<config::ConfigArguments>("config"),
-    Operator::new::<job::JobArguments>("job"),
-    Operator::new::<quota::QuotaArguments>("quota"),
-    Operator::new::<observe::ObserveArguments>("observe"),
-    Operator::new::<mq::MqArguments>("mq"),
-    Operator::new::<db::DbArguments>("db"),
+use crate::Result;
+
+/// The arguments of a top-level command.
+trait Run: Args {
+    /// One line that describes the command in `diwan --help`.
+    const ABOUT: &'static str;
+
+    fn run(self) -> Result<ExitCode>;
+}
+
+/// A top-level command.
+struct Entry {
+    name: &'static str,
+    about: &'static str,
+    /// Adds the arguments. It is called only for the command in use, which saves memory in a node.
+    build: fn(clap::Command) -> clap::Command,
+    run: fn(&ArgMatches) -> Result<ExitCode>,
+}
+
+macro_rules! entries {
+    ($($name:literal $arguments:ty),* $(,)?) => {&[$(Entry {
+        name: $name,
+        about: <$arguments>::ABOUT,
+        // The description is set last, because flattened structs overwrite it with their own.
+        build: |command| {
+            let command = <$arguments>::augment_args(command).about(<$arguments>::ABOUT);
+            let help = include_str!(concat!("../../help/", $name, ".txt"));
+            command.long_about(None).after_help(help.trim_end())
+        },
+        run: |matches| <$arguments as clap::FromArgMatches>::from_arg_matches(matches)?.run(),
+    }),*]};
+}
+
+/// The commands under their headings in `diwan --help`. Those without a heading are hidden.
+#[rustfmt::skip]
+static GROUPS: [(&str, &[Entry]); 12] = [
+    ("Getting started", entries!["demo" demo::Demo, "server" server::Server, "status" status::Status]),
+    ("Configuration and service discovery (Nacos, Apollo, SOFARegistry)", entries!["config" config::Config, "registry" registry::Registry]),
+    ("Messages and jobs (RocketMQ, XXL-JOB)", entries!["mq" mq::Mq, "job" job::Job]),
+    ("Distributed transactions (Seata)", entries!["tx" tx::Tx, "saga" saga::Saga]),
+    ("Flow control (Sentinel)", entries!["guard" guard::Guard, "quota" quota::Quota]),
+    ("Tracing (OTLP, Zipkin, SOFATracer)", entries!["trace" trace::Trace, "top" top::Top, "observe" observe::Observe]),
+    ("RPC and proxies (SOFARPC, MOSN, ShardingSphere)", entries!["new" new::New, "call" call::Call, "mesh" mesh::Mesh, "db" db::Db]),
+    ("Cluster and storage", entries!["cluster" cluster::Cluster, "backup" backup::Backup, "restore" backup::Restore, "clock" clock::Clock, "raft" raft::Raft, "log" log::Log]),
+    ("Security", entries!["user" user::User, "security" security::Security, "audit" audit::Audit, "cert" cert::Cert]),
+    ("Testing", entries!["sim" sim::Sim]),
+    ("Shell", entries!["completions" shell::Completions, "version" shell::Version]),
+    ("", entries!["bank" demo::Bank, "command-tree" shell::CommandTree]),
 ];
 
-/// The arguments of a role's commands.
-pub(crate) trait Operate: Args {
-    const ABOUT: &'static str;
-    /// Examples.
-    const HELP: &'static str;
-
-    fn run(&self) -> Result<ExitCode, Box<dyn Error>>;
-}
-
-/// The commands of one role.
-pub(crate) struct Operator {
-    pub(crate) name: &'static str,
-    about: &'static str,
-    arguments: fn(clap::Command) -> clap::Command,
-    run: fn(&ArgMatches) -> Result<ExitCode, Box<dyn Error>>,
-}
-
-impl Operator {
-    pub(super) const fn new<A: Operate>(name: &'static str) -> Self {
-        Self {
-            name,
-            about: A::ABOUT,
-            arguments: |command| A::augment_args(command).after_help(A::HELP),
-            run: |matches| A::from_arg_matches(matches)?.run(),
+pub(crate) fn command_line() -> clap::Command {
+    let mut command = clap::Command::new("diwan")
+        .about("Diwan: SOFAStack and its neighbours in one binary, for the clients you already run")
+        .version(env!("CARGO_PKG_VERSION"))
+        .long_version(crate::LONG_VERSION)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .after_help(include_str!("../../help/diwan.txt").trim_end());
+    // clap cannot group subcommands, so the template lists them.
+    let mut list = String::new();
+    for (heading, entries) in &GROUPS {
+        let is_hidden = heading.is_empty();
+        if !is_hidden {
+            list += &format!("\n{heading}:\n");
+            list.extend(
+                entries
+                    .iter()
+                    .map(|it| format!("  {:<13}{}\n", it.name, it.about)),
+            );
         }
+        command = command.subcommands(entries.iter().map(|entry| {
+            let subcommand = clap::Command::new(entry.name).about(entry.about);
+            subcommand.hide(is_hidden).defer(entry.build)
+        }));
     }
-
-    /// Its arguments are made when somebody uses it: a program that goes on for months has no need of them.
-    pub(crate) fn command(&self) -> clap::Command {
-        clap::Command::new(self.name)
-            .about(self.about)
-            .defer(self.arguments)
-    }
-
-    pub(crate) fn run(&self, matches: &ArgMatches) -> Result<ExitCode, Box<dyn Error>> {
-        (self.run)(matches)
-    }
+    command.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\nOptions:\n{{options}}{{after-help}}"
+    ))
 }
 
-impl fmt::Debug for Operator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
+pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode> {
+    let (name, arguments) = matches.subcommand().ok_or("a command is required")?;
+    // A node takes the format and level of its log from its settings.
+    if name != "server" {
+        logging::init("warn", logging::Format::Text)?;
     }
+    let mut entries = GROUPS.iter().flat_map(|(_, entries)| *entries);
+    let entry = entries.find(|entry| entry.name == name);
+    (entry.ok_or("unknown command")?.run)(arguments)
 }
+
+#[cfg(test)]
+mod examples;

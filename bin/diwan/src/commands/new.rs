@@ -1,4 +1,4 @@
-//! `diwan new`: the project of a service that runs at once.
+//! `diwan new`: creates the project of an RPC service.
 
 use std::fs;
 use std::io;
@@ -7,21 +7,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan new shop          a project in ./shop
-  cd shop && cargo run    runs it; then, elsewhere:
-  diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'
-  cargo test              its test, over a real connection
-
-The project depends on the Diwan SDK by path and uses the crate versions that the SDK was tested with.
-An installed binary uses the SDK in ../share/diwan/sdk, relative to its own directory. A binary that
-was built from source uses its checkout. --diwan DIR selects another SDK or checkout.
-
-Exit codes: 0 done, 1 not done, 2 command line.";
-
 #[derive(Args)]
-pub(crate) struct NewArguments {
+pub(super) struct New {
     /// Name of the service, and of its directory: lower-case letters, digits and -
     #[arg(value_parser = parse_name)]
     name: String,
@@ -30,7 +17,7 @@ pub(crate) struct NewArguments {
     diwan: Option<PathBuf>,
 }
 
-/// Each with its path.
+/// The path and content of each template file.
 const FILES: [(&str, &str); 7] = [
     ("Cargo.toml", include_str!("../../template/manifest.toml")),
     (
@@ -50,8 +37,8 @@ const FILES: [(&str, &str); 7] = [
     (".gitignore", include_str!("../../template/gitignore")),
 ];
 
-/// Names that a crate cannot have, or that would hide others.
-const TAKEN: [&str; 14] = [
+/// Names that Cargo reserves, or that would shadow a dependency.
+const RESERVED: [&str; 14] = [
     "diwan",
     "serde",
     "std",
@@ -67,8 +54,8 @@ const TAKEN: [&str; 14] = [
     "examples",
     "incremental",
 ];
-/// Words of the language, which are no names of a library.
-const WORDS: [&str; 48] = [
+/// Rust's keywords, which cannot be the name of a library.
+const KEYWORDS: [&str; 48] = [
     "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "do", "dyn",
     "else", "enum", "extern", "false", "final", "fn", "for", "gen", "if", "impl", "in", "let",
     "loop", "macro", "match", "mod", "move", "mut", "override", "priv", "pub", "ref", "return",
@@ -84,22 +71,30 @@ fn parse_name(text: &str) -> Result<String, String> {
         || text.len() > 50
     {
         return Err(
-            "a name is a lower-case letter, then up to 49 letters, digits and -".to_owned(),
+            "expected a lower-case letter, followed by up to 49 lower-case letters, digits and -"
+                .to_owned(),
         );
     }
-    if TAKEN.contains(&text) || WORDS.contains(&text) || text.starts_with("diwan-") {
-        return Err("a crate cannot have this name".to_owned());
+    if RESERVED.contains(&text) || KEYWORDS.contains(&text) || text.starts_with("diwan-") {
+        return Err("this name is reserved and cannot be used for a crate".to_owned());
     }
     Ok(text.to_owned())
 }
 
-pub(crate) fn run(arguments: &NewArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let NewArguments { name, diwan } = arguments;
+impl super::Run for New {
+    const ABOUT: &'static str = "Create a Rust project for a SOFARPC service";
+
+    fn run(self) -> crate::Result<ExitCode> {
+        create(&self)
+    }
+}
+
+fn create(New { name, diwan }: &New) -> crate::Result<ExitCode> {
     let sources = find_sdk(diwan.as_deref())?;
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
         return Err(match error.kind() {
-            io::ErrorKind::AlreadyExists => format!("{name} is there already"),
+            io::ErrorKind::AlreadyExists => format!("{name} already exists"),
             _ => format!("{name}: {error}"),
         }
         .into());
@@ -116,12 +111,12 @@ pub(crate) fn run(arguments: &NewArguments) -> Result<ExitCode, Box<dyn std::err
             .replace("MY_SERVICE", &name.replace('-', "_").to_uppercase());
         write(&directory.join(path), &text)?;
     }
-    // The versions that the sources were tested with; those that are not needed leave it by themselves.
+    // The lock file pins the tested versions. Cargo removes the entries that are not needed.
     if let Ok(versions) = fs::read_to_string(sources.join("Cargo.lock")) {
         write(&directory.join("Cargo.lock"), &versions)?;
     }
     println!(
-        "{name} is there. Run it:\n\n  cd {name} && cargo run\n\nand call it from elsewhere:\n\n  diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'"
+        "Created {name}. Run it:\n\n  cd {name} && cargo run\n\nThen call it from another terminal:\n\n  diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'"
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -157,8 +152,8 @@ fn find_sdk(named: Option<&Path>) -> Result<PathBuf, String> {
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
     let at = |error| format!("{}: {error}", path.display());
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).map_err(at)?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory).map_err(at)?;
     }
     fs::write(path, text).map_err(at)
 }

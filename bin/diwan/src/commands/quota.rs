@@ -1,112 +1,144 @@
-//! `diwan quota`: manages the limits that applications share.
+//! `diwan quota`: manages cluster flow rules, which the token server enforces.
 
-use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::Revision;
-use diwan_admin::quota::{QuotaStatus, RollbackRules, SentinelApplication};
+use diwan_admin::quota::{NamespaceRules, QuotaStatus, RollbackRules, SentinelApplication};
+use diwan_terminal::{Cell as _, columns, read_json};
 use serde_json::{Value, json};
 
-use crate::commands::Operate;
-use crate::operator::{Api, Cell as _, Node, columns, read_file};
-
-const HELP: &str = "\
-Examples:
-  diwan quota apply limits.json --namespace shop   {\"flow\": [..], \"param\": [..]} in Sentinel's own JSON, or a list of flow rules
-  diwan quota status                               limits, what was granted and refused, nodes
-  diwan quota get shop                             an application's rules, with earlier ones
-  diwan quota rollback shop                        the rules before
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::{Result, Run};
+use crate::api::Api;
+use crate::options::{Filter, List, Node};
 
 #[derive(Args)]
-pub(crate) struct QuotaArguments {
+pub(super) struct Quota {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: QuotaCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum QuotaCommand {
-    /// Replace an application's limits
-    Apply {
+enum Command {
+    /// List the namespaces that have cluster rules
+    List(Filter),
+    /// Print the current and earlier rules of a namespace as JSON
+    Get(Namespace),
+    /// Replace the cluster rules of a namespace
+    #[command(alias = "apply")]
+    Put {
+        /// JSON file with an array of flow rules, or with {"flow": [..], "param": [..]}
         file: PathBuf,
-        /// The application: `project.name` of Sentinel's clients
+        /// Namespace: the `project.name` of the Sentinel application
         #[arg(long)]
         namespace: String,
     },
-    /// Show limits, and who has used them
+    /// Restore earlier rules of a namespace
+    Rollback(Rollback),
+    /// Show each rule's threshold, and how many requests it passes and blocks
     Status,
-    /// Print an application's rules
-    Get { namespace: String },
-    /// Go back to earlier rules
-    Rollback {
-        namespace: String,
-        /// To which revision; the one before if left out
-        #[arg(long)]
-        revision: Option<u64>,
-    },
-    /// List the applications that have registered
-    Applications,
+    /// Show the Sentinel applications that send heartbeats
+    #[command(subcommand)]
+    Application(List),
+    /// Released spelling of `application list`
+    #[command(hide = true)]
+    Applications(Filter),
 }
 
-impl Operate for QuotaArguments {
-    const ABOUT: &'static str = "Limits that the clients of Sentinel share through the nodes";
-    const HELP: &'static str = HELP;
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct Namespace {
+    /// Application: the `project.name` of Sentinel, which is also its namespace
+    app: Option<String>,
+    /// Application, as an option instead of an argument
+    #[arg(long)]
+    namespace: Option<String>,
+}
 
-    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
+impl Namespace {
+    pub(super) fn name(self) -> String {
+        self.app.or(self.namespace).unwrap_or_default()
+    }
+}
+
+#[derive(Args)]
+pub(super) struct Rollback {
+    #[command(flatten)]
+    namespace: Namespace,
+    /// Revision to restore; the default is the previous one
+    #[arg(long, alias = "revision", value_name = "REVISION")]
+    to: Option<u64>,
+}
+
+impl Rollback {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let (name, body) = (self.namespace.name(), RollbackRules { revision: self.to });
+        let request = api.post(&["rules", &name, "rollback"]).json(&body);
+        request.print(written("Rolled back the rules", &name))
+    }
+}
+
+impl Run for Quota {
+    const ABOUT: &'static str =
+        "Manage cluster flow rules, which all instances of an application share";
+
+    fn run(self) -> Result<ExitCode> {
         let api = api(&self.node);
-        match &self.command {
-            QuotaCommand::Apply { file, namespace } => {
-                let rules = serde_json::from_str(&read_file(file)?);
-                let rules = match rules.map_err(|error| format!("{}: {error}", file.display()))? {
+        match self.command {
+            Command::List(filter) => list(api, &filter, |kind| kind != "local"),
+            Command::Get(namespace) => api
+                .get(&["rules", &namespace.name()])
+                .print(|rules: Value| format!("{rules:#}\n")),
+            Command::Put { file, namespace } => {
+                let rules = match read_json(&file)? {
                     Value::Array(flow) => json!({ "flow": flow }),
                     rules => rules,
                 };
-                api.put(&["rules", namespace]).json(&rules).print(revision)
+                let request = api.put(&["rules", &namespace]).json(&rules);
+                request.print(written("Replaced the cluster rules", &namespace))
             }
-            QuotaCommand::Status => api.get(&["status"]).print(status),
-            QuotaCommand::Get { namespace } => {
-                let request = api.get(&["rules", namespace]);
-                request.print(|rules: Value| format!("{rules:#}\n"))
-            }
-            QuotaCommand::Rollback {
-                namespace,
-                revision,
-            } => rollback(api, namespace, *revision),
-            QuotaCommand::Applications => api.get(&["applications"]).print(applications),
+            Command::Rollback(rollback) => rollback.run(api),
+            Command::Status => api.get(&["status"]).print(status),
+            Command::Application(List::List(filter)) | Command::Applications(filter) => api
+                .get(&["applications"])
+                .query(&filter.query())
+                .print(applications),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
 pub(super) fn api(node: &Node) -> Api<'_> {
-    node.api("/quota/v1", 10_000)
+    node.api("/quota/v1")
 }
 
-pub(super) fn revision(change: Revision) -> String {
-    format!("revision {}\n", change.revision)
+pub(super) fn written(done: &str, name: &str) -> impl FnOnce(Revision) -> String {
+    move |change| format!("{done} of {name}: revision {}\n", change.revision)
 }
 
-pub(super) fn rollback(api: Api<'_>, name: &str, to: Option<u64>) -> Result<(), Box<dyn Error>> {
-    let request = api.post(&["rules", name, "rollback"]);
-    request
-        .json(&RollbackRules { revision: to })
-        .print(revision)
+/// Lists the applications that have a kind of rule for which `is_wanted` returns true.
+pub(super) fn list(api: Api<'_>, filter: &Filter, is_wanted: fn(&String) -> bool) -> Result {
+    let request = api.get(&["rules"]).query(&filter.query());
+    request.print(
+        |mut all: std::collections::BTreeMap<String, NamespaceRules>| {
+            all.retain(|_, one| one.rules.keys().any(is_wanted));
+            columns!(for (app, one) in all; "APPLICATION" => app, "REVISION" => one.revision)
+        },
+    )
 }
 
 fn applications(all: Vec<SentinelApplication>) -> String {
     columns!(for one in all;
-        "application" => one.app, "address" => one.ip, "port" => one.port,
-        "Sentinel" => one.version)
+        "APPLICATION" => one.app, "ADDRESS" => one.ip, "PORT" => one.port,
+        "SENTINEL" => one.version)
 }
 
 fn status(status: QuotaStatus) -> String {
     let mut text = format!(
-        "leader {}, tokens at {}, granted {}, refused {}, undecided {}\n",
+        "leader {}, token server {}, passed {}, blocked {}, undecided {}\n",
         status.leader.cell(),
         status.tokens,
         status.granted,
@@ -118,14 +150,14 @@ fn status(status: QuotaStatus) -> String {
         rules.map(move |rule| (namespace, limits.clients, rule))
     });
     text += &columns!(for (namespace, clients, rule) in rows;
-        "application" => namespace, "clients" => clients, "resource" => rule.resource_name,
-        "rule" => rule.flow_id,
-        "limit" => rule.limit.cell() + if rule.per_client == Some(true) { " each" } else { "" },
-        "granted/s" => rule.pass_qps, "refused/s" => rule.block_qps);
+        "APPLICATION" => namespace, "CLIENTS" => clients, "RESOURCE" => rule.resource_name,
+        "FLOW ID" => rule.flow_id,
+        "THRESHOLD" => rule.limit.cell() + if rule.per_client == Some(true) { " per client" } else { "" },
+        "PASS QPS" => rule.pass_qps, "BLOCK QPS" => rule.block_qps);
     for node in status.leases {
         for lease in node.leases {
             let (node, tokens, rule) = (&node.node, lease.tokens, lease.flow_id);
-            text += &format!("{node} may give out {tokens} more of rule {rule} without asking\n");
+            text += &format!("{node} has {tokens} leased tokens left for flow ID {rule}\n");
         }
     }
     text

@@ -1,6 +1,5 @@
 //! `diwan registry`: inspects and controls the service registry.
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::process::ExitCode;
 
@@ -11,130 +10,188 @@ use diwan_admin::registry::{
     NodeLists, NodeResult, OfflineList, PushSwitch, PushView, RegistryKeyList, RegistryNodes,
     ServiceList, ServiceQuery, ServiceView, SubscriberView, SwitchPosition, SwitchQuery,
 };
+use diwan_terminal::time::format_time;
+use diwan_terminal::{Cell, columns, password};
 
-use crate::commands::Operate;
-use crate::operator::{Cell, Node, columns, with_more};
-
-const HELP: &str = "\
-Examples:
-  diwan registry services --contains com.x                 what is published, and how many subscribe to it
-  diwan registry instances com.x.Hello:1.0                 who publishes it: address, cell, node
-  diwan registry subscribers com.x.Hello:1.0               who wants to know it, at all nodes
-  diwan registry push-history com.x.Hello:1.0              the last versions: to how many, how many acknowledged, how long
-  diwan registry nodes                                     whether nodes know the same, and how far each is behind
-  diwan registry diff 10.0.0.1:8701 10.0.0.2:8701          what two nodes do not show alike
-  diwan registry switch close                              no pushes any more, anywhere, until `switch open`
-  diwan registry offline 10.0.0.7                          what the client at 10.0.0.7 publishes is shown no more
-  diwan registry keys add shop < secret                    clients must sign what they register, with this key or another one
-  diwan registry guard list                                instances that the shrink guard holds back
-  diwan registry guard release com.x.Hello:1.0             let them go
-  diwan registry services --json | jq .services
-
-SERVICE is dataId#@#instanceId#@#group, or the dataId alone where that is clear; SOFARPC's @DEFAULT may be left out.
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line; of `diff`: 1 if the nodes differ.";
+use super::{Result, Run};
+use crate::api::{Api, Request};
+use crate::options::{Filter, Node, default, help};
 
 #[derive(Args)]
-pub(crate) struct RegistryArguments {
+pub(super) struct Registry {
     #[command(flatten)]
     node: Node,
-    /// Wait for the answer for so long
-    #[arg(long, default_value_t = 10_000, global = true)]
-    timeout_ms: u64,
     #[command(subcommand)]
-    command: RegistryCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum RegistryCommand {
-    /// List services
-    Services {
-        /// Only those whose names contain this
-        #[arg(long, default_value = "")]
-        contains: String,
-        /// At most so many
-        #[arg(long, default_value_t = 1000)]
-        limit: usize,
+enum Command {
+    /// List services with their numbers of instances and subscribers
+    #[command(alias = "services", mut_arg("limit", default("1000")))]
+    List {
+        /// List only this Nacos namespace or SOFARegistry instance ID
+        #[arg(long)]
+        namespace: Option<String>,
+        #[command(flatten)]
+        filter: Filter,
     },
-    /// Who publishes a service
-    Instances { service: String },
-    /// Who wants to know a service
-    Subscribers { service: String },
-    /// What was pushed of a service lately
-    PushHistory { service: String },
-    /// The nodes, what each has, and whether they know the same
+    /// List the instances of a service
+    #[command(alias = "instances")]
+    #[command(mut_arg(
+        "filter",
+        help("List only instances whose data or ID contains this string")
+    ))]
+    Get {
+        #[command(flatten)]
+        service: Service,
+        #[command(flatten)]
+        filter: Filter,
+    },
+    /// List the subscribers of a service on all nodes
+    Subscribers(Service),
+    /// List the recent pushes of a service, and how quickly subscribers acknowledged them
+    PushHistory(Service),
+    /// Show each node's counts and its replication lag
     Nodes,
-    /// What two nodes do not show alike
-    Diff { one: String, other: String },
-    /// Stop all pushes, let them go again, or ask which it is
-    Switch { position: Position },
-    /// What clients at an address publish is shown no more, until `online`; without an address: list them
-    Offline { ip: Option<IpAddr> },
-    /// Clients at an address publish again
-    Online { ip: IpAddr },
-    /// Keys with which clients sign what they register
-    #[command(subcommand)]
-    Keys(Keys),
-    /// Instances that vanished in large numbers and are held back
-    #[command(subcommand)]
-    Guard(Guard),
+    /// List the instances on which two nodes disagree
+    Diff {
+        /// Name of the first node, as IP:PORT
+        one: String,
+        /// Name of the second node, as IP:PORT
+        other: String,
+    },
+    /// Stop or resume the pushes to all subscribers
+    Switch {
+        /// New position of the push switch, or `status` to print it
+        position: Position,
+    },
+    /// Take all instances at an IP address out of service, until `online`
+    Offline {
+        /// IP address of the clients; without it, the addresses that are offline are listed
+        ip: Option<IpAddr>,
+    },
+    /// Put the instances at an IP address back into service
+    Online {
+        /// IP address of the clients
+        ip: IpAddr,
+    },
+    /// Manage the access keys with which SOFARegistry clients sign their registrations
+    #[command(subcommand, alias = "keys")]
+    Key(Key),
+    /// Manage shrink protection, which keeps instances listed when too many vanish together
+    #[command(subcommand, alias = "guard")]
+    Protection(Protection),
+}
+
+#[derive(Args)]
+struct Service {
+    /// Service name, or DATA-ID#@#NAMESPACE#@#GROUP if the name alone is ambiguous
+    service: String,
+    /// Nacos namespace or SOFARegistry instance ID of the service
+    #[arg(long)]
+    namespace: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Position {
-    /// Pushes go out
+    /// Resume pushes
     Open,
-    /// Nothing is pushed; everything else goes on
+    /// Stop pushes; registration continues to work
     Close,
-    /// Which it is
+    /// Print the current position
     Status,
 }
 
 #[derive(Subcommand)]
-enum Keys {
-    /// List their names
+enum Key {
+    /// List the access keys
     List,
-    /// Add one, or change its secret, which is read from standard input; with the first one, clients must sign
-    Add { key: String },
-    /// Remove one: whoever signs with it is refused; after the last one nobody has to sign
-    Remove { key: String },
+    /// Store an access key with the secret on standard input; once one exists, clients must sign
+    #[command(alias = "add")]
+    Put {
+        /// Access key
+        key: String,
+    },
+    /// Delete an access key; after the last one is deleted, clients no longer need to sign
+    #[command(aliases = ["remove", "rm"])]
+    Delete {
+        /// Access key
+        key: String,
+    },
 }
 
 #[derive(Subcommand)]
-enum Guard {
-    /// List the services
+enum Protection {
+    /// List the services whose vanished instances are still listed
     List,
-    /// Let go of what is held back of a service, at all nodes
-    Release { service: String },
+    /// Remove the vanished instances of a service now, on all nodes
+    Release(Service),
 }
 
-impl Operate for RegistryArguments {
-    const ABOUT: &'static str = "Look into the service registry: services, instances, pushes, nodes; stop pushes, take clients out";
-    const HELP: &'static str = HELP;
+/// Requests the services whose name contains `filter`, optionally only those of one namespace.
+fn list<'a>(api: Api<'a>, namespace: Option<String>, filter: ListQuery) -> Request<'a> {
+    let request = api.get(&["services"]);
+    let Some(namespace) = namespace else {
+        return request.query(&filter);
+    };
+    let request = request.query(&ListQuery::new(&filter.contains, Some(usize::MAX)));
+    request.select("services", filter.limit, move |service| {
+        let own = service["service"]
+            .as_str()
+            .and_then(|name| name.split("#@#").nth(1));
+        // SOFARegistry has its own name for the namespace that Nacos calls `public`.
+        own == Some(&namespace) || namespace == "public" && own == Some("DEFAULT_INSTANCE_ID")
+    })
+}
 
-    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
-        use RegistryCommand as Command;
-        let api = self.node.api("/registry/v1", self.timeout_ms);
-        let of = |service: &String| ServiceQuery {
-            service: service.clone(),
+impl Service {
+    fn query(self, api: Api<'_>) -> Result<ServiceQuery> {
+        let Self { service, namespace } = self;
+        let Some(namespace) = namespace else {
+            return Ok(ServiceQuery { service });
         };
-        let get = |route, service| api.get(&[route]).query(&of(service));
+        let found: ServiceList =
+            list(api, Some(namespace.clone()), ListQuery::new(&service, None)).fetch()?;
+        let mut names = Vec::from_iter(found.services.into_iter().map(|one| one.service));
+        // The rest of the name is the namespace and group, or SOFARPC's `@DEFAULT`.
+        let is_rest = |rest: &str| rest.is_empty() || rest.starts_with(['#', '@']);
+        names.retain(|name| name.strip_prefix(&service).is_some_and(is_rest));
+        match &names[..] {
+            [name] => Ok(ServiceQuery {
+                service: name.clone(),
+            }),
+            [] => Err(format!("namespace {namespace} has no service {service}").into()),
+            _ => Err(format!("{service} is ambiguous; use one of {}", names.join(", ")).into()),
+        }
+    }
+}
+
+impl Run for Registry {
+    const ABOUT: &'static str =
+        "Inspect services, instances and subscribers; take instances offline";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/registry/v1");
+        let get =
+            |route, service: Service| service.query(api).map(|it| api.get(&[route]).query(&it));
         let set = |push| api.post(&["switch"]).query(&SwitchQuery { push });
         let client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
-        match &self.command {
-            Command::Services { contains, limit } => {
-                let query = ListQuery::new(contains, Some(*limit));
-                api.get(&["services"]).query(&query).print(services)
+        match self.command {
+            Command::List { namespace, filter } => {
+                list(api, namespace, filter.query()).print(services)
             }
-            Command::Instances { service } => get("instances", service).print(instances),
-            Command::Subscribers { service } => get("subscribers", service).print(subscribers),
-            Command::PushHistory { service } => get("push-history", service).print(push_history),
+            Command::Get { service, filter } => get("instances", service)?
+                .query(&filter.query())
+                .print(instances),
+            Command::Subscribers(service) => get("subscribers", service)?.print(subscribers),
+            Command::PushHistory(service) => get("push-history", service)?.print(push_history),
             Command::Nodes => api.get(&["nodes"]).print(nodes),
             Command::Diff { one, other } => {
-                let (one, other) = (one.clone(), other.clone());
                 let request = api.get(&["diff"]).query(&DiffQuery { one, other });
-                let differs = !request.print_and_return(diff)?.slots.is_empty();
-                return Ok(ExitCode::from(u8::from(differs)));
+                return Ok(crate::exit_code(
+                    request.print_and_return(diff)?.slots.is_empty(),
+                ));
             }
             Command::Switch { position } => match position {
                 Position::Open => set(SwitchPosition::Open).print(switch),
@@ -142,24 +199,29 @@ impl Operate for RegistryArguments {
                 Position::Status => api.get(&["switch"]).print(switch),
             },
             Command::Offline { ip: None } => api.get(&["offline"]).print(offline),
-            Command::Offline { ip: Some(ip) } => client("offline", *ip).print(offline),
-            Command::Online { ip } => client("online", *ip).print(offline),
-            Command::Keys(Keys::List) => api.get(&["keys"]).print(keys),
-            Command::Keys(Keys::Add { key }) => {
-                let secret = std::io::read_to_string(std::io::stdin())?.trim().to_owned();
-                let (done, key) = (format!("{key} is known"), key.clone());
-                let request = api.post(&["keys"]).json(&AddKey { key, secret });
-                request.confirm(&done)
+            Command::Offline { ip: Some(ip) } => client("offline", ip).print(offline),
+            Command::Online { ip } => {
+                client("online", ip).print(|list| format!("{ip} is online.\n{}", offline(list)))
             }
-            Command::Keys(Keys::Remove { key }) => {
-                let request = api.delete(&["keys"]).query(&KeyQuery { key: key.clone() });
-                request.confirm(&format!("{key} is not known any more"))
+            Command::Key(Key::List) => api.get(&["keys"]).print(keys),
+            Command::Key(Key::Put { key }) => {
+                let (line, secret) = (format!("Saved access key {key}."), password("secret")?);
+                api.post(&["keys"])
+                    .json(&AddKey {
+                        key,
+                        secret: secret.trim().to_owned(),
+                    })
+                    .confirm(line)
             }
-            Command::Guard(Guard::List) => api.get(&["guard"]).print(guarded),
-            Command::Guard(Guard::Release { service }) => {
-                let request = api.post(&["guard", "release"]).query(&of(service));
-                request.print(released)
+            Command::Key(Key::Delete { key }) => {
+                let line = format!("Deleted access key {key}.");
+                api.delete(&["keys"]).query(&KeyQuery { key }).confirm(line)
             }
+            Command::Protection(Protection::List) => api.get(&["guard"]).print(protected),
+            Command::Protection(Protection::Release(service)) => api
+                .post(&["guard", "release"])
+                .query(&service.query(api)?)
+                .print(released),
         }?;
         Ok(ExitCode::SUCCESS)
     }
@@ -178,11 +240,10 @@ fn services(list: ServiceList) -> String {
     if list.services.is_empty() {
         return "no services\n".into();
     }
-    let table = columns!(for one in list.services;
+    columns!(for one in list.services;
         "SERVICE" => short(&one.service), "INSTANCES" => one.instances,
         "SUBSCRIBERS HERE" => one.subscribers, "WATCHERS HERE" => one.watchers,
-        "HELD" => one.held, "SLOT" => one.slot, "VERSION" => one.version);
-    with_more(table, list.more)
+        "PROTECTED" => one.held, "SLOT" => one.slot, "VERSION" => one.version)
 }
 
 fn instances(list: InstanceList) -> String {
@@ -202,7 +263,7 @@ fn split<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
         match result {
             NodeResult::Ok(result) => results.push((node.as_str(), result)),
             NodeResult::Failed { error } => {
-                failures += &format!("{node} did not answer: {error}\n")
+                failures += &format!("{node} did not respond: {error}\n")
             }
         }
     }
@@ -226,7 +287,7 @@ fn subscribers(list: NodeLists<SubscriberView>) -> String {
     }
     let table = columns!(for (node, one) in rows;
         "NODE" => node, "CLIENT" => one.address, "CELL" => one.cell, "SCOPE" => one.scope,
-        "NEWEST" => one.state, "REGISTRATION" => one.regist_id);
+        "LAST PUSH" => one.state, "REGISTRATION" => one.regist_id);
     table + &failures
 }
 
@@ -234,18 +295,13 @@ fn push_history(list: NodeLists<PushView>) -> String {
     let (rows, failures) = flatten(&list.nodes);
     if rows.is_empty() {
         let service = short(&list.service.cell());
-        return format!("nothing of {service} was pushed lately\n{failures}");
+        return format!("{service} has no recent pushes\n{failures}");
     }
     let table = columns!(for (node, one) in rows;
-        "NODE" => node, "VERSION" => one.version, "AT (UTC)" => time_of_day(one.unix_ms),
+        "NODE" => node, "VERSION" => one.version, "TIME" => format_time(one.unix_ms),
         "RECEIVERS" => one.receivers, "ACKNOWLEDGED" => one.acknowledged,
-        "ALL AFTER MS" => one.acknowledged_ms);
+        "DURATION MS" => one.acknowledged_ms);
     table + &failures
-}
-
-fn time_of_day(unix_ms: u64) -> String {
-    let time = jiff::Timestamp::from_millisecond(unix_ms as i64).unwrap_or_default();
-    time.strftime("%T%.3f").to_string()
 }
 
 fn nodes(list: RegistryNodes) -> String {
@@ -253,7 +309,7 @@ fn nodes(list: RegistryNodes) -> String {
     let mut text = columns!(for (name, counts) in nodes.iter().map(|(name, it)| (name, it.counts));
         "NODE" => name, "SERVING" => counts.serving, "CLIENTS" => counts.connections,
         "PUBLISHERS" => counts.publishers, "SUBSCRIBERS" => counts.subscribers,
-        "SERVICES" => counts.services, "INSTANCES" => counts.instances, "HELD" => counts.held,
+        "SERVICES" => counts.services, "INSTANCES" => counts.instances, "PROTECTED" => counts.held,
         "SLOW" => counts.slow_clients, "PUSHES" => counts.pushes, "RETRIES" => counts.retries);
     let peers = nodes
         .iter()
@@ -261,8 +317,8 @@ fn nodes(list: RegistryNodes) -> String {
     if peers.clone().next().is_some() {
         text.push('\n');
         text += &columns!(for (name, peer) in peers;
-            "NODE" => name, "SEES" => peer.node, "SERVING" => peer.serving,
-            "SYNCED" => peer.synced, "BEHIND" => peer.behind, "CLOCK AHEAD MS" => peer.ahead_ms);
+            "NODE" => name, "PEER" => peer.node, "SERVING" => peer.serving,
+            "SYNCED" => peer.synced, "LAG" => peer.behind, "CLOCK AHEAD MS" => peer.ahead_ms);
     }
     text + &failures
 }
@@ -274,20 +330,22 @@ fn diff(list: &DifferenceList) -> String {
     }
     let summary = format!("{slots} of 256 slots differ");
     if list.differences.is_empty() {
-        return format!("{summary} in what is not shown to clients, or did a moment ago\n");
+        return format!(
+            "{summary} only in data that clients do not see, or the difference has just disappeared\n"
+        );
     }
     let table = columns!(for one in &list.differences;
         "SERVICE" => short(&one.service), "REGISTRATION" => one.regist_id,
         "DIFFERENCE" => one.difference);
-    format!("{table}\n{summary}; what changes just now differs for a moment\n")
+    format!("{table}\n{summary}; changes in progress can cause a brief difference\n")
 }
 
 fn switch(switch: PushSwitch) -> String {
     let open_to: Vec<String> = switch.open_to.iter().flatten().map(Cell::cell).collect();
     if switch.push == "open" {
-        "open: pushes go out\n".into()
+        "open: pushes are enabled\n".into()
     } else if open_to.is_empty() {
-        "closed: nothing is pushed\n".into()
+        "closed: pushes are stopped\n".into()
     } else {
         format!("closed: pushes go to {} only\n", open_to.join(", "))
     }
@@ -302,26 +360,26 @@ fn offline(list: OfflineList) -> String {
 
 fn keys(list: RegistryKeyList) -> String {
     if list.keys.is_empty() {
-        return "no access keys in the log\n".into();
+        return "no access keys are stored\n".into();
     }
     list.keys.join("\n") + "\n"
 }
 
-fn guarded(list: NodeLists<ServiceView>) -> String {
+fn protected(list: NodeLists<ServiceView>) -> String {
     let (rows, failures) = flatten(&list.nodes);
     if rows.is_empty() {
-        return format!("nothing is held back\n{failures}");
+        return format!("no service is under shrink protection\n{failures}");
     }
     let table = columns!(for (node, one) in rows;
-        "NODE" => node, "SERVICE" => short(&one.service), "HELD" => one.held,
-        "INSTANCES" => one.instances, "LETS GO IN MS" => one.guard_ms);
+        "NODE" => node, "SERVICE" => short(&one.service), "PROTECTED" => one.held,
+        "INSTANCES" => one.instances, "EXPIRES IN MS" => one.guard_ms);
     table + &failures
 }
 
 fn released(release: GuardRelease) -> String {
     let lines = release.released.iter().map(|(node, result)| match result {
-        NodeResult::Ok(true) => format!("{node}: let go\n"),
-        NodeResult::Ok(false) => format!("{node}: held nothing\n"),
+        NodeResult::Ok(true) => format!("{node}: released\n"),
+        NodeResult::Ok(false) => format!("{node}: the service was not protected\n"),
         NodeResult::Failed { error } => format!("{node}: {error}\n"),
     });
     lines.collect()
@@ -337,9 +395,9 @@ mod tests {
             "n1": [{"version": 7, "unix_ms": 86399123, "receivers": 3, "acknowledged": 3}]}}"#;
         assert_eq!(
             push_history(serde_json::from_str(response).unwrap()),
-            "NODE  VERSION  AT (UTC)      RECEIVERS  ACKNOWLEDGED  ALL AFTER MS\n\
-             n1          7  23:59:59.123          3             3             -\n\
-             n2 did not answer: timeout\n"
+            "NODE  VERSION  TIME                      RECEIVERS  ACKNOWLEDGED  DURATION MS\n\
+             n1          7  1970-01-01T23:59:59.123Z          3             3            -\n\
+             n2 did not respond: timeout\n"
         );
     }
 }

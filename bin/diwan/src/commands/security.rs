@@ -1,44 +1,39 @@
 //! `diwan security`: the protection of a running node's ports.
 
-use std::error::Error;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-
-use crate::operator::Node;
-use crate::table::table;
 use diwan_admin::security::{PortReport, SecurityReport, Tls};
+use diwan_terminal::table;
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan security check           list the open ports, and the changes that protect the exposed ones
-  diwan security check --json    print the same report as JSON
-
-A port is exposed unless it is on loopback, is limited by an allow list, or requires both
-authentication and TLS. See docs/tls.md.
-
-Exit codes: 0 no port is exposed, 1 a port is exposed or the node is unreachable, 2 invalid command line.";
+use super::{Result, Run};
+use crate::options::Node;
 
 #[derive(Args)]
-pub(crate) struct SecurityArguments {
+pub(super) struct Security {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: SecurityCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum SecurityCommand {
+enum Command {
     /// List each port with its address, authentication, encryption and allow list
     Check,
 }
 
-pub(crate) fn run(arguments: &SecurityArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let SecurityCommand::Check = arguments.command;
-    let request = arguments.node.api("/security/v1", 10_000).get(&["ports"]);
-    let report = request.print_and_return(text)?;
-    let is_exposed = report.ports.iter().any(|port| port.status.is_exposed());
-    Ok(ExitCode::from(u8::from(is_exposed)))
+impl Run for Security {
+    const ABOUT: &'static str = "Check the authentication and encryption of a node's ports";
+
+    fn run(self) -> Result<ExitCode> {
+        let Command::Check = self.command;
+        let request = self.node.api("/security/v1").get(&["ports"]);
+        let ports = request.print_and_return(text)?.ports;
+        Ok(crate::exit_code(
+            !ports.iter().any(|port| port.status.is_exposed()),
+        ))
+    }
 }
 
 fn text(report: &SecurityReport) -> String {

@@ -7,99 +7,79 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Args};
 use diwan_node::{Overrides, ROLES, ServeError, settings_help};
 use diwan_raft::PeerId;
+use diwan_terminal::table;
 
-use crate::table::table;
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan server            a cluster of one for this machine, with its data in ./diwan-data
-  diwan server --host 10.0.0.1 --data /var/lib/diwan
-                          the same for other machines, too: the node is 10.0.0.1:8701, clients' ports are at that address
-  diwan server --host 127.0.0.2 --data two --join
-                          a second node on this machine; then: diwan cluster add 127.0.0.2:8701
-  diwan server --print-config > diwan.toml
-                          every key with its default and what it means; --check-config says what counts, and why
-  diwan server --data /var/lib/diwan --node 10.0.0.1:8701
-                          a cluster of one; more members can be added later
-  DIWAN__RAFT__BEGIN_WITH_ALL=true diwan server --host 10.0.0.1 --peers 10.0.0.1:8701,10.0.0.2:8701,10.0.0.3:8701
-                          one of three nodes that bootstrap a cluster together; use the same --peers on each
-  diwan server --data /var/lib/diwan --node 10.0.0.4:8701 --join
-                          then, anywhere: diwan raft add-peer 10.0.0.4:8701 --peers 10.0.0.1:8701
-  diwan server --config /etc/diwan.toml
-
-Give all nodes of a cluster the same token: DIWAN__CLUSTER__TOKEN_FILE=/etc/diwan/token (see docs/security.md).
-
-It is a service registry, too, for clients of SOFARegistry on this machine: 127.0.0.1:9600, :9603 and :9615; --no-registry
-if it is not to be one (see docs/registry.md); and a coordinator of distributed transactions for Seata's clients at
-127.0.0.1:8091, unless --no-tx (see docs/tx.md).
-
-SIGTERM or ctrl-c stops it: it hands leadership on, finishes what has begun, and ends. Health, metrics and administration
-are at http://127.0.0.1:8790/ (--admin).
-
-Exit codes: 0 stopped as asked; 1 the node failed, most often its disk; 2 command line or configuration; a data directory
-that 3 another process uses, 4 belongs to another node, 5 is of another version, 6 is none or lacks its log; 7 its data
-are damaged; 8 an address, file, room or thread is not to be had; 9 the engine that keeps its logs is not to be had, or not fit.";
-
-/// The command line takes precedence over the settings file.
 #[derive(Args, Debug, Default)]
-pub(crate) struct ServerArguments {
-    /// Directory of this node's log and snapshots; made if it is not there; $STATE_DIRECTORY or diwan-data if left out
+pub(super) struct Server {
+    /// Data directory, which is created if necessary; the default is $STATE_DIRECTORY or diwan-data
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// This node's name, and the address at which others reach it: IP:PORT; if left out, that of the directory
+    /// Name of this node, which is the address at which other nodes reach it; the default is the
+    /// name stored in the data directory
     #[arg(long, value_name = "IP:PORT")]
     node: Option<PeerId>,
-    /// This machine's address for other nodes and clients: the node is IP:8701, and its clients' ports are there, too, but for those
-    /// that need a login first. 127.0.0.2 makes a second node on this machine
+    /// Address for other nodes and for clients: the node's name becomes IP:8701, and the client
+    /// ports listen on IP, except those that first need a login to be configured
     #[arg(long, value_name = "IP")]
     host: Option<IpAddr>,
-    /// Give a node that is alone the name of --node or --host, with the data that it has
+    /// Rename a single-node cluster to the name from --node or --host, and keep its data
     #[arg(long)]
     rename: bool,
-    /// All members of a cluster that begins, this node among them; without it this node is a cluster of one.
-    /// Counts at the first start only: after that the log knows the members
-    #[arg(long, value_name = "PEER,..", value_delimiter = ',')]
+    /// All members of a new cluster, including this node; applies only to the first start
+    #[arg(long, value_name = "IP:PORT,..", value_delimiter = ',')]
     peers: Vec<String>,
-    /// Begin without members and wait until `diwan cluster add` makes this node one
+    /// Start without members, and wait until `diwan cluster add` adds this node to a cluster
     #[arg(long, conflicts_with = "peers")]
     join: bool,
-    /// Keep the logs in an engine that runs already, instead of on this node's disk:
-    /// etcd://HOST:PORT,HOST:PORT/PREFIX or postgres://USER@HOST/DATABASE (see docs/log.md)
-    #[arg(long, value_name = "URL", conflicts_with = "join")]
+    /// Store the replicated logs in etcd://HOST:PORT,HOST:PORT/PREFIX or
+    /// postgres://USER@HOST/DATABASE instead of on disk (docs/log.md)
+    #[arg(long, value_name = "URL", conflicts_with = "join", value_parser = log_store)]
     log: Option<String>,
     #[command(flatten)]
     off: TurnedOff,
-    /// Administration over HTTP, on loopback only
+    /// Address of the admin API and the console, which must be a loopback address
     #[arg(long, value_name = "IP:PORT")]
     admin: Option<SocketAddr>,
-    /// Health and metrics for other machines: GET /livez, /readyz, /startupz and /metrics, nothing else; such as 0.0.0.0:8791
+    /// Address that serves only /livez, /readyz, /startupz and /metrics, such as 0.0.0.0:8791
     #[arg(long, value_name = "IP:PORT")]
     probe: Option<SocketAddr>,
-    /// A TOML file with everything else (see docs/server.md)
+    /// TOML file with settings; options and DIWAN__ variables take precedence over it
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Print a configuration file with every key, its default and what it means, and end
+    /// Print a settings file with every key, its default and its description, then exit
     #[arg(long)]
     print_config: bool,
-    /// Print each effective setting with its source, and exit; secrets are not shown
+    /// Print the effective settings and the source of each value, then exit; secrets are hidden
     #[arg(long, conflicts_with = "print_config")]
     check_config: bool,
-    /// Stop when standard input is closed, as it is when the process that started this one ends
+    /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     lifeline: bool,
 }
 
-pub(crate) fn run(arguments: ServerArguments) -> ExitCode {
-    match start(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::from(error.exit_code())
-        }
+/// Catches `--log debug`. The node checks the URL itself.
+fn log_store(text: &str) -> Result<String, &'static str> {
+    if text.parse::<tracing::Level>().is_ok() {
+        return Err("--log selects a log store; set the log level with DIWAN_LOG or log.level");
+    }
+    Ok(text.to_owned())
+}
+
+impl super::Run for Server {
+    const ABOUT: &'static str = "Run a node";
+
+    fn run(self) -> crate::Result<ExitCode> {
+        Ok(start(self).map_or_else(
+            |error| {
+                eprintln!("error: {error}");
+                ExitCode::from(error.exit_code())
+            },
+            |()| ExitCode::SUCCESS,
+        ))
     }
 }
 
-fn start(arguments: ServerArguments) -> Result<(), ServeError> {
+fn start(arguments: Server) -> Result<(), ServeError> {
     let overrides = Overrides {
         data: arguments.data,
         node: arguments.node,
@@ -118,7 +98,7 @@ fn start(arguments: ServerArguments) -> Result<(), ServeError> {
         print!("{}", settings_help::print());
     } else if arguments.check_config {
         let effective = settings_help::check(&overrides).map_err(ServeError::Config)?;
-        print!("{}", table(&["KEY", "VALUE", "FROM"], &effective.rows));
+        print!("{}", table(&["KEY", "VALUE", "SOURCE"], &effective.rows));
         for (key, needed) in &effective.kept_local {
             println!("{key} stays on loopback: it needs {needed}");
         }

@@ -1,54 +1,50 @@
 //! `diwan top`: shows the current calls of each service.
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use diwan_admin::observe::ServiceCalls;
+use diwan_terminal::time::format_millis;
+use diwan_terminal::{CLEAR_SCREEN, columns};
 
-use crate::operator::{CLEAR_SCREEN, Node, columns, millis};
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan top                services of all programs that send traces: calls a second, errors, how long they take
-  diwan top --sort errors  those that fail most first
-  diwan top --once --json  for programs
-
-It tells of the last minute. Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::{Result, Run};
+use crate::options::Node;
 
 #[derive(Args)]
-pub(crate) struct TopArguments {
-    #[command(flatten)]
-    node: Node,
-    /// Print it once
+pub(super) struct Top {
+    /// Print the table once and exit
     #[arg(long)]
     once: bool,
-    /// What stands first
+    /// Column by which to sort, the highest value first
     #[arg(long, value_enum, default_value = "calls")]
     sort: Column,
+    #[command(flatten)]
+    node: Node,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Column {
-    /// Those that are called most
     Calls,
-    /// Those that fail most
     Errors,
-    /// The slowest
     P99,
 }
 
-pub(crate) fn run(arguments: &TopArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let api = arguments.node.api("/observe/v1", 10_000);
-    let clear = if arguments.once { "" } else { CLEAR_SCREEN };
-    loop {
-        let request = api.get(&["services"]);
-        request.print(|services| format!("{clear}{}", lines(services, arguments.sort)))?;
-        if arguments.once {
-            return Ok(ExitCode::SUCCESS);
+impl Run for Top {
+    const ABOUT: &'static str = "Show the call rate, errors and latency of each service";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/observe/v1");
+        loop {
+            api.get(&["services"]).print(|services| {
+                print!("{}", if self.once { "" } else { CLEAR_SCREEN });
+                lines(services, self.sort)
+            })?;
+            if self.once {
+                return Ok(ExitCode::SUCCESS);
+            }
+            std::thread::sleep(Duration::from_secs(1));
         }
-        std::thread::sleep(Duration::from_secs(1));
     }
 }
 
@@ -61,9 +57,9 @@ fn lines(mut services: Vec<ServiceCalls>, sort: Column) -> String {
         })
     });
     columns!(for one in services;
-        "service" => one.service, "calls/s" => format!("{:.1}", one.per_second),
-        "errors" => one.errors, "errors %" => format!("{:.2}", one.error_share * 100.0),
-        "p50 ms" => millis(one.p50_us), "p99 ms" => millis(one.p99_us))
+        "SERVICE" => one.service, "CALLS/S" => format!("{:.1}", one.per_second),
+        "ERRORS" => one.errors, "ERRORS %" => format!("{:.2}", one.error_share * 100.0),
+        "P50 MS" => format_millis(one.p50_us), "P99 MS" => format_millis(one.p99_us))
 }
 
 #[cfg(test)]

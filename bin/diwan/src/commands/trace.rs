@@ -1,143 +1,151 @@
 //! `diwan trace`: finds and draws traces.
 
 use std::collections::VecDeque;
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use diwan::trace::{Followed, Follower};
-use diwan_admin::observe::{Trace, TraceQuery, TraceSummary};
+use diwan_admin::observe::{self, TraceQuery, TraceSummary};
+use diwan_terminal::time::{parse_millis, parse_time};
+use diwan_terminal::{Cell as _, printable, table};
 use serde_json::{Value, json};
 
-use crate::operator::{Api, Cell as _, Node, Request, printable};
-use crate::table::table;
+use super::{Result, Run};
+use crate::api::{Api, Request};
+use crate::options::{Node, default};
 
-/// How often `tail` looks.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Traces that `tail` remembers to have printed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of trace IDs that `tail` remembers, so that it prints each trace once.
 const SEEN_MAX: usize = 5_000;
-/// Width of the time line.
+/// Width of the time axis, in characters.
 const COLUMNS: u64 = 32;
 
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan trace find --error --since 1h                     what failed within the last hour
-  diwan trace find --service shop --slow 'amount > 1000'  calls of the shop that took more than a second, with such an attribute
-  diwan trace show 5b8efff798038103d269b633813fc60c       a trace as a waterfall
-  diwan trace tail --error                                failures as they come
-  diwan trace follow logs/tracelog                        calls of a Java program, out of the logs that SOFATracer writes
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line.";
-
 #[derive(Args)]
-pub(crate) struct TraceArguments {
+#[command(mut_arg("request_timeout", default("1m")))]
+pub(super) struct Trace {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: TraceCommand,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum TraceCommand {
-    /// List the newest traces with a span that is as wanted
-    Find(SpanFilter),
-    /// Draw a trace
-    Show {
-        /// Up to 32 hexadecimal digits
+enum Command {
+    /// List the newest traces in which one span matches all the given filters
+    #[command(alias = "find")]
+    List(SpanFilter),
+    /// Draw a trace as a waterfall
+    #[command(alias = "show")]
+    Get {
+        /// Trace ID: up to 32 hexadecimal digits
         id: String,
-        /// With all attributes
+        /// Also print the attributes of each span
         #[arg(long)]
         attributes: bool,
     },
-    /// Print traces as they come, until it is stopped
+    /// Print matching traces as they arrive
     Tail(SpanFilter),
-    /// Send a node the calls in the digest logs of SOFATracer, those that come too, until it is stopped
+    /// Follow SOFATracer's digest logs and send their calls to a node
     Follow {
-        /// Where they are: `tracelog`
+        /// Directory of the digest logs, usually logs/tracelog
         directory: PathBuf,
-        /// The node's port for OTLP over HTTP
+        /// OTLP/HTTP address of the node
         #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:4318")]
         to: String,
-        /// Stop when all that is there now was sent
+        /// Exit after sending the lines that the logs contain now
         #[arg(long)]
         once: bool,
     },
 }
 
-/// What one span of a trace has to be.
 #[derive(Args)]
 struct SpanFilter {
-    /// Of this service
+    /// Match spans of this service
     #[arg(long)]
     service: Option<String>,
-    /// With this name
+    /// Match spans with this name
     #[arg(long)]
     operation: Option<String>,
-    /// It failed
+    /// Match spans that failed
     #[arg(long)]
     error: bool,
-    /// It took longer than this, such as 200ms
+    /// Match spans that took longer than this; without a value, 1s
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "1s", require_equals = true)]
     slow: Option<String>,
-    /// It began within this time, such as 1h
-    #[arg(long, value_name = "DURATION")]
+    /// Match spans that started after this time, such as 1h (ago) or '2026-12-20 18:00'
+    #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Traces at most
-    #[arg(long, default_value_t = 20)]
+    /// Maximum number of traces
+    #[arg(long, value_name = "N", default_value = "20")]
     limit: u32,
-    /// Conditions on its attributes: 'amount > 1000', 'http.route = /pay'
+    /// Conditions on the attributes of the span, such as 'amount > 1000' or 'http.route = /pay'
     conditions: Vec<String>,
 }
 
 impl SpanFilter {
     /// Builds the request for traces that were received within `received`, or at any time.
-    fn request<'a>(&self, api: Api<'a>, received: Option<Duration>) -> Request<'a> {
-        // In `--slow 200ms`, clap takes the duration for a condition.
+    fn request<'a>(&self, api: Api<'a>, received: Option<Duration>) -> Result<Request<'a>> {
+        // In `--slow 200ms`, clap parses the duration as a condition.
         let (durations, conditions): (Vec<_>, _) =
             self.conditions.iter().cloned().partition(|word| {
                 self.slow.is_some()
                     && word.starts_with(|first: char| first.is_ascii_digit())
                     && !word.contains(['=', '<', '>'])
             });
+        // The node interprets a bare number, and measures a duration with its own clock.
+        let (since, after) = match self.since.as_deref() {
+            Some(text) if text.parse::<f64>().is_err() => match parse_millis(text) {
+                Ok(ms) => (Some(format!("{ms}ms")), None),
+                Err(_) => {
+                    let ms = parse_time(text).map_err(|why| format!("invalid --since: {why}"))?;
+                    (None, Some(ms.saturating_mul(1_000_000)))
+                }
+            },
+            _ => (self.since.clone(), None),
+        };
         let query = TraceQuery {
             service: self.service.clone(),
             operation: self.operation.clone(),
             error: self.error.then_some(true),
             slow: durations.first().or(self.slow.as_ref()).cloned(),
-            since: self.since.clone(),
+            since,
+            after,
             came: received.map(|within| format!("{}ms", within.as_millis())),
             conditions,
-            ..TraceQuery::default()
+            until: None,
         };
         // Released nodes reject the other parameters of a `ListQuery` on this route.
         let limit = json!({ "limit": self.limit });
-        api.get(&["traces"]).query(&query).query(&limit)
+        Ok(api.get(&["traces"]).query(&query).query(&limit))
     }
 }
 
-pub(crate) fn run(arguments: TraceArguments) -> Result<ExitCode, Box<dyn Error>> {
-    let api = arguments.node.api("/observe/v1", 60_000);
-    match arguments.command {
-        TraceCommand::Find(filter) => filter.request(api, None).print(lines),
-        TraceCommand::Show { id, attributes } => {
-            let request = api.get(&["traces", &id]);
-            request.print(|trace| draw(&trace, attributes))
-        }
-        TraceCommand::Tail(filter) => tail(api, &filter),
-        TraceCommand::Follow {
-            directory,
-            to,
-            once,
-        } => follow(&directory, &to, once),
-    }?;
-    Ok(ExitCode::SUCCESS)
+impl Run for Trace {
+    const ABOUT: &'static str = "Search traces and draw them";
+
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/observe/v1");
+        match self.command {
+            Command::List(filter) => filter.request(api, None)?.print(lines),
+            Command::Get { id, attributes } => api
+                .get(&["traces", &id])
+                .print(|trace| draw(&trace, attributes)),
+            Command::Tail(filter) => tail(api, &filter),
+            Command::Follow {
+                directory,
+                to,
+                once,
+            } => follow(&directory, &to, once),
+        }?;
+        Ok(ExitCode::SUCCESS)
+    }
 }
 
-fn tail(api: Api<'_>, filter: &SpanFilter) -> Result<(), Box<dyn Error>> {
+fn tail(api: Api<'_>, filter: &SpanFilter) -> Result {
     let mut polled = Instant::now();
-    let mut found: Vec<Value> = filter.request(api, None).fetch()?;
+    let mut found: Vec<Value> = filter.request(api, None)?.fetch()?;
     let mut seen: VecDeque<String> = VecDeque::new();
     loop {
         for json in found.drain(..).rev() {
@@ -153,21 +161,21 @@ fn tail(api: Api<'_>, filter: &SpanFilter) -> Result<(), Box<dyn Error>> {
             seen.truncate(SEEN_MAX);
             seen.push_front(trace.trace);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
         // Select by arrival, because a slow call starts long before it is reported. The windows
         // overlap, because some spans were still being written during the last poll.
-        let (now, window) = (Instant::now(), polled.elapsed() + PAUSE);
-        match filter.request(api, Some(window)).fetch() {
+        let (now, window) = (Instant::now(), polled.elapsed() + POLL_INTERVAL);
+        match filter.request(api, Some(window))?.fetch() {
             Ok(new) => (found, polled) = (new, now),
-            Err(error) => eprintln!("{error}; trying again"),
+            Err(error) => eprintln!("{error}; retrying"),
         }
         if found.len() >= filter.limit.max(1) as usize {
-            eprintln!("more may have come than these: --limit shows more at a time");
+            eprintln!("note: some traces may have been skipped; raise --limit");
         }
     }
 }
 
-fn follow(directory: &Path, to: &str, once: bool) -> Result<(), Box<dyn Error>> {
+fn follow(directory: &Path, to: &str, once: bool) -> Result {
     let mut follower = Follower::new(directory, to);
     loop {
         match follower.turn() {
@@ -179,22 +187,25 @@ fn follow(directory: &Path, to: &str, once: bool) -> Result<(), Box<dyn Error>> 
             }
             Ok(_) => {}
             Err(error) if once => {
-                return Err(format!("{} to {to}: {error}", directory.display()).into());
+                return Err(format!("cannot send {} to {to}: {error}", directory.display()).into());
             }
-            Err(error) => eprintln!("{} to {to}: {error}; trying again", directory.display()),
+            Err(error) => eprintln!(
+                "cannot send {} to {to}: {error}; retrying",
+                directory.display()
+            ),
         }
         if once {
             return Ok(());
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 fn row(trace: &TraceSummary) -> Vec<String> {
-    let began = jiff::Timestamp::from_nanosecond(trace.start_ns.into()).unwrap_or_default();
+    let start = jiff::Timestamp::from_nanosecond(trace.start_ns.into()).unwrap_or_default();
     vec![
         trace.trace.clone(),
-        format!("{began:.3}"),
+        format!("{start:.3}"),
         duration(trace.duration_ns),
         trace.spans.cell(),
         trace.errors.cell(),
@@ -204,7 +215,7 @@ fn row(trace: &TraceSummary) -> Vec<String> {
 }
 
 fn lines(traces: Vec<TraceSummary>) -> String {
-    let heading = Vec::from_iter("trace began took spans errors service operation".split(' '));
+    let heading = Vec::from_iter("TRACE START DURATION SPANS ERRORS SERVICE OPERATION".split(' '));
     table(&heading, &traces.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -217,7 +228,7 @@ fn duration(ns: u64) -> String {
 }
 
 /// Draws a waterfall: one line per span, with a bar on the time axis and indented by depth.
-fn draw(trace: &Trace, with_attributes: bool) -> String {
+fn draw(trace: &observe::Trace, with_attributes: bool) -> String {
     const WIDTH: usize = COLUMNS as usize;
     let (spans, errors, took) = (trace.spans.len(), trace.errors, duration(trace.duration_ns));
     let mut text = format!("{}: {spans} spans, {errors} errors, {took}\n", trace.trace);

@@ -70,6 +70,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     body_rules,
     after_restore: Some(|wall_ms| Configs::encode(&[Command::Restored { wall_ms }])),
     is_audited,
+    admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
     ..RoleDescriptor::new("config", Config::KEYS, read)
 };

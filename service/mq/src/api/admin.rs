@@ -18,6 +18,9 @@ use self::messages::count_letters;
 use super::{ChangeError, Messages, offsets};
 use crate::state::{Command, Name, Rejection, TopicConfig};
 
+/// The body limit of the admin routes. JSON needs up to six bytes for each byte of a message.
+pub const ADMIN_BODY_BYTES_MAX: usize = 7 * super::message::BODY_BYTES_MAX;
+
 impl Messages {
     /// Returns the routes below `/mq/v1/`.
     pub fn operator(self) -> Router {
@@ -33,7 +36,10 @@ impl Messages {
             .route("/mq/v1/topics/{topic}/messages", topic_messages)
             .route("/mq/v1/groups", api.get(groups))
             .route("/mq/v1/groups/{group}", api.get(group))
-            .route("/mq/v1/groups/{group}/reset", api.post(reset))
+            .route(
+                "/mq/v1/groups/{group}/reset",
+                api.get(preview_reset).merge(api.post(reset)),
+            )
             .route("/mq/v1/groups/{group}/dead", api.get(messages::dead))
             .route(
                 "/mq/v1/groups/{group}/dead/{action}",
@@ -254,17 +260,41 @@ async fn group(messages: Messages, call: Call) -> Reply<ConsumerGroupDetails> {
 }
 
 async fn reset(messages: Messages, call: Call) -> Reply<NewOffsets> {
-    let ResetOffsets { topic, from_ms } = call.json()?;
+    new_offsets(&messages, call.path("group"), call.json()?, true).await
+}
+
+/// Returns the result of a reset without changing any offset.
+async fn preview_reset(messages: Messages, call: Call) -> Reply<NewOffsets> {
+    new_offsets(&messages, call.path("group"), call.query()?, false).await
+}
+
+async fn new_offsets(
+    messages: &Messages,
+    group: &str,
+    ResetOffsets { topic, from_ms }: ResetOffsets,
+    applies: bool,
+) -> Reply<NewOffsets> {
     let from_ms = from_ms.map_or(-1, |ms| ms as i64);
-    let (group, topic) = (Name::from(call.path("group")), Name::from(&*topic));
+    let (group, topic) = (Name::from(group), Name::from(&*topic));
     let (mut all, mut rejection) = (Vec::new(), None);
     for log in messages.all() {
-        match offsets::reset(&log, &group, &topic, from_ms, None, None).await {
-            Ok(offsets) => all.extend(offsets.iter().map(|(_, queue, offset)| QueueOffset {
+        let result = async {
+            let offsets = offsets::plan_reset(&log, &group, &topic, from_ms, None, None).await?;
+            let previous = committed_offsets(&log, &group, &topic);
+            let rows = offsets.iter().map(|(_, queue, offset)| QueueOffset {
                 broker: log.settings().broker_name.to_string(),
                 queue: *queue,
                 offset: *offset,
-            })),
+                previous: previous.get(queue).copied(),
+            });
+            let (rows, group) = (Vec::from_iter(rows), group.clone());
+            if applies {
+                log.change(Command::Reset { group, offsets }).await?;
+            }
+            Ok(rows)
+        };
+        match result.await {
+            Ok(rows) => all.extend(rows),
             // The group may have consumed from other logs only.
             Err(error @ ChangeError::Refused(_)) => rejection = Some(error),
             Err(error) => return Err(error.into()),
@@ -274,4 +304,13 @@ async fn reset(messages: Messages, call: Call) -> Reply<NewOffsets> {
         Some(error) => Err(error.into()),
         None => Ok(Json(NewOffsets { offsets: all })),
     }
+}
+
+/// Returns a group's offset in each queue of a topic in which it has one.
+fn committed_offsets(log: &Messages, group: &str, topic: &Name) -> BTreeMap<u32, u64> {
+    let state = log.frozen();
+    let all = state.group(group).into_iter().flat_map(|group| group.all());
+    let own = all.filter(|(name, ..)| *name == topic);
+    own.filter_map(|(_, queue, progress)| Some((queue, progress.offset?)))
+        .collect()
 }

@@ -53,6 +53,7 @@ use deliver::{Cache, Delivered};
 use waiters::Waiters;
 
 pub use access::Users;
+pub use admin::ADMIN_BODY_BYTES_MAX;
 pub use lag::Lag;
 
 /// Maximum time that a change waits for a leader. It is shorter than the clients' 3 s timeout.

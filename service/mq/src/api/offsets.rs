@@ -54,6 +54,24 @@ pub(super) async fn reset(
     only: Option<u32>,
     given: Option<u64>,
 ) -> Result<Vec<(Name, u32, u64)>, ChangeError> {
+    let offsets = plan_reset(messages, group, topic, from_ms, only, given).await?;
+    let command = Command::Reset {
+        group: group.clone(),
+        offsets: offsets.clone(),
+    };
+    messages.change(command).await?;
+    Ok(offsets)
+}
+
+/// Returns the offsets that [`reset`] sets for the same arguments.
+pub(super) async fn plan_reset(
+    messages: &Messages,
+    group: &Name,
+    topic: &Name,
+    from_ms: i64,
+    only: Option<u32>,
+    given: Option<u64>,
+) -> Result<Vec<(Name, u32, u64)>, ChangeError> {
     messages.read().await;
     let queues = {
         let state = messages.state().lock();
@@ -73,10 +91,5 @@ pub(super) async fn reset(
         };
         offsets.push((topic.clone(), queue, offset));
     }
-    let command = Command::Reset {
-        group: group.clone(),
-        offsets: offsets.clone(),
-    };
-    messages.change(command).await?;
     Ok(offsets)
 }

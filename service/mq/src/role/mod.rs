@@ -44,6 +44,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ports: &[port("mq.name_server"), port("mq.broker"), port("mq.grpc")],
     keeps_entries: true,
     after_restore: Some(|_| Broker::encode(&[Command::Restored])),
+    admin_body_bytes_max: crate::api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
     ..RoleDescriptor::new("mq", Config::KEYS, read)
 };

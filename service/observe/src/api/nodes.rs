@@ -27,7 +27,7 @@ use crate::trace::{Node, arrange};
 /// Message class of trace requests between nodes.
 pub const NODES_CLASS: &str = "diwan.observe";
 /// Response header that explains why a result may be incomplete.
-pub const STALE: &str = "diwan-stale";
+pub const STALE: &str = diwan_admin::STALE_HEADER;
 
 /// Connection to the other nodes of the cluster.
 #[derive(Clone)]

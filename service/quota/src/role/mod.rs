@@ -50,6 +50,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ],
     body_rules,
     is_audited,
+    admin_body_bytes_max: api::COMMAND_BYTES_MAX,
     routes: ROUTES,
     ..RoleDescriptor::new("quota", Config::KEYS, read)
 };

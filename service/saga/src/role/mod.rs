@@ -64,6 +64,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     )
     .on_loopback_unless(&["login", "users_file"])],
     is_audited,
+    admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
     routes: ROUTES,
     ..RoleDescriptor::new("saga", Saga::KEYS, read)
 };

@@ -27,6 +27,8 @@ use crate::state::{Command, Job, Rejection, Run, Scheduler, ScriptVersion, Spec}
 const DUE_TIMES: usize = 5;
 const NAME_BYTES_MAX: usize = 255;
 const SPEC_BYTES_MAX: usize = 1 << 20;
+/// The body limit of the admin routes. It leaves space for a client that escapes every character.
+pub const ADMIN_BODY_BYTES_MAX: usize = 7 * SPEC_BYTES_MAX;
 const RUNS_DEFAULT: usize = 100;
 const RUNS_MAX: usize = 1_000;
 const CHILDREN_MAX: usize = 100;

@@ -28,6 +28,7 @@ use dispatch_queue::Lines;
 use executor::Caller;
 use http::Client;
 
+pub use self::admin::ADMIN_BODY_BYTES_MAX;
 pub use executor::traceparent;
 pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 

@@ -54,6 +54,8 @@ fn node(api: &mut Api) {
         .returns_media("text/plain");
     api.add("GET /readyz", "Check that the node can serve requests")
         .returns_media("text/plain");
+    api.add("GET /status", "Show the health of the node and its roles")
+        .returns::<NodeStatus>();
     api.add("GET /metrics", "Return metrics in Prometheus' text format")
         .returns_media("text/plain");
     api.add("GET /audit", "List the changes made through this node")
@@ -433,6 +435,12 @@ fn mq(api: &mut Api) {
         "Show a consumer group with its progress",
     )
     .returns::<ConsumerGroupDetails>();
+    api.add(
+        "GET /mq/v1/groups/{group}/reset",
+        "Preview a reset of the offsets of a group",
+    )
+    .query::<ResetOffsets>()
+    .returns::<NewOffsets>();
     api.add(
         "POST /mq/v1/groups/{group}/reset",
         "Reset the offsets of a group",

@@ -1,42 +1,46 @@
-//! `diwan config diff`
+//! `diwan config diff`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use diwan_admin::config::ConfigItem;
+use diwan_terminal::{Cell as _, print_text, read_text};
 use serde::Serialize;
 use serde_json::json;
 use similar::{Algorithm, DiffTag};
 
-use super::{namespace_items, path, read};
-use crate::operator::{Api, Cell as _};
+use super::{namespace_items, path, qualify};
+use crate::Result;
+use crate::api::Api;
 
 #[derive(Args)]
 #[group(skip)]
 #[command(group(ArgGroup::new("of").required(true).args(["name", "namespaces", "files"])))]
-pub(crate) struct DiffArguments {
-    /// A configuration
+pub(super) struct Diff {
+    /// Configuration whose releases are compared
     #[arg(requires = "from")]
     name: Option<String>,
-    /// The number of one of its releases
+    /// Namespace, if NAME has none; the default is public
     #[arg(long, requires = "name")]
+    namespace: Option<String>,
+    /// Number of the older release, as `history` lists it
+    #[arg(long, value_name = "RELEASE", requires = "name")]
     from: Option<u64>,
-    /// The number of a later one; the current one if left out
-    #[arg(long, requires = "name")]
+    /// Number of the newer release; the default is the current one
+    #[arg(long, value_name = "RELEASE", requires = "name")]
     to: Option<u64>,
-    /// All current values of two namespaces
-    #[arg(long, num_args = 2, value_names = ["ONE", "OTHER"])]
+    /// Compare all current configurations of two namespaces
+    #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
     namespaces: Vec<String>,
-    /// Two files
-    #[arg(long, num_args = 2, value_names = ["ONE", "OTHER"])]
+    /// Compare two local files
+    #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
     files: Vec<PathBuf>,
 }
 
-/// Two texts of the same name, one of which may be missing.
+/// Two versions of a configuration, one of which may be missing.
 #[derive(Serialize)]
 struct Pair {
     name: String,
@@ -44,18 +48,23 @@ struct Pair {
     new: Option<String>,
 }
 
-impl DiffArguments {
-    /// Ends with 1 if there is a difference.
-    pub(super) fn run(&self, api: Api<'_>) -> Result<ExitCode, Box<dyn Error>> {
+impl Diff {
+    /// Returns the exit code 1 if there is a difference.
+    pub(super) fn run(&self, api: Api<'_>) -> Result<ExitCode> {
         let pairs = match (&self.name, &*self.namespaces, &*self.files) {
-            (Some(name), ..) => vec![self.two_releases(name, &api.get(&path(name)).fetch()?)?],
+            (Some(name), ..) => {
+                let item = api
+                    .get(&path(&qualify(name, self.namespace.as_deref())?))
+                    .fetch()?;
+                vec![self.two_releases(name, &item)?]
+            }
             (_, [one, other], _) => two_namespaces(api, one, other)?,
             (.., [one, other]) => vec![Pair {
                 name: format!("{} {}", one.display(), other.display()),
-                old: Some(read(one)?),
-                new: Some(read(other)?),
+                old: Some(read_text(one)?),
+                new: Some(read_text(other)?),
             }],
-            _ => return Err("diff: a configuration, --namespaces or --files".into()),
+            _ => return Err("give a configuration, --namespaces or --files".into()),
         };
         let differing: Vec<&Pair> = pairs.iter().filter(|pair| pair.old != pair.new).collect();
         if api.node.json {
@@ -66,16 +75,18 @@ impl DiffArguments {
                     println!("{}", pair.name);
                 }
                 let text = |side: &Option<String>| side.clone().unwrap_or_default();
-                print!("{}", difference(&text(&pair.old), &text(&pair.new)));
+                print_text(&difference(&text(&pair.old), &text(&pair.new)));
             }
         }
-        Ok(ExitCode::from(u8::from(!differing.is_empty())))
+        Ok(crate::exit_code(differing.is_empty()))
     }
 
-    fn two_releases(&self, name: &str, item: &ConfigItem) -> Result<Pair, String> {
+    fn two_releases(&self, name: &str, item: &ConfigItem) -> Result<Pair> {
         let content = |number: u64| match item.releases().get(&number) {
             Some(release) => Ok(release.content.cell()),
-            None => Err(format!("release {number} is not among the last ones")),
+            None => Err(format!(
+                "{name} has no release {number}; see `diwan config history`"
+            )),
         };
         let to = self.to.or(item.live.as_ref().map(|live| live.number));
         Ok(Pair {
@@ -87,8 +98,8 @@ impl DiffArguments {
 }
 
 /// Returns the items whose live content differs between two namespaces.
-fn two_namespaces(api: Api<'_>, one: &str, other: &str) -> Result<Vec<Pair>, Box<dyn Error>> {
-    let md5s = |namespace| -> Result<BTreeMap<String, String>, Box<dyn Error>> {
+fn two_namespaces(api: Api<'_>, one: &str, other: &str) -> Result<Vec<Pair>> {
+    let md5s = |namespace| -> Result<BTreeMap<String, String>> {
         let items = namespace_items(api, namespace)?.into_iter();
         let md5 = |it: ConfigItem| Some((format!("{}/{}", it.group, it.data_id), it.live?.md5));
         Ok(items.filter_map(md5).collect())

@@ -1,78 +1,100 @@
-//! `diwan config users` and `diwan config access-key`.
-
-use std::error::Error;
+//! `diwan config user` and `diwan config key`.
 
 use clap::Subcommand;
 use diwan_admin::users::{NewSecret, PutGrant, PutUser, User, UserList};
+use diwan_terminal::{columns, password};
 
-use crate::commands::user::password;
-use crate::operator::{Api, columns};
+use crate::Result;
+use crate::api::Api;
+use crate::options::Filter;
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
-    /// List who can log in, and what they may do
-    List,
-    /// Let somebody log in; the password is read from standard input
-    Add {
+    /// List the users and their permissions
+    List(Filter),
+    /// Create a user or change a password, which is read from standard input
+    #[command(alias = "add")]
+    Put {
+        /// User name
         name: String,
-        /// May do everything
+        /// Give the user all permissions
         #[arg(long)]
         superuser: bool,
     },
-    /// Take a user away; whoever has logged in as such is out at once
-    Rm { name: String },
-    /// Let a user read a namespace and a group
-    Grant {
+    /// Delete a user and end the user's sessions
+    #[command(aliases = ["rm", "remove"])]
+    Delete {
+        /// User name
         name: String,
-        /// NAMESPACE/GROUP; `*` for any, such as `public/*`
-        of: String,
-        /// And change what is there
+    },
+    /// Allow a user to read a group of a namespace
+    Grant {
+        /// User name
+        name: String,
+        /// NAMESPACE/GROUP; `*` matches any name, as in `public/*`
+        resource: String,
+        /// Also allow changes
         #[arg(long)]
         write: bool,
     },
-    /// Take that back
+    /// Remove a permission from a user
     Revoke {
+        /// User name
         name: String,
-        /// NAMESPACE/GROUP, as it was granted
-        of: String,
+        /// NAMESPACE/GROUP, exactly as it was granted
+        resource: String,
     },
 }
 
 #[derive(Subcommand)]
 pub(super) enum KeyCommand {
-    /// From now on an application of Apollo's has to sign what it asks; prints its new key
-    Add { application: String },
-    /// No more
-    Rm { application: String },
+    /// List the Apollo applications that have an access key
+    List,
+    /// Create an access key and print its secret; the application must then sign its requests
+    #[command(alias = "add")]
+    Put {
+        /// Apollo application ID
+        application: String,
+    },
+    /// Delete an application's access key
+    #[command(aliases = ["rm", "remove"])]
+    Delete {
+        /// Apollo application ID
+        application: String,
+    },
 }
 
 impl UserCommand {
-    pub(super) fn run(&self, api: Api<'_>) -> Result<(), Box<dyn Error>> {
-        let request = match self {
-            Self::List => {
-                return api.get(&["users"]).print(|list: UserList| {
-                    columns!(for user in list.users; "user" => user.name, "may" => rights(&user))
-                });
-            }
-            Self::Add { name, superuser } => api.put(&["users", name]).json(&PutUser {
-                password: Some(password()?),
-                admin: *superuser,
-                ..PutUser::default()
+    pub(super) fn run(&self, api: Api<'_>) -> Result {
+        match self {
+            Self::List(filter) => api.get(&["users"]).query(&filter.query()).print(|list: UserList| {
+                columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => rights(&user))
             }),
-            Self::Rm { name } => api.delete(&["users", name]),
-            Self::Grant { name, of, write } => {
-                api.put(&grant(name, of)?).json(&PutGrant { write: *write })
+            Self::Put { name, superuser } => {
+                let (password, admin) = (Some(password("password")?), *superuser);
+                let user = PutUser { password, admin, ..PutUser::default() };
+                api.put(&["users", name]).json(&user).confirm(format!("Saved user {name}."))
             }
-            Self::Revoke { name, of } => api.delete(&grant(name, of)?),
-        };
-        request.confirm("done")
+            Self::Delete { name } => {
+                api.delete(&["users", name]).confirm(format!("Deleted user {name}."))
+            }
+            Self::Grant { name, resource, write } => {
+                let request = api.put(&grant(name, resource)?).json(&PutGrant { write: *write });
+                let access = if *write { "read and write" } else { "read" };
+                request.confirm(format!("Granted {name} {access} access to {resource}."))
+            }
+            Self::Revoke { name, resource } => {
+                let request = api.delete(&grant(name, resource)?);
+                request.confirm(format!("Revoked the access of {name} to {resource}."))
+            }
+        }
     }
 }
 
 /// Returns the path of a user's grant.
-fn grant<'a>(name: &'a str, of: &'a str) -> Result<[&'a str; 5], Box<dyn Error>> {
-    let invalid = "NAMESPACE/GROUP, such as public/*";
-    let (namespace, group) = of.split_once('/').ok_or(invalid)?;
+fn grant<'a>(name: &'a str, resource: &'a str) -> Result<[&'a str; 5]> {
+    let invalid = "invalid resource: expected NAMESPACE/GROUP, such as public/*";
+    let (namespace, group) = resource.split_once('/').ok_or(invalid)?;
     Ok(["users", name, "grants", namespace, group])
 }
 
@@ -81,25 +103,27 @@ fn rights(user: &User) -> String {
         return "everything".to_owned();
     }
     let grants = user.grants.iter().map(|grant| {
-        let public = if grant.namespace.is_empty() {
-            "public"
-        } else {
-            ""
-        };
+        let namespace = Some(&*grant.namespace).filter(|name| !name.is_empty());
         let writes = if grant.writes { " (write)" } else { "" };
-        format!("{public}{}/{}{writes}", grant.namespace, grant.group)
+        format!("{}/{}{writes}", namespace.unwrap_or("public"), grant.group)
     });
     grants.collect::<Vec<_>>().join(", ")
 }
 
 impl KeyCommand {
-    pub(super) fn run(&self, api: Api<'_>) -> Result<(), Box<dyn Error>> {
+    pub(super) fn run(&self, api: Api<'_>) -> Result {
         match self {
-            Self::Add { application } => {
+            Self::List => api.get(&["users"]).print(
+                |list: UserList| columns!(for name in list.access_keys; "APPLICATION" => name),
+            ),
+            Self::Put { application } => {
                 let request = api.put(&["access-keys", application]);
                 request.print(|key: NewSecret| key.secret + "\n")
             }
-            Self::Rm { application } => api.delete(&["access-keys", application]).confirm("done"),
+            Self::Delete { application } => {
+                let request = api.delete(&["access-keys", application]);
+                request.confirm(format!("Deleted the access key of {application}."))
+            }
         }
     }
 }

@@ -11,89 +11,71 @@ use clap::{Args, Subcommand};
 use diwan_db::{Diagnostic, Proxy, Settings, StartOptions};
 use diwan_external::Address;
 use diwan_net::ServerTls;
+use diwan_node::proxies::db_logs;
 use diwan_raft::PeerId;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::commands::Operate;
-use diwan_node::proxies::db_logs;
-
-const HELP: &str = "\
-Puts one address in front of MySQL or MariaDB servers. Clients log in with users of the proxy's own.
-
-  diwan db --config database-bank.yaml      a file of ShardingSphere's, or a folder with its global.yaml, too
-  diwan db --config conf/ --data /var/lib/diwan-db --admin 127.0.0.1:3380
-                                            several databases: what is decided about transactions is kept in --data
-  diwan db --config conf/ --log etcd://10.0.0.1:2379
-                                            the same for several proxies: each finishes what a dead one has left
-  diwan db --config conf/ --cluster 10.0.0.1:8701,10.0.0.2:8701
-                                            or the nodes of `diwan server` keep it
-  diwan db check database-bank.yaml         would it run? Ends with 0 (yes), 1 (without what it names) or 2 (no)
-  diwan db tx list                          transactions that are not over; --admin says which proxy is asked
-
-SIGHUP: clients that come from then on have what the configuration says now; the others stay as they are.
-SIGTERM or ctrl-c: no new clients; it ends when all have left, or after 10 s.";
-
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct DbArguments {
+pub(super) struct Db {
     #[command(subcommand)]
     action: Option<Action>,
-    /// ShardingSphere's configuration: a file or a folder
+    /// ShardingSphere configuration: a file, or a directory with global.yaml and database-*.yaml
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where clients connect
-    #[arg(long, default_value = "127.0.0.1:3307")]
+    /// Address for MySQL clients
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:3307")]
     listen: SocketAddr,
-    /// Clients of one database share maxPoolSize connections between their transactions, as those of several always do
+    /// Share up to maxPoolSize connections among the clients of a single database; with several
+    /// databases, connections are always pooled
     #[arg(long)]
     pool: bool,
-    /// Where decisions about transactions over several databases are kept; one folder for each proxy
+    /// Directory for the commit decisions of cross-database transactions; one for each proxy
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Where several proxies keep them: etcd://HOST:PORT,HOST:PORT/PREFIX or postgres://USER@HOST/DATABASE (see docs/log.md)
+    /// Share the commit decisions with other proxies in etcd://HOST:PORT,HOST:PORT/PREFIX or
+    /// postgres://USER@HOST/DATABASE
     #[arg(long, value_name = "URL", conflicts_with_all = ["data", "worker"])]
     log: Option<Address>,
-    /// The same in the nodes of a cluster, some or all of them
+    /// Share the commit decisions with other proxies in the Diwan cluster that has these nodes
     #[arg(long, value_name = "IP:PORT,..", value_delimiter = ',', conflicts_with_all = ["data", "log", "worker"])]
     cluster: Vec<PeerId>,
-    /// A node's TOML file: its [cluster] and [tls] are needed where the nodes have a token or speak TLS
+    /// Settings file of a node; needed if the cluster uses a token or TLS
     #[arg(long, value_name = "FILE", requires = "cluster")]
     cluster_config: Option<PathBuf>,
-    /// Makes SNOWFLAKE's keys differ from those of other proxies, which --log and --cluster see to themselves
+    /// Worker ID in SNOWFLAKE keys, unique for each proxy; --log and --cluster assign it themselves
     #[arg(long, value_name = "0-1023", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..1024))]
     worker: u16,
-    /// Clients may have TLS with this certificate, a PEM with those between it and its authority
+    /// PEM file with the certificate chain; clients can then use TLS
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// The certificate's key
+    /// PEM file with the private key of the certificate
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// Health, metrics and transactions over HTTP
-    #[arg(long, value_name = "ADDRESS")]
+    /// Address on which the proxy serves health, metrics and open transactions over HTTP
+    #[arg(long, value_name = "IP:PORT")]
     admin: Option<SocketAddr>,
 }
 
 #[derive(Subcommand)]
 enum Action {
-    /// Say what is wrong with a configuration, and what in it has no effect
+    /// Report the errors in a configuration, and the keys that have no effect
     Check {
-        /// ShardingSphere's configuration
+        /// ShardingSphere configuration: a file or a directory
         config: PathBuf,
     },
-    /// Look after transactions over several databases
-    Tx(tx::TxArguments),
+    /// Inspect and resolve the cross-database transactions of a running proxy
+    Tx(tx::Tx),
 }
 
 type Error = Box<dyn std::error::Error>;
 
-impl Operate for DbArguments {
-    const ABOUT: &'static str =
-        "Run the database proxy with a configuration written for ShardingSphere";
-    const HELP: &'static str = HELP;
+impl super::Run for Db {
+    const ABOUT: &'static str = "Run the MySQL proxy with a ShardingSphere configuration";
 
-    fn run(&self) -> Result<ExitCode, Error> {
-        run(self)
+    fn run(self) -> Result<ExitCode, Error> {
+        run(&self)
     }
 }
 
@@ -102,11 +84,11 @@ fn load(path: &Path, pools: bool) -> Result<(Settings, Vec<Diagnostic>), Vec<Dia
     Ok((if pools { settings.pooled() } else { settings }, problems))
 }
 
-fn run(arguments: &DbArguments) -> Result<ExitCode, Error> {
+fn run(arguments: &Db) -> Result<ExitCode, Error> {
     let path = match (&arguments.action, &arguments.config) {
         (Some(Action::Tx(arguments)), _) => return tx::run(arguments),
         (Some(Action::Check { config }), _) | (None, Some(config)) => config,
-        (None, None) => return Err("--config FILE is missing".into()),
+        (None, None) => return Err("--config FILE is required".into()),
     };
     let (settings, problems) = match load(path, arguments.pool) {
         Ok(loaded) => loaded,
@@ -121,30 +103,32 @@ fn run(arguments: &DbArguments) -> Result<ExitCode, Error> {
     }
     let runtime = tokio::runtime::Runtime::new()?;
     let served = runtime.block_on(serve(arguments, settings));
-    // Whoever is still there has had its time.
+    // The drain timeout has passed, so the remaining clients are disconnected.
     runtime.shutdown_background();
     served?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// SIGHUP: clients that come from then on have what the configuration says now.
+/// Reloads the configuration on SIGHUP. Only new connections use it.
 async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         let loaded = load(&config, pools);
         let (Ok((_, problems)) | Err(problems)) = &loaded;
         problems.iter().for_each(|problem| eprintln!("{problem}"));
         let Ok((settings, _)) = loaded else {
-            tracing::error!("the configuration is not reloaded: clients have what it said before");
+            tracing::error!("the configuration is invalid; keeping the previous one");
             continue;
         };
         match proxy.reload(settings).await {
             Ok(()) => println!("reloaded {}", config.display()),
-            Err(error) => tracing::error!(%error, "the configuration is not reloaded"),
+            Err(error) => {
+                tracing::error!(%error, "cannot reload the configuration; keeping the previous one")
+            }
         }
     }
 }
 
-async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error> {
+async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let named = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
     let listener = diwan_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
     let listener = listener.map_err(named(arguments.listen))?;
@@ -202,7 +186,7 @@ async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error>
     tokio::select! {
         () = proxy.serve(&listener) => {}
         why = proxy.failed() => {
-            return Err(format!("the log of decisions has failed: {why}. Started again, the proxy knows what was decided").into());
+            return Err(format!("the decision log has failed: {why}; restart the proxy to recover its transactions").into());
         }
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
@@ -210,7 +194,7 @@ async fn serve(arguments: &DbArguments, settings: Settings) -> Result<(), Error>
     drop(listener);
     let left = proxy.drain(Duration::from_secs(10)).await;
     if left > 0 {
-        tracing::warn!(clients = left, "ended under clients");
+        tracing::warn!(clients = left, "stopped while clients were still connected");
     }
     Ok(())
 }

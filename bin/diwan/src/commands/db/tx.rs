@@ -1,57 +1,63 @@
-//! `diwan db tx`: transactions over several databases, by hand.
+//! `diwan db tx`: inspects and resolves cross-database transactions.
 
-use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::db::{OpenTransaction, Resolved};
+use diwan_admin_client::Address;
+use diwan_terminal::columns;
 
-use crate::operator::{Node, columns};
+use crate::options::{Node, default};
 
 #[derive(Args)]
-pub(crate) struct TxArguments {
+#[command(mut_arg("admin", |admin| admin
+    .default_value("127.0.0.1:3380")
+    .value_parser(|text: &str| Address::parse(text, 3380))
+    .help("Admin address of the proxy: HOST, HOST:PORT or a URL")))]
+#[command(mut_arg("request_timeout", default("30s")))]
+pub(super) struct Tx {
     #[command(subcommand)]
     action: TxAction,
-    /// Administration of the proxy
-    #[arg(
-        long,
-        value_name = "IP:PORT",
-        default_value = "127.0.0.1:3380",
-        global = true
-    )]
-    admin: SocketAddr,
+    #[command(flatten)]
+    proxy: Node,
+}
+
+#[derive(Args)]
+struct Id {
+    /// Transaction ID, as `list` prints it
+    id: String,
 }
 
 #[derive(Subcommand)]
 enum TxAction {
-    /// List transactions that are not over, those of other proxies included that have prepared something
+    /// List unfinished transactions, including those that other proxies have prepared
     List,
-    /// Show one
-    Show { id: String },
-    /// Commit what another proxy has prepared and will never end, because its --data is lost
-    Commit { id: String },
-    /// Roll it back
-    Rollback { id: String },
+    /// Show an unfinished transaction
+    #[command(alias = "show")]
+    Get(Id),
+    /// Commit a prepared transaction of a proxy whose data directory is lost
+    Commit(Id),
+    /// Roll back a prepared transaction of a proxy whose data directory is lost
+    Rollback(Id),
 }
 
-pub(super) fn run(arguments: &TxArguments) -> Result<ExitCode, super::Error> {
-    let proxy = Node::at(arguments.admin);
-    let api = proxy.api("/tx", 30_000);
+pub(super) fn run(arguments: &Tx) -> Result<ExitCode, super::Error> {
+    let api = arguments.proxy.api("/tx");
     let resolve = |id: &str, verb: &str| {
         api.post(&[id, verb])
             .print(|done: Resolved| format!("{id}: {verb} on {} databases\n", done.branches))
     };
     match &arguments.action {
-        TxAction::Commit { id } => resolve(id, "commit")?,
-        TxAction::Rollback { id } => resolve(id, "rollback")?,
+        TxAction::Commit(Id { id }) => resolve(id, "commit")?,
+        TxAction::Rollback(Id { id }) => resolve(id, "rollback")?,
         TxAction::List => api.get(&[]).print(rows)?,
-        TxAction::Show { id } => {
+        TxAction::Get(Id { id }) => {
             let mut open: Vec<OpenTransaction> = api.get(&[]).fetch()?;
             open.retain(|transaction| transaction.id == *id);
             if open.is_empty() {
                 return Err(format!("{id}: the transaction has finished or never existed").into());
             }
-            print!("{}", rows(open));
+            api.node.print(&serde_json::json!(open[0]), || rows(open));
         }
     }
     Ok(ExitCode::SUCCESS)

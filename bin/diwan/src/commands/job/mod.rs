@@ -1,423 +1,278 @@
 //! `diwan job`: manages scheduled jobs and their runs.
 
-use std::error::Error;
-use std::path::{Path, PathBuf};
+mod runs;
+mod spec;
+
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_admin::ListQuery;
 use diwan_admin::job::{
-    ExecutorList, Explanation, Job, JobList, JobSchedule, JobScript, JobSpec, JobTime, Killed, Run,
-    RunList, RunLog, RunLogQuery, RunQuery, ScriptList, Trigger, Triggered, WhyQuery,
+    self, ExecutorList, Explanation, JobList, JobSchedule, JobSpec, JobTime, Killed, ScriptList,
+    WhyQuery,
 };
-use diwan_scheduler::{Cron, Schedule};
+use diwan_scheduler::{Cron, Schedule, xxl_dump};
+use diwan_terminal::time::{format_duration, format_time, parse_time};
+use diwan_terminal::{Cell as _, columns, plural};
 use jiff::Timestamp;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::commands::Operate;
-use crate::operator::{Api, Cell as _, Node, columns, read_file, time};
-
-const HELP: &str = "\
-Examples:
-  diwan job add interest --app bank --handler interest --cron '0 0 2 * * ?' --zone Asia/Shanghai
-  diwan job add poll --app bank --handler poll --every 5000
-  diwan job list
-  diwan job put jobs.json                                  as the file says; diwan job import dump.sql takes those of XXL-JOB
-  diwan job trigger interest --params 2026-12              now, whatever its schedule says
-  diwan job runs interest                                  what came of it
-  diwan job log 1797768000123 --follow                     what a run has written
-  diwan job why interest 2026-12-20T18:00:00Z              why it ran then, or did not
-  diwan job pause interest
-  diwan job next '0 0 2 L * ?' --zone Asia/Shanghai        when that would be; asks no node
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::{Result, Run};
+use crate::api::Api;
+use crate::options::{Filter, List, Node, default};
 
 #[derive(Args)]
-pub(crate) struct JobArguments {
+pub(super) struct Job {
     #[command(flatten)]
     node: Node,
-    /// Wait for the answer for so long
-    #[arg(long, default_value_t = 10_000, global = true)]
-    timeout_ms: u64,
     #[command(subcommand)]
-    command: JobCommand,
+    command: Command,
+}
+
+#[derive(Args)]
+struct Name {
+    /// Job name
+    name: String,
 }
 
 #[derive(Subcommand)]
-enum JobCommand {
-    /// List jobs, with their next due times
-    List,
-    /// Schedule a job, or change one
-    Add(Box<NewJob>),
-    /// Schedule jobs as a file says: JSON, one job with its name or a list of them, such as `diwan job list --json` prints
-    Put {
-        /// `-` is standard input
-        file: PathBuf,
-    },
-    /// Take the jobs of an XXL-JOB database, from a file that mysqldump has written
-    Import(ImportArguments),
-    /// Show a job, with the times at which its script was changed
-    Show {
+enum Command {
+    /// List jobs with their next due time
+    List(Filter),
+    /// Print the definition and status of a job as JSON
+    #[command(alias = "show")]
+    Get {
+        /// Job name
         name: String,
-        /// Its last ten scripts instead, the newest first
+        /// Print the last ten versions of the job's script instead, the newest first
         #[arg(long)]
         scripts: bool,
     },
-    /// Say why a job ran at a time, or did not
-    Why {
-        name: String,
-        /// Such as 2026-12-20T18:00:00Z, or milliseconds since 1970
-        #[arg(value_parser = moment)]
-        time: u64,
+    /// Create a job from options, or replace all fields of an existing job
+    #[command(mut_arg("app", |app| app.required(true)))]
+    #[command(mut_arg("zone", |zone| zone.requires("cron")))]
+    #[command(
+        mut_arg("misfire", default("DO_NOTHING")),
+        mut_arg("route", default("FIRST"))
+    )]
+    #[command(
+        mut_arg("block", default("SERIAL_EXECUTION")),
+        mut_arg("timeout", default("0"))
+    )]
+    #[command(mut_arg("retries", default("0")), mut_arg("retry_after", default("0")))]
+    #[command(mut_arg("on_unknown", default("DO_NOTHING")))]
+    Add(Box<spec::Fields>),
+    /// Change some fields of an existing job and keep the others
+    Set {
+        #[command(flatten)]
+        fields: Box<spec::Fields>,
+        /// Remove these fields
+        #[arg(long, value_name = "FIELD,..", value_delimiter = ',')]
+        unset: Vec<spec::Optional>,
     },
-    /// Remove a job; what has begun goes on
-    #[command(visible_alias = "rm")]
-    Delete { name: String },
-    /// Let a job rest
-    Pause { name: String },
-    /// Let it go on, from now on
-    Resume { name: String },
+    /// Create or replace the jobs in a JSON file
+    Put {
+        /// File with a job, an array of jobs, or the output of `job list --json`; `-` is standard
+        /// input
+        file: PathBuf,
+    },
+    /// Delete a job; runs that have started continue
+    #[command(aliases = ["rm", "remove"])]
+    Delete(Name),
+    /// Import the jobs in a dump of an XXL-JOB database
+    Import(Import),
+    /// Stop scheduling a job
+    Pause(Name),
+    /// Schedule a paused job again; due times during the pause are not run
+    Resume(Name),
     /// Run a job now
-    #[command(visible_alias = "run")]
-    Trigger {
-        name: String,
-        /// In place of the job's own
-        #[arg(long)]
-        params: Option<String>,
-        /// The same again is the same run
-        #[arg(long, value_name = "ID")]
-        request_id: Option<String>,
-        /// Wait for the result for so long
-        #[arg(long, value_name = "MS", default_value_t = 0)]
-        wait: u64,
-    },
-    /// End all runs of a job that have no result
-    Kill { name: String },
-    /// List runs, the oldest first
-    Runs {
-        /// Only those of this job
-        name: Option<String>,
-        /// Only those in this state: DECIDED, RUNNING, SUCCEEDED, FAILED, KILLED, SKIPPED or UNKNOWN
-        #[arg(long)]
-        state: Option<String>,
-        /// Only those behind this one
-        #[arg(long, default_value_t = 0)]
-        after: u64,
-        /// At most so many
-        #[arg(long, default_value_t = 100)]
-        limit: usize,
-    },
-    /// Print what a run has written
+    #[command(alias = "run")]
+    Trigger(runs::Trigger),
+    /// Kill all unfinished runs of a job
+    Kill(Name),
+    /// List runs, the newest first
+    History(runs::History),
+    /// Like `history`, but the oldest first
+    #[command(hide = true)]
+    Runs(runs::History),
+    /// Print the log of a run, which is read from its executor
     Log {
-        /// The run's number
+        /// Run ID, as `history` lists it
         run: u64,
-        /// Go on until it has a result
+        /// Keep printing until the run finishes
         #[arg(long)]
         follow: bool,
     },
-    /// List the executors that are registered
-    Executors,
-    /// Print when a cron expression is due
-    Next {
-        expression: String,
-        /// Its time zone
-        #[arg(long, default_value = "UTC")]
-        zone: String,
-        /// Only what is later than this, such as 2026-12-20T18:00:00Z; now if left out
-        #[arg(long, value_name = "TIME")]
-        after: Option<Timestamp>,
-        #[arg(long, default_value_t = 5)]
-        count: usize,
+    /// Explain why a job ran, or did not run, at a given time
+    Why {
+        /// Job name
+        name: String,
+        /// Due time to explain, such as '2026-12-20 02:00'
+        #[arg(value_parser = parse_time)]
+        time: u64,
     },
+    /// List the registered executors
+    #[command(subcommand)]
+    Executor(List),
+    /// Released spelling of `executor list`
+    #[command(hide = true)]
+    Executors(Filter),
+    /// Print the next due times of a cron expression; this needs no node
+    Next(Next),
 }
 
-#[derive(Args)]
-struct NewJob {
-    name: String,
-    /// The application whose executors run it (`appname` of XXL-JOB)
-    #[arg(long)]
-    app: String,
-    /// What they know it by
-    #[arg(long, default_value = "")]
-    handler: String,
-    /// What the handler is told
-    #[arg(long, default_value = "")]
-    params: String,
-    /// When it is due: second minute hour day month weekday [year]
-    #[arg(long, value_name = "EXPRESSION")]
-    cron: Option<String>,
-    /// The time zone of --cron, such as Asia/Shanghai; UTC if left out
-    #[arg(long, requires = "cron")]
-    zone: Option<String>,
-    /// From one due time to the next
-    #[arg(long, value_name = "MS", conflicts_with_all = ["cron", "delay", "at"])]
-    every: Option<u64>,
-    /// From the end of a run to the next one
-    #[arg(long, value_name = "MS", conflicts_with_all = ["cron", "at"])]
-    delay: Option<u64>,
-    /// Once, such as 2026-12-20T18:00:00Z
-    #[arg(long, value_name = "TIME", conflicts_with = "cron")]
-    at: Option<String>,
-    /// What happens to due times that were missed: DO_NOTHING, FIRE_ONCE_NOW or FIRE_ALL
-    #[arg(long, default_value = "DO_NOTHING")]
-    misfire: String,
-    /// Who runs it: FIRST, LAST, ROUND, RANDOM, CONSISTENT_HASH, LEAST_FREQUENTLY_USED, LEAST_RECENTLY_USED, FAILOVER, BUSYOVER or SHARDING_BROADCAST
-    #[arg(long, default_value = "FIRST")]
-    route: String,
-    /// What an executor does that runs it already: SERIAL_EXECUTION, DISCARD_LATER or COVER_EARLY
-    #[arg(long, default_value = "SERIAL_EXECUTION")]
-    block: String,
-    /// The executor ends a run after so long; 0: never
-    #[arg(long, value_name = "MS", default_value_t = 0)]
-    timeout: u64,
-    /// How often a run that fails is tried again
-    #[arg(long, default_value_t = 0)]
-    retries: u32,
-    /// How long to wait before that
-    #[arg(long, value_name = "MS", default_value_t = 0)]
-    retry_after: u64,
-    /// What happens if its result is lost: DO_NOTHING or RETRY
-    #[arg(long, default_value = "DO_NOTHING")]
-    on_unknown: String,
-    /// A job that runs once this one has succeeded; may be given several times
-    #[arg(long = "child", value_name = "NAME")]
-    children: Vec<String>,
-    /// Who is told of runs that failed, got lost or were late: an http:// address
-    #[arg(long, value_name = "URL")]
-    alarm: Option<String>,
-    /// A program in place of a handler
-    #[arg(long, value_name = "FILE", requires = "script_type")]
-    script: Option<PathBuf>,
-    /// Its language: GLUE_SHELL, GLUE_PYTHON, GLUE_NODEJS, GLUE_GROOVY and so on
-    #[arg(long, value_name = "TYPE", requires = "script")]
-    script_type: Option<String>,
-}
-
-impl NewJob {
-    fn spec(&self) -> Result<JobSpec, Box<dyn Error>> {
-        let source = self.script.as_deref().map(read_file).transpose()?;
-        let script = self.script_type.clone().zip(source);
-        Ok(JobSpec {
-            app: self.app.clone(),
-            handler: self.handler.clone(),
-            params: self.params.clone(),
-            schedule: JobSchedule {
-                cron: self.cron.clone(),
-                zone: self.zone.clone(),
-                every_ms: self.every,
-                delay_ms: self.delay,
-                at: self.at.clone().map(JobTime::Text),
-            },
-            misfire: keyword(&self.misfire)?,
-            route: keyword(&self.route)?,
-            block: keyword(&self.block)?,
-            timeout_ms: self.timeout,
-            retries: self.retries,
-            retry_ms: self.retry_after,
-            on_unknown: keyword(&self.on_unknown)?,
-            children: self.children.clone(),
-            alarm: self.alarm.clone(),
-            script: script.map(|(kind, source)| JobScript { kind, source }),
-        })
-    }
-}
-
-/// Parses the name of an enum's variant, such as `FIRE_ALL`.
-fn keyword<T: DeserializeOwned>(name: &str) -> serde_json::Result<T> {
-    serde_json::from_value(name.into())
-}
-
-impl Operate for JobArguments {
+impl Run for Job {
     const ABOUT: &'static str =
-        "Schedule jobs for the executors of XXL-JOB, run them, see what came of them";
-    const HELP: &'static str = HELP;
+        "Schedule jobs for XXL-JOB executors, trigger them, and inspect runs";
 
-    fn run(&self) -> Result<ExitCode, Box<dyn Error>> {
-        let api = self.node.api("/job/v1", self.timeout_ms);
-        let act = |name, action| api.post(&["jobs", name, action]);
-        match &self.command {
-            JobCommand::List => api.get(&["jobs"]).print(jobs),
-            JobCommand::Add(job) => {
-                let request = api.put(&["jobs", &job.name]).json(&job.spec()?);
-                request.print(|job: Job| match job.next.first() {
-                    Some(next) => format!("done, due next at {}\n", time(*next)),
-                    None => "done\n".to_owned(),
-                })
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/job/v1");
+        let act = |name: &str, action: &str| api.post(&["jobs", name, action]);
+        let store = |base: JobSpec, fields: spec::Fields, unset: &[spec::Optional]| -> Result {
+            let name = fields.name.clone();
+            let (response, text) = spec::put(api, &name, &json!(fields.apply(base, unset)?))?;
+            api.node.print(&response, || text);
+            Ok(())
+        };
+        match self.command {
+            Command::List(filter) => api.get(&["jobs"]).query(&filter.query()).print(jobs),
+            Command::Get { name, scripts: true } => api.get(&["jobs", &name, "scripts"]).print(scripts),
+            Command::Get { name, .. } => {
+                api.get(&["jobs", &name]).print(|job: Value| format!("{job:#}\n"))
             }
-            JobCommand::Delete { name } => api.delete(&["jobs", name]).confirm("done"),
-            JobCommand::Pause { name } => act(name, "pause").confirm("done"),
-            JobCommand::Resume { name } => act(name, "resume").confirm("done"),
-            JobCommand::Put { file } => put_all(api, read(file)?),
-            JobCommand::Import(arguments) => put_all(api, import(arguments)?),
-            JobCommand::Show { name, scripts } if *scripts => {
-                api.get(&["jobs", name, "scripts"]).print(script_list)
+            Command::Add(fields) => store(JobSpec::default(), *fields, &[]),
+            Command::Set { fields, unset } => {
+                let job: job::Job = api.get(&["jobs", &fields.name]).fetch()?;
+                store(job.spec, *fields, &unset)
             }
-            JobCommand::Show { name, .. } => {
-                let request = api.get(&["jobs", name]);
-                request.print(|job: Value| format!("{job:#}\n"))
+            Command::Put { file } => spec::put_all(api, &spec::read(&file)?),
+            Command::Delete(Name { name }) => {
+                api.delete(&["jobs", &name]).confirm(format!("Deleted job {name}."))
             }
-            JobCommand::Why { name, time } => api
-                .get(&["jobs", name, "why"])
-                .query(&WhyQuery { time: *time })
-                .print(|why: Explanation| format!("{}: {}\n", why.verdict, why.text)),
-            JobCommand::Trigger { name, params, request_id, wait } => {
-                let trigger = Trigger { params: params.clone(), request_id: request_id.clone(), wait_ms: *wait };
-                act(name, "trigger").json(&trigger).print(|run| match run {
-                    Triggered::Id { id } => format!("run {id}\n"),
-                    Triggered::Run(run) => runs(&[run]),
-                })
-            }
-            JobCommand::Kill { name } => {
-                act(name, "kill").print(|result: Killed| format!("{} killed\n", result.killed))
-            }
-            JobCommand::Runs { name, state, after, limit } => {
-                let state = state.as_deref().map(keyword).transpose()?;
-                let wanted = RunQuery { job: name.clone(), state, after: *after, newest: false };
-                api.get(&["runs"])
-                    .query(&wanted)
-                    .query(&ListQuery::new("", Some(*limit)))
-                    .print(|list: RunList| runs(&list.runs))
-            }
-            JobCommand::Log { run, follow } => log(api, &run.to_string(), *follow),
-            JobCommand::Executors => api.get(&["executors"]).print(|list: ExecutorList| {
-                columns!(for one in list.executors; "app" => one.app, "address" => one.address)
+            Command::Import(import) => import.run(api),
+            Command::Pause(Name { name }) => act(&name, "pause").confirm(format!("Paused job {name}.")),
+            Command::Resume(Name { name }) => act(&name, "resume").confirm(format!("Resumed job {name}.")),
+            Command::Trigger(trigger) => return trigger.run(api),
+            Command::Kill(Name { name }) => act(&name, "kill").print(|result: Killed| {
+                format!("Killed {} of job {name}.\n", plural(result.killed, "run"))
             }),
-            JobCommand::Next { expression, zone, after, count } => next(expression, zone, after.unwrap_or_else(Timestamp::now), *count),
+            Command::History(history) => history.run(api, true),
+            Command::Runs(history) => history.run(api, false),
+            Command::Log { run, follow } => runs::log(api, &run.to_string(), follow),
+            Command::Why { name, time } => {
+                let request = api.get(&["jobs", &name, "why"]).query(&WhyQuery { time });
+                request.print(|why: Explanation| format!("{}: {}\n", why.verdict, why.text))
+            }
+            Command::Executor(List::List(filter)) | Command::Executors(filter) => {
+                api.get(&["executors"]).query(&filter.query()).print(|list: ExecutorList| {
+                    columns!(for one in list.executors; "APP" => one.app, "ADDRESS" => one.address)
+                })
+            }
+            Command::Next(next) => next.run(api.node),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Stores the jobs of a file. They are sent unchanged, so that the node reports unknown keys.
-fn put_all(api: Api<'_>, jobs: Vec<Value>) -> Result<(), Box<dyn Error>> {
-    for job in jobs {
-        let name = job["name"].as_str().ok_or("a job has no name")?;
-        let request = api.put(&["jobs", name]).json(&job);
-        let result = request.print(|job: Job| match job.next.first() {
-            Some(next) => format!("{name}: due next at {}\n", time(*next)),
-            None => format!("{name}: done\n"),
-        });
-        result.map_err(|error| format!("{name}: {error}"))?;
-    }
-    Ok(())
+#[derive(Args)]
+struct Next {
+    /// Cron expression: SECOND MINUTE HOUR DAY MONTH WEEKDAY [YEAR]
+    expression: String,
+    /// Time zone of the expression
+    #[arg(long, default_value = "UTC")]
+    zone: String,
+    /// Start after this time instead of now
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    after: Option<u64>,
+    /// Number of due times
+    #[arg(long, alias = "count", value_name = "N", default_value = "5")]
+    limit: usize,
 }
 
-fn log(api: Api<'_>, run: &str, follow: bool) -> Result<(), Box<dyn Error>> {
-    let mut from = 1;
-    loop {
-        let query = RunLogQuery { from: Some(from) };
-        let request = api.get(&["runs", run, "log"]).query(&query);
-        let page = request.print_and_return(|page: &RunLog| page.text.clone())?;
-        let to = page.to.and_then(|to| u64::try_from(to).ok());
-        match to.filter(|to| !page.text.is_empty() && *to >= from) {
-            Some(to) => from = to + 1,
-            None if !follow || !page.state.is_open() => return Ok(()),
-            None => std::thread::sleep(Duration::from_millis(500)),
+impl Next {
+    fn run(self, node: &Node) -> Result {
+        // This reports errors in the same way as the schedule of a job.
+        let (cron, zone) = (Some(self.expression.clone()), Some(self.zone.clone()));
+        Schedule {
+            cron,
+            zone,
+            ..Schedule::default()
         }
+        .timing()?;
+        let (cron, zone) = (
+            self.expression.parse::<Cron>()?,
+            jiff::tz::TimeZone::get(&self.zone)?,
+        );
+        let after = self.after.unwrap_or_else(diwan_clock::unix_ms);
+        let after = Timestamp::from_millisecond(after.try_into()?)?;
+        let times = std::iter::successors(Some(after), |after| cron.next(*after, &zone));
+        let times = Vec::from_iter(times.skip(1).take(self.limit).map(|time| time.to_string()));
+        node.print(&json!(times), || {
+            times.iter().map(|time| format!("{time}\n")).collect()
+        });
+        Ok(())
     }
 }
 
-fn next(cron: &str, zone: &str, after: Timestamp, count: usize) -> Result<(), Box<dyn Error>> {
-    // This reports errors in the same way as a job's schedule.
-    let schedule = Schedule {
-        cron: Some(cron.to_owned()),
-        zone: Some(zone.to_owned()),
-        ..Schedule::default()
-    };
-    schedule.timing()?;
-    let (cron, zone) = (cron.parse::<Cron>()?, jiff::tz::TimeZone::get(zone)?);
-    let times = std::iter::successors(Some(after), |after| cron.next(*after, &zone));
-    for time in times.skip(1).take(count) {
-        println!("{time}");
-    }
-    Ok(())
+#[derive(Args)]
+struct Import {
+    /// Output of mysqldump with the tables xxl_job_info and xxl_job_group
+    dump: PathBuf,
+    /// Time zone in which xxl-job-admin ran, such as Asia/Shanghai; the default is UTC
+    #[arg(long)]
+    zone: Option<String>,
+    /// Print the jobs as JSON without storing them
+    #[arg(long)]
+    dry_run: bool,
 }
 
-/// Parses RFC 3339 or milliseconds since 1970.
-fn moment(text: &str) -> Result<u64, String> {
-    if let Ok(millis) = text.parse() {
-        return Ok(millis);
+impl Import {
+    fn run(self, api: Api<'_>) -> Result {
+        let file = self.dump.display();
+        let dump = std::fs::read(&self.dump).map_err(|error| format!("{file}: {error}"))?;
+        let jobs = xxl_dump::jobs(&String::from_utf8_lossy(&dump), self.zone.as_deref());
+        let jobs = jobs.map_err(|error| format!("{file}: {error}"))?;
+        if self.zone.is_none() {
+            eprintln!("note: cron expressions are read as UTC; --zone selects another time zone");
+        }
+        if self.dry_run {
+            println!("{:#}", Value::Array(jobs));
+            return Ok(());
+        }
+        spec::put_all(api, &jobs)
     }
-    let time: Timestamp = text.parse().map_err(|error| format!("{error}"))?;
-    u64::try_from(time.as_millisecond()).map_err(|error| error.to_string())
 }
 
-/// Reads one job, an array of jobs, or the output of `diwan job list --json`.
-fn read(file: &Path) -> Result<Vec<Value>, Box<dyn Error>> {
-    let jobs = serde_json::from_str(read_file(file)?.trim_start_matches('\u{feff}'));
-    let mut jobs: Value = jobs.map_err(|error| format!("{}: {error}", file.display()))?;
-    if let Some(list) = jobs.get_mut("jobs").filter(|list| list.is_array()) {
-        jobs = list.take();
-    }
-    Ok(match jobs {
-        Value::Array(jobs) => jobs,
-        job => vec![job],
-    })
-}
-
-fn script_list(list: ScriptList) -> String {
+fn scripts(list: ScriptList) -> String {
     let scripts = list.scripts.iter().map(|script| {
-        let (changed, source) = (time(script.changed), script.source.cell());
+        let (changed, source) = (format_time(script.changed), script.source.cell());
         format!("# {changed} {}\n{}\n", script.kind, source.trim_end())
     });
     scripts.collect()
 }
 
 fn schedule(schedule: &JobSchedule) -> Option<String> {
-    if let Some(cron) = &schedule.cron {
-        let zone = schedule.zone.as_deref().unwrap_or("UTC");
-        return Some(format!("{cron} {zone}"));
-    }
-    match (schedule.every_ms, schedule.delay_ms, &schedule.at) {
-        (Some(ms), ..) => Some(format!("every_ms {ms}")),
-        (_, Some(ms), _) => Some(format!("delay_ms {ms}")),
-        (.., Some(JobTime::Millis(at))) => Some(format!("at {}", time(*at))),
+    match (
+        &schedule.cron,
+        schedule.every_ms,
+        schedule.delay_ms,
+        &schedule.at,
+    ) {
+        (Some(cron), ..) => Some(format!(
+            "{cron} {}",
+            schedule.zone.as_deref().unwrap_or("UTC")
+        )),
+        (_, Some(ms), ..) => Some(format!("every {}", format_duration(ms))),
+        (_, _, Some(ms), _) => Some(format!("delay {}", format_duration(ms))),
+        (.., Some(JobTime::Millis(at))) => Some(format!("at {}", format_time(*at))),
         _ => None,
     }
 }
 
 fn jobs(list: JobList) -> String {
     columns!(for job in list.jobs;
-        "name" => job.name, "id" => job.id, "app" => job.spec.app, "handler" => job.spec.handler,
-        "schedule" => schedule(&job.spec.schedule),
-        "next" => if job.paused { Some("paused".into()) } else { job.next.first().copied().map(time) },
-        "runs" => job.runs, "open" => job.open, "missed" => job.missed)
-}
-
-fn runs(runs: &[Run]) -> String {
-    columns!(for run in runs;
-        "id" => run.id, "job" => run.job, "due" => time(run.due), "attempt" => run.attempt,
-        "executor" => run.executor, "state" => json!(run.state),
-        "message" => run.message.as_ref().and_then(|message| message.split('\n').next()))
-}
-
-#[derive(Args)]
-struct ImportArguments {
-    /// With the tables xxl_job_info and xxl_job_group
-    dump: PathBuf,
-    /// The time zone in which XXL-JOB's administration ran, such as Asia/Shanghai; UTC if left out
-    #[arg(long)]
-    zone: Option<String>,
-    /// Print them, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// Returns the jobs to store, which are none in a dry run.
-fn import(arguments: &ImportArguments) -> Result<Vec<Value>, String> {
-    let file = arguments.dump.display();
-    let dump = std::fs::read(&arguments.dump).map_err(|error| format!("{file}: {error}"))?;
-    let dump = String::from_utf8_lossy(&dump);
-    let jobs = diwan_scheduler::xxl_dump::jobs(&dump, arguments.zone.as_deref());
-    let jobs = jobs.map_err(|error| format!("{file}: {error}"))?;
-    if arguments.zone.is_none() {
-        eprintln!("cron expressions are taken to be in UTC; --zone says otherwise");
-    }
-    if arguments.dry_run {
-        println!("{:#}", Value::Array(jobs));
-        return Ok(Vec::new());
-    }
-    Ok(jobs)
+        "NAME" => job.name, "ID" => job.id, "APP" => job.spec.app, "HANDLER" => job.spec.handler,
+        "SCHEDULE" => schedule(&job.spec.schedule),
+        "NEXT" => if job.paused { Some("paused".into()) } else { job.next.first().copied().map(format_time) },
+        "RUNS" => job.runs, "UNFINISHED" => job.open, "MISSED" => job.missed)
 }

@@ -1,152 +1,141 @@
-//! `diwan raft`: what an operator does with a group. It speaks the messages of JRaft's command-line service, so that it works
-//! with JRaft's nodes as well.
+//! `diwan raft`: operates a single Raft group. It uses JRaft's command-line protocol, so it also
+//! works with JRaft nodes.
 
 mod status;
 
-use std::error::Error;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan_admin::logs::RaftGroup;
+use diwan_admin_client::Address;
 use diwan_node::raft_client::{Members, RaftClient};
 use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
 use diwan_raft::PeerId;
 use diwan_runtime::CliClient;
+use diwan_terminal::time::parse_millis;
+use diwan_terminal::{columns, table};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::operator::{Node, columns};
-use crate::table::table;
-
-pub(crate) const HELP: &str = "\
-Examples:
-  diwan raft status                                    the node of this machine, through its administration
-  diwan raft status --admin 127.0.0.1:8790,127.0.0.1:8791
-  diwan raft peers --peers 10.0.0.1:8701,10.0.0.2:8701
-  diwan raft add-peer 10.0.0.4:8701
-  diwan raft transfer-leader 10.0.0.2:8701
-  diwan raft learners add 10.0.0.5:8701
-  diwan raft learners promote 10.0.0.5:8701
-  diwan raft peers --config /etc/diwan.toml            where the nodes have a cluster token or speak TLS
-
---peers names some members, of which the first that knows the leader is enough; without it the node of this machine is
-asked (--admin). All but `status` of a single node speak JRaft's own command-line protocol: --peers may name JRaft's nodes.
-
-Exit codes: 0 done, 1 refused or not answered, 2 command line.";
+use super::{Result, Run};
+use crate::options::{Node, admin_address};
 
 #[derive(Args)]
-pub(crate) struct RaftArguments {
+pub(super) struct Raft {
     #[command(flatten)]
     target: Target,
     #[command(subcommand)]
     command: RaftCommand,
 }
 
-/// Whom to ask.
 #[derive(Args)]
+#[command(next_display_order = 100)]
 struct Target {
-    /// Members of the group, some or all
-    #[arg(
-        long = "peers",
-        visible_alias = "addr",
-        value_name = "PEER,..",
-        value_delimiter = ',',
-        global = true
-    )]
+    /// Members to contact directly instead of through --admin; one that knows the leader is enough
+    #[arg(long = "peers", alias = "addr", value_name = "PEER,..", global = true)]
+    #[arg(value_delimiter = ',')]
     members: Vec<PeerId>,
-    /// Administration of nodes on this machine
-    #[arg(
-        long,
-        value_name = "IP:PORT,..",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:8790",
-        global = true
-    )]
-    admin: Vec<SocketAddr>,
-    /// The group
+    /// Admin APIs of one or more nodes: HOST, HOST:PORT or a URL
+    #[arg(long, value_name = "ADDRESS,..", value_delimiter = ',', global = true)]
+    #[arg(default_value = "127.0.0.1:8790", value_parser = admin_address)]
+    admin: Vec<Address>,
+    /// Name of the Raft group
     #[arg(long, default_value = "system", global = true)]
     group: String,
-    /// Wait for each answer for so long; a new member has to catch up within it
-    #[arg(long, default_value_t = 30_000, global = true)]
-    timeout_ms: u64,
-    /// A node's TOML file: its [cluster] and [tls] are needed where nodes have a token or speak TLS
+    /// Maximum time to wait for each response; a new member must catch up within it
+    #[arg(long, alias = "timeout-ms", value_name = "DURATION", global = true)]
+    #[arg(default_value = "30s", value_parser = parse_millis)]
+    request_timeout: u64,
+    /// Settings file of a node; needed if the cluster uses a token or TLS
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
-    /// Print the outcome in JSON
+    /// Print JSON instead of text
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(Subcommand)]
 enum RaftCommand {
-    /// Where the group stands: terms, indexes, and how far each follower is behind
+    /// Show the term, the indexes and the lag of each follower
     Status,
-    /// Who votes and who only listens
+    /// List the voters and learners
     Peers {
-        /// Only those that answer the leader
+        /// List only the members that respond to the leader
         #[arg(long)]
         alive: bool,
     },
-    /// Make a node a voter, once it has caught up
-    AddPeer { peer: PeerId },
-    /// Take a voter out of the group; if it leads, another takes over
-    RemovePeer { peer: PeerId },
-    /// Make these the voters, in one step
+    /// Add a voter to this group once it has caught up; `diwan cluster add` covers all groups
+    AddPeer {
+        /// Node to add, as IP:PORT
+        peer: PeerId,
+    },
+    /// Remove a voter from this group; if it is the leader, another member takes over
+    RemovePeer {
+        /// Voter to remove, as IP:PORT
+        peer: PeerId,
+    },
+    /// Replace the set of voters in one step
     ChangePeers {
+        /// New voters, each as IP:PORT
         #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
         voters: Vec<PeerId>,
     },
-    /// Force members on a group whose majority is lost for good
+    /// Force a new set of voters on a group that has permanently lost its majority
     ResetPeers {
+        /// New voters, each as IP:PORT
         #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
         voters: Vec<PeerId>,
-        /// The survivor that is told
+        /// Surviving member that receives the command
         #[arg(long, value_name = "PEER")]
         at: PeerId,
-        /// Yes, the majority is lost, and what only it held may be lost
+        /// Confirm that writes which only the lost members hold will be lost
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Hand leadership on
+    /// Transfer the leadership to another voter
     TransferLeader {
-        /// To whom; to the one that has most if left out
+        /// New leader; the default is the voter with the longest log
         peer: Option<PeerId>,
     },
     /// Take a snapshot now
     Snapshot {
-        /// Of this member; of the leader if left out
+        /// Member that takes the snapshot; the default is the leader
         #[arg(long, value_name = "PEER")]
         at: Option<PeerId>,
     },
-    /// Members that receive the log and do not vote
+    /// Manage learners, which replicate the log but do not vote
     #[command(subcommand)]
     Learners(LearnersCommand),
 }
 
 #[derive(Subcommand)]
 enum LearnersCommand {
-    /// List them
+    /// List the learners
     List,
-    /// Add some
+    /// Add learners
     Add(Learners),
-    /// Remove some
+    /// Remove learners
+    #[command(aliases = ["delete", "rm"])]
     Remove(Learners),
-    /// Make these the learners
+    /// Replace the set of learners
     Reset(Learners),
-    /// Make a learner a voter
-    Promote { peer: PeerId },
+    /// Turn a learner into a voter
+    Promote {
+        /// Learner, as IP:PORT
+        peer: PeerId,
+    },
 }
 
 #[derive(Args)]
 struct Learners {
+    /// Learners, each as IP:PORT
     #[arg(value_delimiter = ',', required = true, value_name = "PEER,..")]
     learners: Vec<PeerId>,
 }
 
-/// What came of a command, for programs and for people.
+/// The result of a command in both output formats.
 struct Outcome {
     json: Value,
     text: String,
@@ -161,30 +150,30 @@ impl Outcome {
     }
 }
 
-pub(crate) fn run(arguments: RaftArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let is_json = arguments.target.json;
-    let outcome = match arguments.command {
-        RaftCommand::Status if arguments.target.members.is_empty() => {
-            local_status(&arguments.target)?
+impl Run for Raft {
+    const ABOUT: &'static str =
+        "Operate a single Raft group of Diwan or JRaft: members, leader, snapshots";
+
+    fn run(self) -> Result<ExitCode> {
+        let is_json = self.target.json;
+        let outcome = match self.command {
+            RaftCommand::Status if self.target.members.is_empty() => local_status(&self.target)?,
+            _ => crate::block_on(execute(self))??,
+        };
+        if is_json {
+            println!("{:#}", outcome.json)
+        } else {
+            print!("{}", outcome.text)
         }
-        _ => runtime.block_on(execute(arguments))?,
-    };
-    if is_json {
-        println!("{:#}", outcome.json)
-    } else {
-        print!("{}", outcome.text)
+        Ok(ExitCode::SUCCESS)
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn execute(arguments: RaftArguments) -> Result<Outcome, Box<dyn Error>> {
-    let RaftArguments { target, command } = arguments;
+async fn execute(arguments: Raft) -> Result<Outcome> {
+    let Raft { target, command } = arguments;
     let security = target.config.as_deref().map(diwan_node::security);
     let security = security.transpose()?.unwrap_or_default();
-    let (group, timeout) = (target.group, Duration::from_millis(target.timeout_ms));
+    let (group, timeout) = (target.group, Duration::from_millis(target.request_timeout));
     let client = CliClient::new(timeout, security.token, security.tls.as_ref())?;
     let mut client = RaftClient::new(
         client,
@@ -205,18 +194,18 @@ async fn execute(arguments: RaftArguments) -> Result<Outcome, Box<dyn Error>> {
             accept_loss,
         } => {
             if !accept_loss {
-                return Err(format!("{RESET_WARNING} Say --accept-loss.").into());
+                return Err(format!("{RESET_WARNING} Add --accept-loss to confirm.").into());
             }
             let names = Vec::from_iter(voters.iter().map(PeerId::to_string)).join(",");
             client.at(&at, &Operation::ResetPeers(voters)).await?;
             return Ok(Outcome::done(format!(
-                "{at} takes for the peers of {group}: {names}\n"
+                "{at} now uses these voters for group {group}: {names}\n"
             )));
         }
         RaftCommand::TransferLeader { peer } => {
             let (before, now) = client.transfer(peer).await?;
             return Ok(Outcome::done(if before == now {
-                format!("{now} leads already\n")
+                format!("{now} is already the leader\n")
             } else {
                 format!("leader: {before} -> {now}\n")
             }));
@@ -227,7 +216,9 @@ async fn execute(arguments: RaftArguments) -> Result<Outcome, Box<dyn Error>> {
                 None => client.leader().await?,
             };
             client.at(&at, &Operation::Snapshot).await?;
-            return Ok(Outcome::done(format!("{at} has a snapshot of {group}\n")));
+            return Ok(Outcome::done(format!(
+                "{at} took a snapshot of group {group}\n"
+            )));
         }
         RaftCommand::Learners(command) => match command {
             LearnersCommand::Add(these) => Operation::AddLearners(these.learners),
@@ -250,13 +241,15 @@ async fn execute(arguments: RaftArguments) -> Result<Outcome, Box<dyn Error>> {
 }
 
 /// Shows the group as the local nodes see it.
-fn local_status(target: &Target) -> Result<Outcome, Box<dyn Error>> {
+fn local_status(target: &Target) -> Result<Outcome> {
     let (mut responses, mut views) = (Vec::new(), Vec::new());
-    for &admin in &target.admin {
-        let response: Value = Node::at(admin)
-            .api("/raft", target.timeout_ms)
-            .get(&[&target.group])
-            .fetch()?;
+    for admin in target.admin.iter().cloned() {
+        let node = Node {
+            admin,
+            json: false,
+            request_timeout: target.request_timeout,
+        };
+        let response: Value = node.api("/raft").get(&[&target.group]).fetch()?;
         views.push(RaftGroup::deserialize(&response)?);
         responses.push(response);
     }
@@ -266,11 +259,7 @@ fn local_status(target: &Target) -> Result<Outcome, Box<dyn Error>> {
     })
 }
 
-async fn members(
-    client: &mut RaftClient,
-    group: &str,
-    only_alive: bool,
-) -> Result<Outcome, Box<dyn Error>> {
+async fn members(client: &mut RaftClient, group: &str, only_alive: bool) -> Result<Outcome> {
     let Members {
         leader,
         voters,
@@ -291,7 +280,7 @@ async fn members(
         })
         .filter(|&(.., is_alive)| is_alive || !only_alive)
         .collect();
-    let table = columns!(for it in &members; "PEER" => it.0, "AS" => it.1, "ALIVE" => it.2);
+    let table = columns!(for it in &members; "PEER" => it.0, "ROLE" => it.1, "ALIVE" => it.2);
     let members = members
         .iter()
         .map(|(peer, role, alive)| json!({ "peer": peer, "as": role, "alive": alive }));

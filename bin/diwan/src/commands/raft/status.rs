@@ -1,8 +1,7 @@
 //! `diwan raft status`.
 
 use diwan_admin::logs::RaftGroup;
-
-use crate::operator::columns;
+use diwan_terminal::columns;
 
 /// Formats a group as several of its members see it.
 pub(super) fn text(group: &str, views: &[RaftGroup]) -> String {
@@ -13,22 +12,22 @@ pub(super) fn text(group: &str, views: &[RaftGroup]) -> String {
     let leader = newest.leader.as_deref().unwrap_or("none");
     let mut out = format!("group {group}, version {version}, term {term}, leader {leader}\n\n");
     out += &columns!(for view in views;
-        "NODE" => view.node, "ROLE" => role(view), "PROGRAM" => view.program_version,
+        "NODE" => view.node, "ROLE" => role(view), "MAX VERSION" => view.program_version,
         "TERM" => view.term, "COMMITTED" => view.committed, "APPLIED" => view.applied,
         "LAST" => view.last, "DURABLE" => view.durable, "SNAPSHOT" => view.snapshot.index);
     let mut leaders = views.iter().filter(|view| view.role == "leader");
     for view in leaders.clone().filter(|view| !view.followers.is_empty()) {
         out.push('\n');
         out += &columns!(for it in &view.followers;
-            "FOLLOWER" => it.peer, "AS" => membership(view, &it.peer), "STATE" => it.state,
+            "FOLLOWER" => it.peer, "ROLE" => membership(view, &it.peer), "STATE" => it.state,
             "MATCHED" => it.matched, "LAG" => it.lag, "IN FLIGHT" => it.inflight,
-            "SILENT MS" => it.silent_ms);
+            "IDLE MS" => it.silent_ms);
     }
     if views.iter().any(|view| !view.old_peers.is_empty()) {
         out += "\na membership change is in progress\n";
     }
     if leaders.next().is_none() {
-        out += "\nfollowers are known to the leader: query its admin port, or run `diwan raft peers`\n";
+        out += "\nonly the leader reports the followers: query its admin port, or run `diwan raft peers`\n";
     }
     out
 }
@@ -50,7 +49,7 @@ fn role(view: &RaftGroup) -> String {
         &view.role
     };
     if view.silent {
-        format!("{role}, silent")
+        format!("{role}, quiescent")
     } else {
         role.to_owned()
     }

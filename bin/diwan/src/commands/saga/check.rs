@@ -5,51 +5,34 @@ use std::process::ExitCode;
 
 use clap::Args;
 use diwan_saga::check::{Finding, Severity, Source, check};
+use diwan_terminal::plural;
 use serde_json::{Value, json};
-
-pub(super) const HELP: &str = "\
-Each finding says where, which rule it is against, and the way on which it happens:
-
-  transfer.json:13:14: /States/Debit: error[debit-lost]: the machine ends, and `Debit` may have taken money that is
-  neither paid out nor given back
-      Debit > Credit refuses > Failed
-
-A machine moves money if a state says so: \"Extensions\": {\"effect\": \"debit\", \"account\": \"$.[from]\", \"amount\": \"$.[amount]\"}.
-For others `uncompensated`, `status`, `retry` and `unknown-key` are warnings, or errors with --strict.
-Give the machines that a machine starts along with it.
-
-Examples:
-  diwan saga check transfer.json
-  diwan saga check machines/*.json --strict
-  diwan saga check machines/*.json --json | jq -r '.findings[] | [.rule, .machine, .message] | @tsv'
-
-Exit codes: 0 accepted, 1 refused, 2 command line or a file that cannot be read.";
 
 #[derive(Args)]
 pub(crate) struct CheckArguments {
-    /// Machines in Seata's JSON, plain or a designer's
+    /// Saga definitions in Seata's JSON or in the format of its designer
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// Be as strict with machines that move no money
+    /// Treat warnings as errors, also for definitions that move no money
     #[arg(long)]
     strict: bool,
-    /// Print findings for programs
+    /// Print the findings as JSON
     #[arg(long)]
     json: bool,
 }
 
-pub(super) fn run(arguments: &CheckArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let mut texts = Vec::new();
+pub(super) fn run(arguments: &CheckArguments) -> crate::Result<ExitCode> {
+    let mut contents = Vec::new();
     for file in &arguments.files {
         match super::read(file) {
-            Ok(text) => texts.push(text),
+            Ok(text) => contents.push(text),
             Err(error) => {
                 eprintln!("error: {error}");
                 return Ok(ExitCode::from(2));
             }
         }
     }
-    let files = arguments.files.iter().zip(&texts);
+    let files = arguments.files.iter().zip(&contents);
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
     let findings = check(&sources, arguments.strict);
     if arguments.json {
@@ -96,13 +79,9 @@ fn text(findings: &[Finding], files: usize) -> String {
     for finding in findings {
         let _ = writeln!(out, "{finding}");
     }
-    let many = |count: usize, what: &str| match count {
-        1 => format!("1 {what}"),
-        count => format!("{count} {what}s"),
-    };
-    let errors = many(count(findings, Severity::Error), "error");
-    let warnings = many(count(findings, Severity::Warning), "warning");
-    let _ = writeln!(out, "{}: {errors}, {warnings}", many(files, "file"));
+    let errors = plural(count(findings, Severity::Error), "error");
+    let warnings = plural(count(findings, Severity::Warning), "warning");
+    let _ = writeln!(out, "{}: {errors}, {warnings}", plural(files, "file"));
     out
 }
 
@@ -116,7 +95,7 @@ mod tests {
         "Succeed": {"Type": "Succeed"}}}"#;
 
     #[test]
-    fn findings_for_people_and_for_programs() {
+    fn findings_are_printed_as_text_and_as_json() {
         let findings = check(
             &[Source {
                 file: "m.json",

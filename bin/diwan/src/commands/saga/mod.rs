@@ -1,4 +1,4 @@
-//! `diwan saga`: machines before they run, and sagas at a node.
+//! `diwan saga`: checks saga definitions and manages the sagas that a node runs.
 
 mod check;
 mod draw;
@@ -9,105 +9,95 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::Operate;
-use crate::operator::Node;
-
-const HELP: &str = "\
-Examples:
-  diwan saga check transfer.json               can it lose money? errors with the way on which it would
-  diwan saga check *.json --strict             machines that say nothing of money, too, as strictly
-  diwan saga check *.json --json | jq .findings
-  diwan saga draw transfer.json                the machine in the terminal
-  diwan saga draw transfer.json --svg > transfer.svg
-  diwan saga types app.jar > types.json        what a node must know of classes to send objects of them
-  diwan saga define transfer.json              a node runs it from now on
-  diwan saga list --stuck                      sagas that did not end well, and why
-  diwan saga list --ended --contains T1        those that have ended, from the archive of this node
-  diwan saga show T1                           its history: states, inputs, outputs, exceptions
-  diwan saga forward T1                        go on where it stopped; skip: without the state at which it stopped
-  diwan saga compensate T1                     undo it; forget: you have looked after it
-
-Exit codes of `check`: 0 accepted, with warnings or without; 1 refused; 2 command line, or a file that cannot be read.";
+use self::operate::Definition;
+use super::{Result, Run};
+use crate::options::{Filter, Node, default};
 
 #[derive(Args)]
-pub(crate) struct SagaArguments {
+#[command(mut_arg("request_timeout", default("30s")))]
+pub(super) struct Saga {
     #[command(flatten)]
     node: Node,
-    /// Timeout of each request
-    #[arg(long, default_value_t = 30_000, global = true)]
-    timeout_ms: u64,
     #[command(subcommand)]
-    command: SagaCommand,
+    command: Command,
+}
+
+#[derive(Args)]
+struct Id {
+    /// Saga ID, as `list` prints it
+    id: String,
 }
 
 #[derive(Subcommand)]
-enum SagaCommand {
-    /// Prove that machines lose no money, or refuse them
-    #[command(after_help = check::HELP)]
+enum Command {
+    /// Check that saga definitions cannot lose money; this needs no node
+    #[command(after_help = include_str!("../../../help/saga-check.txt").trim_end())]
     Check(check::CheckArguments),
-    /// Draw a machine
-    #[command(after_help = draw::HELP)]
+    /// Draw a saga definition in the terminal or as SVG; this needs no node
+    #[command(after_help = include_str!("../../../help/saga-draw.txt").trim_end())]
     Draw(draw::DrawArguments),
-    /// Read from an application's jar what its classes have, for steps that take objects
-    #[command(after_help = types::HELP)]
+    /// Extract the field types of Java classes from jars, for steps that take objects
+    #[command(after_help = include_str!("../../../help/saga-types.txt").trim_end())]
     Types(types::TypesArguments),
-    /// Give a machine to a node; sagas that run keep theirs
-    Define(operate::DefineArguments),
-    /// List a node's machines
-    Machines,
-    /// List sagas that live, or have ended not long ago
-    List(operate::ListArguments),
-    /// A saga with its history
-    Show(operate::OneArguments),
-    /// A saga that stopped goes on
-    Forward(operate::OneArguments),
-    /// The same, without the state at which it stopped
-    Skip(operate::OneArguments),
-    /// A saga is undone
-    Compensate(operate::OneArguments),
-    /// A saga that stopped is settled by other means
-    Forget(operate::OneArguments),
-    /// A saga comes back from the archive, so that it can be decided about
-    Reload(operate::OneArguments),
+    /// Manage the saga definitions that the node runs
+    #[command(subcommand)]
+    Definition(Definition),
+    /// List running, stuck and recently finished sagas
+    List(operate::List),
+    /// Show a saga with the input and result of each step
+    #[command(alias = "show")]
+    Get(Id),
+    /// Retry the failed step and resume the saga
+    Forward(Id),
+    /// Skip the failed step and resume the saga
+    Skip(Id),
+    /// Undo the saga by running the compensations of its steps
+    Compensate(Id),
+    /// Close a stuck saga that you have settled by other means
+    Forget(Id),
+    /// Load a saga from the archive, so that it can be resumed or compensated
+    Reload(Id),
+    // Released spellings.
+    #[command(hide = true)]
+    Define(operate::Put),
+    #[command(hide = true)]
+    Machines(Filter),
 }
 
-impl Operate for SagaArguments {
-    const ABOUT: &'static str =
-        "Prove that sagas lose no money before they run, and look after those that do";
-    const HELP: &'static str = HELP;
+impl Run for Saga {
+    const ABOUT: &'static str = "Check saga definitions, and inspect or resume running sagas";
 
-    fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        let api = self.node.api("/saga/v1", self.timeout_ms);
-        let decide = |saga: &operate::OneArguments, decision| {
-            let request = api.post(&["sagas", &saga.id, decision]);
-            request.confirm(&format!("{}: done", saga.id))
+    fn run(self) -> Result<ExitCode> {
+        let api = self.node.api("/saga/v1");
+        let decide = |Id { id }, decision| {
+            let request = api.post(&["sagas", &id, decision]);
+            request.confirm(format!("Applied {decision} to saga {id}."))
         };
-        match &self.command {
-            SagaCommand::Check(arguments) => return check::run(arguments),
-            SagaCommand::Draw(arguments) => return draw::run(arguments),
-            SagaCommand::Types(arguments) => return types::run(arguments),
-            SagaCommand::Define(arguments) => operate::define(api, arguments),
-            SagaCommand::Machines => api.get(&["machines"]).print(operate::machines),
-            SagaCommand::List(arguments) => operate::list(api, arguments),
-            SagaCommand::Show(saga) => api.get(&["sagas", &saga.id]).print(operate::show),
-            SagaCommand::Forward(saga) => decide(saga, "forward"),
-            SagaCommand::Skip(saga) => decide(saga, "skip"),
-            SagaCommand::Compensate(saga) => decide(saga, "compensate"),
-            SagaCommand::Forget(saga) => decide(saga, "forget"),
-            SagaCommand::Reload(saga) => decide(saga, "reload"),
+        match self.command {
+            Command::Check(arguments) => return check::run(&arguments),
+            Command::Draw(arguments) => return draw::run(&arguments),
+            Command::Types(arguments) => return types::run(&arguments),
+            Command::Definition(command) => command.run(api),
+            Command::Define(put) => Definition::Put(put).run(api),
+            Command::Machines(filter) => Definition::List(filter).run(api),
+            Command::List(list) => list.run(api),
+            Command::Get(Id { id }) => api.get(&["sagas", &id]).print(operate::show),
+            Command::Forward(saga) => decide(saga, "forward"),
+            Command::Skip(saga) => decide(saga, "skip"),
+            Command::Compensate(saga) => decide(saga, "compensate"),
+            Command::Forget(saga) => decide(saga, "forget"),
+            Command::Reload(saga) => decide(saga, "reload"),
         }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// A machine's text; larger ones are refused by their size, so not all of a huge file is needed.
-fn read(file: &str) -> Result<String, String> {
+/// Reads a saga definition. It stops after the size limit, because the loader rejects the rest.
+fn read(file: &str) -> Result<String> {
     use std::io::Read as _;
     let limit = diwan_saga::lang::MACHINE_BYTES_MAX as u64 + 1;
-    let mut text = String::new();
     let opened = std::fs::File::open(file).map(|opened| opened.take(limit));
-    match opened.and_then(|mut opened| opened.read_to_string(&mut text)) {
-        Ok(_) => Ok(text),
-        Err(error) => Err(format!("{file}: {error}")),
-    }
+    Ok(opened
+        .and_then(std::io::read_to_string)
+        .map_err(|error| format!("{file}: {error}"))?)
 }

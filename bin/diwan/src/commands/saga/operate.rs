@@ -1,73 +1,99 @@
 //! The `diwan saga` commands that send requests to a node.
 
-use std::error::Error;
-
-use clap::Args;
-use diwan_admin::ListQuery;
+use clap::{Args, Subcommand};
 use diwan_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
+use diwan_terminal::{Cell as _, columns};
 use serde_json::Value;
 
-use crate::operator::{Api, Cell as _, columns, with_more};
+use crate::Result;
+use crate::api::Api;
+use crate::options::{Filter, default, help};
 
 #[derive(Args)]
-pub(crate) struct ListArguments {
-    /// Only those that did not end well: they are tried again, or wait for a decision
+#[command(mut_arg("limit", default("100")))]
+#[command(mut_arg(
+    "filter",
+    help("List only sagas whose ID, definition or business key contains this")
+))]
+pub(super) struct List {
+    /// List only sagas that have failed and are being retried or wait for an operator
     #[arg(long)]
     stuck: bool,
-    /// Only those that are on their way
+    /// List only sagas that are running
     #[arg(long)]
     running: bool,
-    /// Those that have ended, from the archive of this node
-    #[arg(long, conflicts_with_all = ["stuck", "running"])]
-    ended: bool,
-    /// Only those whose id, machine or business key contains this
-    #[arg(long, default_value = "")]
-    contains: String,
-    /// At most so many
-    #[arg(long, default_value_t = 100)]
-    limit: usize,
+    /// List finished sagas from this node's archive instead
+    #[arg(long, alias = "ended", conflicts_with_all = ["stuck", "running"])]
+    finished: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl List {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let Self {
+            stuck,
+            running,
+            finished,
+            filter,
+        } = self;
+        let query = SagaQuery {
+            stuck,
+            running,
+            retrying: false,
+            ended: finished,
+        };
+        api.get(&["sagas"])
+            .query(&query)
+            .query(&filter.query())
+            .print(sagas)
+    }
+}
+
+#[derive(Subcommand)]
+pub(super) enum Definition {
+    /// List the latest version of each saga definition
+    List(Filter),
+    /// Store a saga definition; running sagas keep the version with which they started
+    Put(Put),
 }
 
 #[derive(Args)]
-pub(crate) struct OneArguments {
-    /// The saga's id
-    pub(super) id: String,
-}
-
-#[derive(Args)]
-pub(crate) struct DefineArguments {
-    /// The machine, in Seata's state language
+pub(super) struct Put {
+    /// Saga definition in Seata's state language
     file: String,
-    /// Whose it is
-    #[arg(long, default_value = "")]
-    tenant: String,
+    /// Seata tenant ID of the definition
+    #[arg(long, alias = "namespace")]
+    tenant: Option<String>,
 }
 
-pub(super) fn list(api: Api<'_>, arguments: &ListArguments) -> Result<(), Box<dyn Error>> {
-    let wanted = SagaQuery {
-        stuck: arguments.stuck,
-        running: arguments.running,
-        retrying: false,
-        ended: arguments.ended,
-    };
-    let page = ListQuery::new(&arguments.contains, Some(arguments.limit));
-    api.get(&["sagas"]).query(&wanted).query(&page).print(sagas)
+impl Definition {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        match self {
+            Self::List(filter) => api
+                .get(&["machines"])
+                .query(&filter.query())
+                .print(definitions),
+            Self::Put(Put { file, tenant }) => {
+                let text = super::read(&file)?;
+                // Loading it here gives errors the name of the file.
+                let name = diwan_saga::lang::load_named(Some(&file), &text)?.name;
+                let query = TenantQuery {
+                    tenant: tenant.unwrap_or_default(),
+                };
+                let request = api.post(&["machines"]).query(&query).body(text);
+                request.confirm(format!("Stored saga definition {name}."))
+            }
+        }
+    }
 }
 
-pub(super) fn define(api: Api<'_>, arguments: &DefineArguments) -> Result<(), Box<dyn Error>> {
-    let tenant = arguments.tenant.clone();
-    let request = api.post(&["machines"]).query(&TenantQuery { tenant });
-    request
-        .body(super::read(&arguments.file)?)
-        .confirm("defined")
-}
-
-pub(super) fn machines(list: MachineList) -> String {
+fn definitions(list: MachineList) -> String {
     if list.machines.is_empty() {
-        return "no machines\n".to_owned();
+        return "no saga definitions\n".to_owned();
     }
     columns!(for one in list.machines;
-        "MACHINE" => one.name, "TENANT" => one.tenant, "VERSION" => one.version,
+        "DEFINITION" => one.name, "TENANT" => one.tenant, "VERSION" => one.version,
         "STATES" => one.states)
 }
 
@@ -83,11 +109,10 @@ fn sagas(list: SagaList) -> String {
     if list.sagas.is_empty() {
         return "no sagas\n".into();
     }
-    let table = columns!(for one in list.sagas;
-        "SAGA" => one.id, "MACHINE" => one.machine,
+    columns!(for one in list.sagas;
+        "SAGA" => one.id, "DEFINITION" => one.machine,
         "STATUS" => status(&one.status, one.compensation_status.as_deref()),
-        "STATES" => one.states, "TRIES" => one.tries, "TROUBLE" => one.trouble);
-    with_more(table, list.more)
+        "STATES" => one.states, "ATTEMPTS" => one.tries, "LAST ERROR" => one.trouble)
 }
 
 pub(super) fn show(details: SagaDetails) -> String {
@@ -95,10 +120,10 @@ pub(super) fn show(details: SagaDetails) -> String {
     let outcome = status(&saga.status, saga.compensation_status.as_deref());
     let fields = [
         ("id", saga.id),
-        ("machine", saga.machine),
-        ("business_key", saga.business_key.cell()),
-        ("tries", saga.tries.cell()),
-        ("trouble", saga.trouble.cell()),
+        ("definition", saga.machine),
+        ("business key", saga.business_key.cell()),
+        ("attempts", saga.tries.cell()),
+        ("last error", saga.trouble.cell()),
         ("status", outcome),
         ("variables", Value::from(details.variables).to_string()),
     ];

@@ -27,6 +27,16 @@ pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
             "the message body must be between 1 and {BODY_BYTES_MAX} bytes long"
         )));
     }
+    let queues = messages
+        .state()
+        .lock()
+        .topic(topic)
+        .map(|it| it.config.write_queues);
+    let queues = queues.unwrap_or(crate::api::route::AUTO_QUEUES);
+    if new.queue > 0 && new.queue >= queues {
+        let why = format!("topic {topic} has {queues} writable queues, numbered from 0");
+        return Err(ApiError::invalid(why));
+    }
     let mut properties = Properties::default();
     for (name, value) in [(key::TAGS, new.tag), (key::KEYS, new.key)] {
         if let Some(value) = value {
@@ -35,7 +45,7 @@ pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
     }
     let sent = messages.send(Outgoing {
         topic: topic.into(),
-        queue: Some(0),
+        queue: Some(new.queue),
         flag: 0,
         sys_flag: 0,
         born_ms: messages.now_ms(),

@@ -1,0 +1,66 @@
+//! `diwan demo`, and the hidden `diwan bank` that runs the demo's services.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use diwan_bank::demo::{self, DemoOptions, Programs, Verdict};
+use diwan_bank::{account, gateway};
+
+use super::{Result, Run};
+
+#[derive(Args)]
+pub(super) struct Demo {
+    #[command(flatten)]
+    options: DemoOptions,
+}
+
+impl Run for Demo {
+    const ABOUT: &'static str =
+        "Run bank transfers, kill processes, and verify that no money is lost";
+
+    fn run(self) -> Result<ExitCode> {
+        let program = std::env::current_exe()?.to_string_lossy().into_owned();
+        let mut node = vec![program.clone(), "server".into()];
+        node.extend(
+            self.options
+                .log
+                .iter()
+                .flat_map(|url| ["--log".into(), url.clone()]),
+        );
+        let invoked_as = std::env::args_os().next().unwrap_or_else(|| "diwan".into());
+        let programs = Programs {
+            invoked_as: invoked_as.to_string_lossy().into_owned(),
+            node,
+            mesh: vec![program.clone(), "mesh".into()],
+            bank: vec![program, "bank".into()],
+        };
+        let verdict = demo::run(&self.options, programs)?;
+        Ok(crate::exit_code(verdict == Verdict::Passed))
+    }
+}
+
+#[derive(Args)]
+pub(super) struct Bank {
+    #[command(subcommand)]
+    service: Service,
+}
+
+#[derive(Subcommand)]
+enum Service {
+    /// Run the service that stores balances
+    Account(account::AccountOptions),
+    /// Run the service that accepts transfers over HTTP
+    Gateway(gateway::GatewayOptions),
+}
+
+impl Run for Bank {
+    const ABOUT: &'static str = "Run one service of the demo";
+
+    fn run(self) -> Result<ExitCode> {
+        match self.service {
+            Service::Account(options) => account::run(&options)?,
+            Service::Gateway(options) => gateway::run(&options)?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

@@ -1,0 +1,165 @@
+//! `diwan mq group`, `diwan mq reset` and `diwan mq dlq`.
+
+use clap::{Args, Subcommand};
+use diwan_admin::mq::{
+    ConsumerGroupDetails, ConsumerGroupList, DeadLetterList, DeadLettersRemoved, NewOffsets,
+    ResetOffsets,
+};
+use diwan_terminal::time::parse_time;
+use diwan_terminal::{columns, confirm, plural};
+
+use super::messages::line;
+use crate::Result;
+use crate::api::Api;
+use crate::options::{Filter, help};
+
+#[derive(Args)]
+pub(super) struct GroupName {
+    /// Consumer group
+    group: String,
+}
+
+#[derive(Subcommand)]
+pub(super) enum Group {
+    /// List consumer groups with their total lag
+    List(Filter),
+    /// Show the offset and lag of a consumer group in each queue
+    Get(GroupName),
+}
+
+impl Group {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        match self {
+            Self::List(filter) => {
+                api.get(&["groups"])
+                    .query(&filter.query())
+                    .print(|list: ConsumerGroupList| {
+                        columns!(for one in list.groups;
+                    "NAME" => one.name, "MEMBERS" => one.members, "LAG" => one.lag,
+                    "UNACKNOWLEDGED" => one.unacknowledged, "ORDERED" => one.ordered,
+                    "DEAD LETTERS" => one.dead)
+                    })
+            }
+            Self::Get(name) => {
+                api.get(&["groups", &name.group])
+                    .print(|it: ConsumerGroupDetails| {
+                        columns!(for one in it.queues;
+                    "TOPIC" => one.topic, "BROKER" => one.broker, "QUEUE" => one.queue,
+                    "OFFSET" => one.offset, "MAX OFFSET" => one.next, "LAG" => one.lag,
+                    "UNACKNOWLEDGED" => one.unacknowledged, "OWNER" => one.owner)
+                    })
+            }
+        }
+    }
+}
+
+#[derive(Args)]
+pub(super) struct Reset {
+    /// Consumer group
+    group: String,
+    /// Topic name
+    topic: String,
+    /// Consume again from this time, such as 2h (ago); by default the group skips to the end
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    from: Option<u64>,
+    /// Print the old and new offsets without changing them
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation before skipping messages
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Reset {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let Self {
+            group,
+            topic,
+            from,
+            dry_run,
+            yes,
+        } = self;
+        let (path, reset) = (
+            ["groups", &group, "reset"],
+            ResetOffsets {
+                topic,
+                from_ms: from,
+            },
+        );
+        let summary = |verb: &str, list: &NewOffsets| {
+            let (topic, (skipped, repeated)) = (&reset.topic, list.skipped_and_repeated());
+            let (skipped, repeated) = (plural(skipped, "message"), plural(repeated, "message"));
+            format!(
+                "{verb} group {group} in topic {topic}: {skipped} skipped, {repeated} to consume again."
+            )
+        };
+        let text = |verb: &str, list: NewOffsets| {
+            let table = columns!(for one in &list.offsets;
+                "BROKER" => one.broker, "QUEUE" => one.queue,
+                "OLD OFFSET" => one.previous, "NEW OFFSET" => one.offset);
+            format!("{table}{}\n", summary(verb, &list))
+        };
+        let preview = api.get(&path).query(&reset);
+        if dry_run {
+            return preview.print(|list| text("Would reset", list));
+        }
+        if !yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+            let list: NewOffsets = preview.fetch()?;
+            let question = summary("About to reset", &list) + " Continue?";
+            if list.skipped_and_repeated().0 > 0 && !confirm(&question)? {
+                return Err("cancelled; no offset was changed".into());
+            }
+        }
+        api.post(&path)
+            .json(&reset)
+            .print(|list| text("Reset", list))
+    }
+}
+
+#[derive(Subcommand)]
+pub(super) enum DeadLetters {
+    /// List the dead letters, the oldest first
+    #[command(mut_arg("filter", help("List only messages whose body contains this string")))]
+    List {
+        /// Consumer group
+        group: String,
+        #[command(flatten)]
+        filter: Filter,
+    },
+    /// Deliver all dead letters to the group again
+    Resend(GroupName),
+    /// Delete all dead letters
+    #[command(alias = "drop")]
+    Delete(GroupName),
+}
+
+impl DeadLetters {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let remove = |group: &str, action, verb| {
+            let request = api.post(&["groups", group, "dead", action]);
+            request.print(|it: DeadLettersRemoved| {
+                format!(
+                    "{verb} {} of group {group}.\n",
+                    plural(it.messages, "dead letter")
+                )
+            })
+        };
+        let (Self::List { group, .. }
+        | Self::Resend(GroupName { group })
+        | Self::Delete(GroupName { group })) = &self;
+        // The routes for dead letters treat a misspelt group like one without dead letters.
+        let topic = api.get(&["topics", &format!("%DLQ%{group}")]);
+        if topic.fetch_if_exists::<serde_json::Value>()?.is_none() {
+            api.get(&["groups", group])
+                .fetch::<ConsumerGroupDetails>()?;
+        }
+        match &self {
+            Self::List { filter, .. } => {
+                let request = api.get(&["groups", group, "dead"]).query(&filter.query());
+                request.print(|list: DeadLetterList| list.messages.iter().map(line).collect())
+            }
+            Self::Resend(_) => remove(group, "resend", "Resent"),
+            Self::Delete(_) => remove(group, "drop", "Deleted"),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The `diwan mq` commands that send and print messages.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use diwan_admin::mq::{
+    self, HalfMessageList, HalfMessageQuery, Message, SendMessage, SentMessage, TailQuery,
+};
+use diwan_terminal::time::{format_time, parse_millis, parse_time};
+use diwan_terminal::{Cell as _, columns, read_exact_text};
+
+use crate::Result;
+use crate::api::Api;
+use crate::options::{Filter, help};
+
+#[derive(Args)]
+pub(super) struct Send {
+    /// Topic name
+    topic: String,
+    /// Body of the message
+    #[arg(required_unless_present = "file")]
+    body: Option<String>,
+    /// Read the body from a UTF-8 file; `-` is standard input
+    #[arg(long, conflicts_with = "body")]
+    file: Option<PathBuf>,
+    /// Tag by which consumers can filter
+    #[arg(long)]
+    tag: Option<String>,
+    /// Business key by which the message can be found
+    #[arg(long)]
+    key: Option<String>,
+    /// Deliver the message after this delay
+    #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
+    delay: Option<u64>,
+    /// Queue that receives the message; one queue keeps consecutive messages in order
+    #[arg(long, value_name = "N", default_value = "0")]
+    queue: u32,
+}
+
+impl Send {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let Self {
+            topic,
+            body,
+            file,
+            tag,
+            key,
+            delay,
+            queue,
+        } = self;
+        let body = file
+            .as_deref()
+            .map(read_exact_text)
+            .transpose()?
+            .or(body)
+            .unwrap_or_default();
+        let message = SendMessage {
+            body,
+            tag,
+            key,
+            delay_ms: delay,
+            queue,
+        };
+        let request = api.post(&["topics", &topic, "messages"]).json(&message);
+        request.print(|sent: SentMessage| sent.id.cell() + "\n")
+    }
+}
+
+#[derive(Args)]
+pub(super) struct Tail {
+    /// Topic name
+    topic: String,
+    /// Print only messages with this tag
+    #[arg(long)]
+    tag: Option<String>,
+    /// Print only messages with this key
+    #[arg(long)]
+    key: Option<String>,
+    /// Start at this time, such as 10m (ago); the default is now, or the oldest message with --once
+    #[arg(long, alias = "since", value_name = "TIME", value_parser = parse_time)]
+    from: Option<u64>,
+    /// Exit after the last stored message
+    #[arg(long)]
+    once: bool,
+}
+
+impl Tail {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let (tag, key, from_ms) = (self.tag, self.key, self.from.or(self.once.then_some(0)));
+        let mut query = TailQuery {
+            tag,
+            key,
+            from_ms,
+            ..TailQuery::default()
+        };
+        loop {
+            let request = api.get(&["topics", &self.topic, "messages"]).query(&query);
+            let page =
+                request.print_and_return(|it: &mq::Tail| it.messages.iter().map(line).collect())?;
+            if page.messages.is_empty() {
+                if self.once {
+                    return Ok(());
+                }
+                std::thread::sleep(Duration::from_millis(300));
+            }
+            (query.from_ms, query.after) = (None, Some(page.after));
+        }
+    }
+}
+
+#[derive(Subcommand)]
+pub(super) enum Transaction {
+    /// List the half messages
+    List(HalfMessages),
+}
+
+#[derive(Args)]
+#[command(mut_arg("filter", help("List only messages whose topic contains this string")))]
+pub(super) struct HalfMessages {
+    /// List only messages whose producer was checked more than once without a result
+    #[arg(long)]
+    stuck: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl HalfMessages {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        let request = api
+            .get(&["transactions"])
+            .query(&HalfMessageQuery { stuck: self.stuck });
+        request
+            .query(&self.filter.query())
+            .print(|list: HalfMessageList| {
+                columns!(for one in list.transactions;
+                "ID" => one.id, "TOPIC" => one.topic, "SINCE" => format_time(one.since_ms),
+                "CHECKS" => one.asked)
+            })
+    }
+}
+
+pub(super) fn line(message: &Message) -> String {
+    let (id, topic, queue, body) = (&message.id, &message.topic, message.queue, &message.body);
+    let [tag, keys] = ["TAGS", "KEYS"].map(|name| message.properties.get(name).cell());
+    let (at, offset) = (format_time(message.stored_ms), message.offset.cell());
+    format!("{at} {id} {topic}/{queue}:{offset} tag {tag} keys {keys}: {body}\n")
+}
+
+pub(super) fn details(message: Message) -> String {
+    if let Some(reason) = &message.waits_for {
+        return format!("{}The message is waiting for {reason}.\n", line(&message));
+    }
+    // The API keeps its released names for the states.
+    let state = |name: &str| match name {
+        "given" => "in flight".to_owned(),
+        "again" => "retrying".to_owned(),
+        other => other.to_owned(),
+    };
+    let groups = columns!(for one in message.groups.iter().flatten();
+        "GROUP" => one.group, "STATE" => state(&one.state), "ATTEMPTS" => one.attempts,
+        "RECONSUMED" => one.reconsumed);
+    line(&message) + &groups
+}

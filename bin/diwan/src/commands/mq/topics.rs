@@ -1,0 +1,110 @@
+//! `diwan mq topic`.
+
+use clap::{Args, Subcommand};
+use diwan_admin::mq::{PutTopic, TopicDetails, TopicList, TopicSettings};
+use diwan_terminal::columns;
+use serde_json::Value;
+
+use crate::Result;
+use crate::api::Api;
+use crate::options::Filter;
+
+#[derive(Subcommand)]
+pub(super) enum Topic {
+    /// List topics
+    List(Filter),
+    /// Show the settings and queues of a topic
+    Get {
+        /// Topic name
+        topic: String,
+    },
+    /// Create a topic, or change the given settings of an existing one
+    #[command(aliases = ["create", "set"])]
+    Put(Put),
+    /// Delete a topic and all its messages
+    #[command(aliases = ["rm", "remove"])]
+    Delete {
+        /// Topic name
+        topic: String,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct Put {
+    /// Topic name
+    topic: String,
+    /// Number of writable queues on each broker; queues beyond a lower number stay readable
+    #[arg(long, value_name = "N")]
+    queues: Option<u32>,
+    /// Type of the messages that the topic accepts; a new topic accepts all types by default
+    #[arg(long, ignore_case = true)]
+    #[arg(value_parser = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"])]
+    r#type: Option<String>,
+    /// Permission: 6 is read and write, 4 is read only, and 2 is write only
+    #[arg(long)]
+    perm: Option<u32>,
+    /// `quorum` acknowledges a message once a majority has it on disk; `async` acknowledges it
+    /// when only the leader has it, so a crash can lose it
+    #[arg(long, value_parser = ["quorum", "async"])]
+    durability: Option<String>,
+}
+
+impl Topic {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        match self {
+            Self::List(filter) => {
+                api.get(&["topics"])
+                    .query(&filter.query())
+                    .print(|list: TopicList| {
+                        columns!(for one in list.topics;
+                    "NAME" => one.name, "QUEUES" => one.queues, "TYPE" => one.kind,
+                    "PERM" => one.perm, "MESSAGES" => one.messages)
+                    })
+            }
+            Self::Get { topic } => api.get(&["topics", &topic]).print(|it: TopicDetails| {
+                format!("{topic}: {}\n\n", describe(&it.config))
+                    + &columns!(for one in it.queues;
+                        "BROKER" => one.broker, "QUEUE" => one.queue,
+                        "MIN OFFSET" => one.first, "MAX OFFSET" => one.next)
+            }),
+            Self::Put(Put {
+                topic,
+                queues,
+                r#type,
+                perm,
+                durability,
+            }) => {
+                let (path, kind) = (["topics", &topic], r#type.map(|it| it.to_ascii_uppercase()));
+                let old: Option<TopicDetails> = api.get(&path).fetch_if_exists()?;
+                let request = api.put(&path).json(&PutTopic {
+                    queues,
+                    perm,
+                    kind,
+                    durability,
+                });
+                request.print(|_: Value| {
+                    let new = api.get(&path).fetch::<TopicDetails>();
+                    let new =
+                        new.map_or(String::new(), |new| format!(": {}", describe(&new.config)));
+                    match old.map(|old| describe(&old.config)) {
+                        None => format!("Created topic {topic}{new}.\n"),
+                        Some(old) => format!("Updated topic {topic}{new}.\nBefore: {old}.\n"),
+                    }
+                })
+            }
+            Self::Delete { topic } => api
+                .delete(&["topics", &topic])
+                .confirm(format!("Deleted topic {topic}.")),
+        }
+    }
+}
+
+fn describe(topic: &TopicSettings) -> String {
+    let attribute = |name, default| topic.attributes.get(name).map_or(default, String::as_str);
+    let (kind, durability) = (
+        attribute("message.type", "any"),
+        attribute("durability", "default"),
+    );
+    let (queues, perm) = (topic.write_queues, topic.perm);
+    format!("queues {queues}, type {kind}, perm {perm}, durability {durability}")
+}

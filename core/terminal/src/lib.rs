@@ -1,0 +1,17 @@
+//! Input and output of command-line programs: tables, durations and times, prompts, progress bars
+//! and the files that users supply.
+//!
+//! Names and values in the output often come from clients. [`table`] and [`print_text`] replace
+//! their control characters, so that a client cannot control an operator's terminal.
+
+mod columns;
+mod input;
+pub mod progress;
+mod table;
+mod text;
+pub mod time;
+
+pub use columns::Cell;
+pub use input::{InputError, confirm, password, read_exact_text, read_json, read_text};
+pub use table::table;
+pub use text::{CLEAR_SCREEN, plural, print_text, printable};
