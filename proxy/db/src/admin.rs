@@ -76,7 +76,7 @@ async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
         "rollback" => false,
         _ => {
             return Err(ApiError::not_found(
-                "the operations are commit and rollback",
+                "unknown operation; expected `commit` or `rollback`",
             ));
         }
     };
@@ -94,30 +94,35 @@ async fn resolve(proxy: Proxy, call: Call) -> Reply<Resolved> {
     Ok(Json(Resolved { branches }))
 }
 
-/// Metrics as Prometheus' text.
+/// Returns the metrics in the Prometheus text format.
 async fn metrics(State(proxy): State<Proxy>) -> String {
     let (readings, totals) = (Meter::global().readings(), proxy.totals());
     let figures = [
-        ("clients", "Clients that are connected", totals.open),
-        ("logins_total", "Clients that have logged in", totals.logins),
+        ("clients", "Number of connected clients", totals.open),
+        (
+            "logins_total",
+            "Number of successful client logins",
+            totals.logins,
+        ),
         (
             "refused_total",
-            "Clients that have not come in",
+            "Number of client connections that were rejected or failed to log in",
             totals.refused,
         ),
         (
             "defects_total",
-            "Clients whose session a defect of the proxy has ended",
+            "Number of client sessions that were closed because of an internal proxy error",
             totals.defects,
         ),
         (
             "commands_total",
-            "Commands: behind one database, of clients that have left",
+            "Number of client commands; with a single database, counted when the client disconnects",
             totals.commands,
         ),
         (
             "errors_total",
-            "Statements and commands that several databases were not asked, or have refused",
+            "Number of statements and commands that failed in the proxy or on a database, in \
+             pooled or sharded mode",
             totals.errors,
         ),
     ];
@@ -128,17 +133,17 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
         for (name, help, value) in [
             (
                 "database_up",
-                "Whether a database answers",
+                "Whether the database is reachable (1) or not (0)",
                 usize::from(database.is_up),
             ),
             (
                 "connections_used",
-                "Connections that sessions have",
+                "Number of database connections in use by sessions",
                 pool.in_use,
             ),
             (
                 "connections_idle",
-                "Connections that wait for a session",
+                "Number of idle database connections in the pool",
                 pool.idle,
             ),
         ] {
@@ -160,7 +165,10 @@ fn read_transactions(proxy: &Proxy, readings: &Readings) {
         ("rolled_back", totals.rolled_back),
         ("unknown", totals.unknown),
     ] {
-        let (name, help) = ("diwan_db_transactions_total", "Transactions by their end");
+        let (name, help) = (
+            "diwan_db_transactions_total",
+            "Number of transactions, by outcome",
+        );
         readings.add(name, help, &[("end", end)], count as f64);
     }
     for (end, count) in [
@@ -171,7 +179,9 @@ fn read_transactions(proxy: &Proxy, readings: &Readings) {
         ("inherited", totals.inherited),
     ] {
         let name = "diwan_db_late_branches_total";
-        let help = "Parts of transactions that were ended after their sessions; lost ones were to be committed, and a server has undone them; unconfirmed ones disappeared before their commit was confirmed";
+        let help = "Number of XA branches resolved by recovery, by outcome. Lost branches were decided \
+             to commit but rolled back by the server; unconfirmed branches disappeared before \
+             their commit was confirmed";
         readings.add(name, help, &[("end", end)], count as f64);
     }
 }

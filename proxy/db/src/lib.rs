@@ -1,11 +1,16 @@
-//! The database proxy: one address in front of one or several MySQL or MariaDB servers, by ShardingSphere's configuration.
+//! A proxy that serves one or more MySQL or MariaDB servers at one address, using ShardingSphere's
+//! configuration format.
 //!
-//! # Why it is so
-//! - Behind one database a client has a connection of its own there, which is made with what that client can do: whatever a session sets,
-//!   prepares or locks is there, and rows pass as they are. The greeting has the number that the database gave: `KILL` and `CONNECTION_ID()`
-//!   mean what they say.
-//! - Behind several databases the session is the proxy's (`session/`), and so is the end of a transaction (`xa/`). Where a statement goes is
-//!   decided by `diwan-sharding`.
+//! # Design
+//!
+//! - With one database, each client has a dedicated server connection, opened with the client's
+//!   capabilities. Session variables, prepared statements and locks stay on that connection, and
+//!   rows are relayed unchanged. The handshake carries the server's connection ID, so `KILL` and
+//!   `CONNECTION_ID()` work as usual.
+//! - With several databases, the proxy manages the session (`session/`) and commits transactions
+//!   (`xa/`). `diwan-sharding` routes the statements.
+//!
+//! Start reading at `serve.rs`, which accepts clients and selects one of the two modes.
 
 pub mod admin;
 mod backend;
@@ -31,7 +36,7 @@ pub use config::{
     DataSource, Diagnostic, Group, InTransaction, LoadBalancer, ServerKey, Settings,
     TransactionKind, User, load,
 };
-/// What whoever keeps shared logs is asked, and answers.
+/// Request and response types of the store that holds the shared decision logs.
 pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
 pub use node::{NODE_CLASS, NodeLogStatus, NodeLogs, read_reply, write_request};
 pub use serve::{Proxy, Totals};

@@ -1,4 +1,4 @@
-//! Packets on a connection that this proxy reads and writes itself.
+//! MySQL packet framing for connections that the proxy reads and writes itself.
 
 use std::future::{poll_fn, ready};
 use std::io;
@@ -8,32 +8,32 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use diwan_mysql::PAYLOAD_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
-/// What one command, one row or one parameter may take.
+/// Maximum size of a command, row or parameter, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// So much is written at once; whoever writes more waits for the other side.
+/// Size of buffered output at which the writer flushes and waits for the peer, in bytes.
 const OUTPUT_BYTES: usize = 32 << 10;
 const READ_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 4;
 
-/// A plain connection or one with TLS.
+/// A plain or TLS byte stream.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for T {}
 
-/// A connection as packets. Reading can be given up at any time and goes on where it was.
+/// A connection that reads and writes MySQL packets. Reading is cancel-safe.
 pub(crate) struct Packets {
     stream: Box<dyn Duplex>,
     input: BytesMut,
-    /// The parts of a payload that has several.
+    /// The parts received so far of a payload that spans several packets.
     begun: BytesMut,
     excess: Option<Excess>,
     output: Vec<u8>,
-    /// Of the next packet that is written.
+    /// Sequence number of the next packet to write.
     pub(crate) sequence: u8,
 }
 
-/// What is still to come of a payload that is too long, and passed over.
+/// The remainder of an oversized payload that is being discarded.
 struct Excess {
-    /// Of the packet that has begun.
+    /// Number of bytes left in the current packet.
     bytes: usize,
     is_last: bool,
 }
@@ -41,7 +41,7 @@ struct Excess {
 fn too_long() -> io::Error {
     io::Error::new(
         io::ErrorKind::FileTooLarge,
-        format!("a packet of more than {MESSAGE_BYTES_MAX} bytes"),
+        format!("packet exceeds the limit of {MESSAGE_BYTES_MAX} bytes"),
     )
 }
 
@@ -57,15 +57,17 @@ impl Packets {
         }
     }
 
-    /// The stream itself, for whoever reads no more than one packet at a time.
+    /// Returns the underlying stream. The caller must not read more than one packet at a time.
     pub(crate) fn stream(&mut self) -> &mut Box<dyn Duplex> {
         &mut self.stream
     }
 
-    /// The next payload, put together if it came in several packets.
+    /// Reads the next payload, reassembling it if it spans several packets.
+    ///
     /// # Errors
-    /// [`io::ErrorKind::FileTooLarge`] if it was too long: it has been passed over, and the next one can be read. After any other error
-    /// the connection is of no use.
+    ///
+    /// Returns [`io::ErrorKind::FileTooLarge`] if the payload was too large. It has been discarded,
+    /// and the next one can be read. After any other error the connection is unusable.
     pub(crate) async fn read(&mut self) -> io::Result<Bytes> {
         'more: loop {
             if let Some(excess) = &mut self.excess {
@@ -117,7 +119,7 @@ impl Packets {
         }
     }
 
-    /// Adds a payload to what is to be written.
+    /// Appends a payload to the output buffer.
     pub(crate) fn write(&mut self, payload: &[u8]) {
         let mut rest = payload;
         loop {
@@ -135,13 +137,13 @@ impl Packets {
         }
     }
 
-    /// Writes a command: its numbers begin anew.
+    /// Appends a command to the output buffer, restarting the sequence numbers at 0.
     pub(crate) fn write_command(&mut self, payload: &[u8]) {
         self.sequence = 0;
         self.write(payload);
     }
 
-    /// Waits for the other side if much is to be written.
+    /// Flushes the output buffer if it has reached its size limit.
     pub(crate) async fn relieve(&mut self) -> io::Result<()> {
         if self.output.len() < OUTPUT_BYTES {
             Ok(())
@@ -150,14 +152,14 @@ impl Packets {
         }
     }
 
-    /// Writes all.
+    /// Writes all buffered output.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.output).await?;
         self.output.clear();
         self.stream.flush().await
     }
 
-    /// A connection on which nothing happens holds no buffer.
+    /// Frees empty buffers, so that an idle connection uses no buffer memory.
     pub(crate) fn rest(&mut self) {
         if self.output.is_empty() {
             self.output = Vec::new();
@@ -167,7 +169,8 @@ impl Packets {
         }
     }
 
-    /// Whether the other side is there and silent, as it has to be between two commands.
+    /// Returns whether the connection is open and has no pending input, as expected between
+    /// commands.
     pub(crate) async fn is_silent(&mut self) -> bool {
         if !self.input.is_empty() {
             return false;
@@ -207,7 +210,7 @@ mod tests {
         });
         written.unwrap();
         assert_eq!(read.0.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
-        // That of an answer.
+        // The sequence number that the response must have.
         assert_eq!((read.1, &read.2.unwrap()[..]), (5, &b"next"[..]));
         drop(one);
         assert!(!other.is_silent().await);

@@ -1,4 +1,5 @@
-//! When a connection that is only passed on may be ended: between two commands, and outside of a transaction.
+//! Detection of a safe point to close a relayed connection: between commands and outside a
+//! transaction.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -10,22 +11,24 @@ use tokio::io::{
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// An answer that has said nothing for so long is taken for whole. If it is not, the rest of it still reaches the client.
+/// Idle time after which a response is assumed to be complete. If it is not, the rest still reaches
+/// the client.
 const SILENCE: Duration = Duration::from_millis(100);
 const HEAD_BYTES: usize = 4;
-/// OK to a ping has no text.
+/// Maximum size of the OK packet for a ping, which carries no message, in bytes.
 const OK_BYTES_MAX: usize = 32;
 
-/// What has gone through a connection, as far as it matters here.
+/// Traffic state of a relayed connection, used to detect that it is idle.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// How often one side has said something.
+    /// Number of reads from either side.
     turns: AtomicU64,
-    /// The database has spoken last.
+    /// Whether the most recent data came from the database.
     is_answered: AtomicBool,
-    /// Directions in which something that was read is not written yet.
+    /// Number of directions with data that has been read but not yet written.
     writing: AtomicUsize,
-    /// Of the database's packet that has begun, still to come, and what has come of its head.
+    /// Number of bytes left in the database's current packet. `head` holds a partially received
+    /// header.
     left: AtomicUsize,
     head: AtomicUsize,
 }
@@ -36,7 +39,7 @@ impl Traffic {
         self.is_answered.store(false, Relaxed);
     }
 
-    /// Follows the packets of a database.
+    /// Tracks packet boundaries in data received from the database.
     pub(crate) fn server_speaks(&self, mut bytes: &[u8]) {
         let (mut left, mut head) = (self.left.load(Relaxed), self.head.load(Relaxed));
         loop {
@@ -46,7 +49,8 @@ impl Traffic {
             let Some((byte, rest)) = bytes.split_first() else {
                 break;
             };
-            // Three bytes of length, the lowest first, and a number. The upper bits count them.
+            // A header is a 3-byte little-endian length and a sequence number. The upper bits of
+            // `head` count the header bytes received.
             let (count, length) = (head >> 24, head & 0xff_ffff);
             bytes = rest;
             (head, left) = match count {
@@ -63,7 +67,8 @@ impl Traffic {
         self.is_answered.store(true, Relaxed);
     }
 
-    /// Something that was read still has to be written, for as long as this is there: then nobody may give up.
+    /// Returns a guard that marks a pending write. The connection is not idle while the guard
+    /// exists.
     pub(crate) fn writing(&self) -> Writing<'_> {
         self.writing.fetch_add(1, Relaxed);
         Writing(&self.writing)
@@ -75,10 +80,10 @@ impl Traffic {
             && (self.left.load(Relaxed), self.head.load(Relaxed)) == (0, 0)
     }
 
-    /// Waits until the proxy is to end, and nothing is under way here.
+    /// Waits until the proxy is shutting down and this connection is idle.
     pub(crate) async fn over(&self, ending: &mut watch::Receiver<bool>) {
         if ending.wait_for(|is_ending| *is_ending).await.is_err() {
-            // Nobody can say so any more.
+            // The sender was dropped, so shutdown can no longer be signalled.
             std::future::pending::<()>().await;
         }
         loop {
@@ -100,7 +105,8 @@ impl Drop for Writing<'_> {
     }
 }
 
-/// Asks a database that has nothing to do whether a transaction is open. If it was still answering, the client gets the rest.
+/// Pings an idle database to find out whether a transaction is open. Any remainder of an earlier
+/// response is forwarded to the client.
 pub(crate) async fn has_transaction(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     client: &mut (impl AsyncWrite + Unpin),
@@ -115,7 +121,7 @@ pub(crate) async fn has_transaction(
         let length = u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize;
         let mut payload = vec![0; length.min(OK_BYTES_MAX)];
         server.read_exact(&mut payload).await?;
-        // An answer begins with number 1.
+        // The first packet of a response has sequence number 1.
         if head[3] == 1
             && length <= OK_BYTES_MAX
             && payload.first() == Some(&0)

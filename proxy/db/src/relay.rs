@@ -1,4 +1,4 @@
-//! Passes bytes on. A connection on which nothing happens holds no buffer.
+//! Byte relay between a client and a database. Idle connections hold no buffer.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use crate::quiet::Traffic;
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// What one record of TLS holds.
+/// Maximum payload of one TLS record, in bytes.
 const TLS_BUFFER_BYTES: usize = 16 << 10;
 
 thread_local! {
@@ -22,20 +22,21 @@ thread_local! {
 
 enum Step {
     End,
-    /// What did not leave at once.
+    /// Bytes that could not be written immediately.
     Rest(Vec<u8>),
-    /// The same, and what begins a command that is not passed on.
+    /// Bytes that could not be written immediately, and the start of a command that must not be
+    /// relayed.
     Stop(Vec<u8>, Vec<u8>),
 }
 
-/// How passing on has ended.
+/// Reason why relaying stopped.
 pub(crate) enum Passed {
     All,
-    /// The client wants to become another user: the beginning of its command.
+    /// The client sent `COM_CHANGE_USER`. Holds the bytes of the command read so far.
     ChangeOfUser(Vec<u8>),
 }
 
-/// Everything that has come.
+/// Returns a passage that relays all of `bytes`.
 pub(crate) fn all(bytes: &[u8]) -> Passage {
     Passage {
         bytes: bytes.len(),
@@ -43,20 +44,22 @@ pub(crate) fn all(bytes: &[u8]) -> Passage {
     }
 }
 
-/// Passes on what comes until there is nothing more; `look` says how much of it.
+/// Relays data until the end of the stream or a change of user. `look` determines how much of each
+/// read is forwarded.
 pub(crate) async fn pump(
     from: &mut OwnedReadHalf,
     to: &mut OwnedWriteHalf,
     mut look: impl FnMut(&[u8]) -> Passage,
     traffic: &Traffic,
 ) -> io::Result<Passed> {
-    // Less than a packet's head and a byte.
+    // Bytes held back from the previous read: at most a packet header.
     let mut kept = Vec::new();
     loop {
         let step = poll_fn(|context| {
             BUFFER.with_borrow_mut(|buffer| {
                 buffer[..kept.len()].copy_from_slice(&kept);
-                // Where `try_read` would ask once more, this knows that less than a full buffer was all there is.
+                // Unlike `try_read`, `poll_read` treats a short read as a drained socket, which
+                // saves a system call.
                 let mut room = ReadBuf::new(&mut buffer[kept.len()..]);
                 ready!(Pin::new(&mut *from).poll_read(context, &mut room))?;
                 let count = room.filled().len();
@@ -90,7 +93,7 @@ pub(crate) async fn pump(
     }
 }
 
-/// Writes what the connection takes at once: how much that is.
+/// Writes as much as the socket accepts without blocking and returns the number of bytes written.
 fn write_now(to: &OwnedWriteHalf, bytes: &[u8]) -> io::Result<usize> {
     if bytes.is_empty() {
         return Ok(0);
@@ -101,7 +104,7 @@ fn write_now(to: &OwnedWriteHalf, bytes: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// The same where one side has TLS, whose buffers are its own.
+/// Relays data like `pump` when one side uses TLS, with a buffer per connection.
 pub(crate) async fn pump_tls(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),

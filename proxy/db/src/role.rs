@@ -1,4 +1,5 @@
-//! The role that keeps the decisions of database proxies (`diwan db --cluster`): the group whose log holds theirs.
+//! The node role that stores the XA decisions of database proxies (`diwan db --cluster`) in a
+//! replicated log.
 
 use axum::{Json, Router};
 use bytes::Bytes;
@@ -17,13 +18,13 @@ use crate::{NODE_CLASS, NodeLogs};
 const GROUP: &str = "db";
 
 const ROUTES: &str = "\
-GET  /db/v1/proxies               database proxies that keep their decisions in this cluster, by their numbers
+GET  /db/v1/proxies               list the database proxies that store their XA decisions in this cluster
 ";
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a keeper of database proxies' decisions",
-    off: ("no-db", "Keep no decisions of database proxies"),
+    title: "a decision store for database proxies",
+    off: ("no-db", "Do not store XA decisions of database proxies"),
     logs: &[GROUP],
     after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
     routes: ROUTES,
@@ -31,7 +32,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
 };
 
 role_section! { db: Config {
-    /// keep the decisions of database proxies
+    /// store the XA decisions of database proxies
     enabled: bool = true,
 } }
 
@@ -56,7 +57,8 @@ impl Role for Config {
     }
 }
 
-/// Answers proxies from now on. One that gets no answer asks again, or another node.
+/// Starts serving requests from proxies. A proxy that receives no response retries, possibly on
+/// another node.
 fn serve(node: &Node, logs: &NodeLogs) {
     let (logs, runtime) = (logs.clone(), Handle::current());
     let proposer = node.cluster.proposer(GROUP);
@@ -85,7 +87,7 @@ impl Running for NodeLogs {
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
         let bytes: u64 = self.status().iter().map(|log| log.bytes).sum();
-        let help = "Decisions of database proxies that this node keeps";
+        let help = "Size of the database proxies' decision logs on this node, in bytes";
         Box::pin(async move { readings.add("diwan_db_kept_bytes", help, &[], bytes as f64) })
     }
 }

@@ -1,4 +1,4 @@
-//! Connections of clients.
+//! Acceptance of client connections, configuration reload and graceful shutdown.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,24 +18,24 @@ use crate::packets::Packets;
 use crate::session::Session;
 use crate::single::enter_single;
 
-/// As many as MariaDB would take if it were told to.
+/// Maximum number of client connections, equal to the upper limit of MariaDB's `max_connections`.
 const CLIENTS_MAX: usize = 100_000;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What there was since the start.
+/// Client counters since the proxy started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Clients that are there now.
+    /// Number of currently connected clients.
     pub open: u64,
-    /// Clients that have logged in.
+    /// Number of successful logins.
     pub logins: u64,
-    /// Clients that have not come in.
+    /// Number of connections that were rejected or failed to log in.
     pub refused: u64,
-    /// Clients whose session a defect of this program has ended.
+    /// Number of sessions that were closed because of an internal proxy error.
     pub defects: u64,
-    /// Their commands: of one database, counted when they leave.
+    /// Number of commands. With a single database, they are counted when the client disconnects.
     pub commands: u64,
-    /// Errors that clients of several databases were told.
+    /// Number of errors returned to clients in pooled or sharded mode.
     pub errors: u64,
 }
 
@@ -50,29 +50,32 @@ struct Counters {
 
 #[derive(Clone)]
 enum Behind {
-    /// One database, which answers everything itself.
+    /// A single database to which all traffic is relayed.
     Database(Arc<Settings>),
     Cluster(Arc<Cluster>),
 }
 
-/// A proxy. Cheap to clone.
+/// A database proxy. Cheap to clone.
 #[derive(Clone)]
 pub struct Proxy {
     behind: Arc<RwLock<Behind>>,
-    /// Those that still have clients from before a reload.
+    /// Clusters from before a reload that may still have clients.
     former: Arc<Mutex<Vec<Weak<Cluster>>>>,
     options: Arc<StartOptions>,
-    /// Clients may have TLS.
+    /// Certificate that enables TLS for clients.
     tls: Option<ServerTls>,
     counters: Arc<Counters>,
-    /// Clients of a single database are to leave.
+    /// Signals shutdown to the connections that are relayed to a single database.
     ending: watch::Sender<bool>,
 }
 
 impl Proxy {
-    /// One that serves nobody yet. With several databases, it waits until one of them answers, and finishes what an earlier run has left.
+    /// Creates a proxy that does not accept clients yet. With several databases, waits until one is
+    /// reachable and recovers the transactions of an earlier run.
+    ///
     /// # Errors
-    /// Transactions have no place for their decisions.
+    ///
+    /// Fails if the decision log is not configured or cannot be opened.
     pub async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
         let behind = match settings.rules {
             None => Behind::Database(Arc::new(settings)),
@@ -88,9 +91,13 @@ impl Proxy {
         })
     }
 
-    /// Clients that come from now on have other settings; those who are there keep theirs, and lose nothing.
+    /// Applies new settings to future clients. Connected clients keep their settings and are not
+    /// interrupted.
+    ///
     /// # Errors
-    /// Transactions have no place for their decisions, or a primary that they name has another address. Nothing has changed then.
+    ///
+    /// Fails if the decision log is not configured or cannot be opened, or if the address of a
+    /// primary has changed. The previous settings then stay in effect.
     pub async fn reload(&self, settings: Settings) -> Result<(), StartError> {
         let former = self.cluster();
         let behind = match settings.rules {
@@ -117,7 +124,7 @@ impl Proxy {
         behind.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What there was.
+    /// Returns the client counters.
     #[must_use]
     pub fn totals(&self) -> Totals {
         let of = |counter: &AtomicU64| counter.load(Relaxed);
@@ -145,7 +152,7 @@ impl Proxy {
         }
     }
 
-    /// Takes clients until it is dropped; those who are there stay.
+    /// Accepts clients until the future is dropped. Existing connections stay open.
     pub async fn serve(&self, listener: &TcpListener) {
         let free = Arc::new(Semaphore::new(CLIENTS_MAX));
         loop {
@@ -158,7 +165,7 @@ impl Proxy {
                 workers.spawn_connection(async move |core| {
                     let attended = tokio::spawn(async move { proxy.attend(client, peer, core).await });
                     if let Err(error) = attended.await {
-                        tracing::error!(%peer, %error, "a session has ended by a defect of the proxy");
+                        tracing::error!(%peer, %error, "session closed because of an internal proxy error");
                         counters.defects.fetch_add(1, Relaxed);
                     }
                     counters.open.fetch_sub(1, Relaxed);
@@ -167,14 +174,14 @@ impl Proxy {
                 Ok(())
             });
             if let Err(error) = begun {
-                tracing::warn!(%error, "a connection cannot be taken");
+                tracing::warn!(%error, "failed to accept a connection");
                 sleep(PAUSE).await;
             }
         }
     }
 
-    /// Comes back with the reason when the log of decisions has failed: the process has to end then, and the next one knows what is
-    /// decided.
+    /// Waits until the decision log fails and returns the reason. The process must then exit; the
+    /// next run reads the decisions from the log.
     pub async fn failed(&self) -> String {
         match self.cluster().and_then(|cluster| cluster.logs.clone()) {
             Some(logs) => logs.failed().await,
@@ -182,14 +189,16 @@ impl Proxy {
         }
     }
 
-    /// Ends clients between two commands and outside of a transaction, and waits for the others, for so long at most; how many are left.
-    /// Transactions over several databases cannot be committed from then on.
+    /// Closes client connections once they are between commands and outside a transaction, waiting
+    /// up to `timeout`. Returns the number of connections still open.
+    ///
+    /// Transactions across databases cannot be committed after this returns.
     pub async fn drain(&self, timeout: Duration) -> u64 {
         let until = Instant::now() + timeout;
         self.ending.send_replace(true);
         while self.totals().open > 0 && Instant::now() < until {
             for cluster in self.former().into_iter().chain(self.cluster()) {
-                // Who does nothing loses nothing.
+                // An idle session can be closed without losing work.
                 cluster.sessions.each(|session| {
                     if session.is_idle() {
                         session.end();
@@ -219,20 +228,22 @@ impl Proxy {
         };
         self.counters.refused.fetch_add(1, Relaxed);
         match error {
-            // Health checks of balancers connect and say nothing.
-            LoginError::Io(error) => tracing::debug!(%peer, %error, "a client has left"),
-            error => tracing::warn!(%peer, %error, "a client has not come in"),
+            // Health checks of load balancers connect without sending anything.
+            LoginError::Io(error) => {
+                tracing::debug!(%peer, %error, "client disconnected during login")
+            }
+            error => tracing::warn!(%peer, %error, "client login failed"),
         }
     }
 
-    /// A client of the only database.
+    /// Serves a client by relaying its traffic to the single database.
     async fn pass_on(
         &self,
         settings: &Settings,
         client: TcpStream,
         peer: SocketAddr,
     ) -> Result<(), LoginError> {
-        // In a box: what a login takes is not kept for as long as the client stays.
+        // Box the login future so that its memory is freed once the client has logged in.
         let entering = Box::pin(enter_single(settings, self.tls.as_ref(), client, peer.ip()));
         let single = entering.await?;
         self.counters.logins.fetch_add(1, Relaxed);
@@ -244,7 +255,7 @@ impl Proxy {
         Ok(())
     }
 
-    /// A client of several databases.
+    /// Serves a client with a proxy-managed session.
     async fn converse(
         &self,
         cluster: &Arc<Cluster>,
@@ -288,7 +299,7 @@ impl Proxy {
         };
         side.write(&done.write(false, false)).await?;
         self.counters.logins.fetch_add(1, Relaxed);
-        tracing::debug!(session = id, %peer, user = user.name, "has come in");
+        tracing::debug!(session = id, %peer, user = user.name, "client logged in");
         let packets = Packets::new(line.into_duplex());
         let cluster = cluster.clone();
         Ok(Session::new(
@@ -304,6 +315,6 @@ impl Proxy {
 
 fn note_end(peer: SocketAddr, ended: Result<(), LoginError>) {
     if let Err(error) = ended {
-        tracing::debug!(%peer, %error, "a connection has ended");
+        tracing::debug!(%peer, %error, "client connection closed with an error");
     }
 }

@@ -1,4 +1,5 @@
-//! A client of the only database: what it says goes there as it is, but for who it is.
+//! Relay mode for a single database. The proxy handles authentication and forwards everything else
+//! unchanged.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,18 +18,18 @@ use crate::quiet::{Traffic, has_transaction};
 use crate::relay::{Passed, all, pump, pump_tls};
 use crate::{DataSource, Settings};
 
-/// What is not relayed.
+/// Capabilities of the server that are not passed on to the client.
 const LEFT_OUT: u32 = Capabilities::COMPRESS | Capabilities::TLS | Capabilities::ZSTD;
 
-/// A client, and the connection that it has to the database.
+/// A client and its dedicated database connection.
 pub(crate) struct Single {
     client: Connection,
     server: Connection,
-    /// The server's.
+    /// The server's handshake.
     greeting: Greeting,
 }
 
-/// The client is in, and so is the proxy, with what the client can do: what follows is for the database.
+/// Authenticates the client, then logs in to the database with the client's capabilities.
 pub(crate) async fn enter_single(
     settings: &Settings,
     tls: Option<&ServerTls>,
@@ -44,9 +45,9 @@ pub(crate) async fn enter_single(
         }
     };
     let Ok(greeting) = Greeting::read(&first) else {
-        // It has no room, say.
+        // The server sent an error such as "Too many connections", so forward it.
         Side::new(&mut client, 0).write(&first).await?;
-        let why = format!("{} does not greet", source.name);
+        let why = format!("{} did not send a valid handshake", source.name);
         return Err(LoginError::Refused(why));
     };
     let own = own_greeting(&greeting, greeting.capabilities & !LEFT_OUT);
@@ -74,7 +75,7 @@ pub(crate) async fn enter_single(
     })
 }
 
-/// What the database calls a database of the client's.
+/// Maps the logical database name to the name on the server. Other names are unchanged.
 fn database_there(settings: &Settings, name: &[u8]) -> Vec<u8> {
     if name == settings.database.as_bytes() {
         settings.sources[0].database.clone().into_bytes()
@@ -89,7 +90,8 @@ fn away(source: &DataSource, error: &LoginError) -> ServerError {
 }
 
 impl Single {
-    /// Passes everything on until one side has nothing more to say, or the proxy ends and nothing is under way.
+    /// Relays traffic until one side disconnects, or until the proxy shuts down and the connection
+    /// is idle.
     pub(crate) async fn run(
         self,
         settings: &Settings,
@@ -161,7 +163,8 @@ impl Single {
     }
 }
 
-/// The client becomes another of the proxy's users, and its session in the database a new one. `begun`: what has come of its command.
+/// Authenticates `COM_CHANGE_USER` against the proxy's users and starts a new database session.
+/// `begun` holds the bytes of the command read so far.
 async fn change(
     settings: &Settings,
     greeting: &Greeting,
@@ -191,7 +194,7 @@ async fn change(
     if begun.is_empty() {
         Ok(())
     } else {
-        // It has not waited for an answer, which no client does here.
+        // The client sent more data without waiting for the response, which violates the protocol.
         Err(io::Error::from(io::ErrorKind::InvalidData).into())
     }
 }

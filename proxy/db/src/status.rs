@@ -1,4 +1,4 @@
-//! What operators see of databases and transactions, and how they end one by hand.
+//! Status of databases and transactions for operators, and manual resolution of transactions.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -7,35 +7,35 @@ use crate::backend::{Backend, BackendError, PoolCounts};
 use crate::cluster::Cluster;
 use crate::xa::{Branch, End, Resolution, Server as _, end};
 
-/// A data source as the proxy sees it.
+/// Status of a data source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseStatus {
-    /// What the configuration calls it.
+    /// Name of the data source in the configuration.
     pub name: String,
-    /// Whether it answered when it was last looked at.
+    /// Whether the last health check succeeded.
     pub is_up: bool,
-    /// How far a replica is behind its primary; None if it does not follow.
+    /// Replication lag in seconds, or `None` if replication has stopped.
     pub lag_seconds: Option<u64>,
-    /// Connections to it.
+    /// Connection counts of the pool.
     pub connections: PoolCounts,
 }
 
-/// How transactions have ended since the start.
+/// Transaction counters since the proxy started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionTotals {
-    /// On one database.
+    /// Transactions committed on a single database.
     pub one_phase: u64,
-    /// On several.
+    /// Transactions committed on several databases with two-phase commit.
     pub two_phase: u64,
-    /// Not at all.
+    /// Transactions that were rolled back.
     pub rolled_back: u64,
-    /// The client was told that it is not known.
+    /// Transactions whose outcome was reported to the client as unknown.
     pub unknown: u64,
-    /// Branches that were committed after their session had ended.
+    /// Branches that recovery committed after their session had released them.
     pub committed_late: u64,
-    /// Branches that were rolled back after their session had ended.
+    /// Branches that recovery rolled back after their session had released them.
     pub rolled_back_late: u64,
-    /// Branches that were to be committed, and that a server has undone.
+    /// Branches that were decided to commit but were rolled back by a server.
     pub lost: u64,
     /// Decided branches that disappeared before their commit was confirmed.
     pub unconfirmed: u64,
@@ -43,28 +43,34 @@ pub struct TransactionTotals {
     pub inherited: u64,
 }
 
-/// A transaction that is not over.
+/// A transaction that has not finished on all databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// Its name: `EPOCH-NUMBER`, and before it the log's if that is another proxy's.
+    /// Transaction ID as `EPOCH-NUMBER`, prefixed with the log ID if it belongs to another proxy's
+    /// log.
     pub id: String,
-    /// `open`: its session has it. `committing`: decided, and not yet done everywhere. `elsewhere`: a proxy that shares
-    /// this one's logs has it. `foreign`: another log decides on it.
+    /// State of the transaction:
+    ///
+    /// - `open`: a session is running it.
+    /// - `committing`: decided, but not yet committed on all databases.
+    /// - `ending`: this proxy's recovery is about to resolve a leftover branch.
+    /// - `elsewhere`: owned by a proxy that shares this proxy's log store.
+    /// - `foreign`: its decision is in a log that this proxy does not have.
     pub state: &'static str,
-    /// Databases that have a part of it to end, as far as is known.
+    /// Databases known to have an unresolved branch of the transaction.
     pub databases: Vec<String>,
 }
 
-/// Why a transaction is not ended by hand.
+/// Error of a manual commit or rollback.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolveError {
-    /// There is no such transaction on any database that answers.
-    #[error("no database that answers has a prepared branch of {0}")]
+    /// No reachable database has a prepared branch of the transaction.
+    #[error("no reachable database has a prepared branch of {0}")]
     Unknown(String),
-    /// It is being ended.
-    #[error("{0} is the proxy's own: {1}")]
+    /// A proxy manages the transaction, and the request conflicts with it.
+    #[error("cannot resolve {0} manually: {1}")]
     Own(String, &'static str),
-    /// A database says no.
+    /// A database rejected the request or failed.
     #[error("{0}")]
     Database(String),
 }
@@ -77,7 +83,7 @@ fn name_of(branch: &Branch, own: Option<Resolution>) -> String {
 }
 
 impl Cluster {
-    /// Prepared branches on all databases that answer.
+    /// Returns the prepared branches of all reachable primaries, each with a connection.
     async fn prepared(&self) -> Vec<(Backend, Vec<Branch>)> {
         let mut all = Vec::new();
         for source in self.primaries() {
@@ -89,7 +95,9 @@ impl Cluster {
             };
             match found.await {
                 Ok(found) => all.push(found),
-                Err(error) => tracing::warn!(%error, "its transactions are not known"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to list the prepared transactions of a database")
+                }
             }
         }
         all
@@ -97,7 +105,7 @@ impl Cluster {
 }
 
 impl Proxy {
-    /// The databases behind the proxy; none if there is one that answers everything itself.
+    /// Returns the status of each data source. The list is empty in single-database relay mode.
     #[must_use]
     pub fn databases(&self) -> Vec<DatabaseStatus> {
         let Some(cluster) = self.cluster() else {
@@ -118,7 +126,7 @@ impl Proxy {
             .collect()
     }
 
-    /// How transactions have ended.
+    /// Returns the transaction counters.
     #[must_use]
     pub fn transaction_totals(&self) -> TransactionTotals {
         let Some(cluster) = self.cluster() else {
@@ -139,7 +147,8 @@ impl Proxy {
         }
     }
 
-    /// All transactions that are not over, those of other proxies included that have prepared something.
+    /// Returns all unfinished transactions, including those of other proxies that have prepared
+    /// branches.
     pub async fn open_transactions(&self) -> Vec<OpenTransaction> {
         let cluster = self.cluster();
         let cluster = cluster.as_ref();
@@ -183,9 +192,13 @@ impl Proxy {
         all
     }
 
-    /// Ends a transaction that no proxy ends any more, because its log is lost. How many branches there were.
+    /// Manually commits or rolls back a transaction whose decision log is lost. Returns the number
+    /// of branches resolved.
+    ///
     /// # Errors
-    /// It is this proxy's own affair, or no database has anything of it.
+    ///
+    /// Fails if a proxy still manages the transaction, if no reachable database has a branch of it,
+    /// or if a database fails.
     pub async fn resolve(&self, id: &str, commits: bool) -> Result<usize, ResolveError> {
         let unknown = || ResolveError::Unknown(id.to_owned());
         let cluster = self.cluster();
@@ -205,17 +218,17 @@ impl Proxy {
                 let own = |why| Err(ResolveError::Own(id.to_owned(), why));
                 match fate {
                     None if logs.is_of_neighbour(&branch) => {
-                        return own("a proxy that shares its logs ends it");
+                        return own("another proxy that shares the decision logs will resolve it");
                     }
                     Some(Resolution::Live) => {
-                        return own("its session ends it; KILL ends the session");
+                        return own("its session is still active; use KILL to close the session");
                     }
                     Some(Resolution::Commit) if !commits => {
-                        return own("it was promised to be committed");
+                        return own("the decision log records a commit");
                     }
                     Some(Resolution::Rollback) if commits => {
                         return own(
-                            "nobody has decided to commit it, and a part of it may never have been prepared",
+                            "no commit decision exists, and some branches may never have been prepared",
                         );
                     }
                     _ => {}
@@ -225,7 +238,7 @@ impl Proxy {
                 if commits && outcome == End::AsWanted {
                     logs.finish(&branch, &backend.name);
                 }
-                tracing::warn!(transaction = id, database = %backend.name, commits, "ended by hand");
+                tracing::warn!(transaction = id, database = %backend.name, commits, "transaction branch resolved manually");
                 ended += 1;
             }
         }

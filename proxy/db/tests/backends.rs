@@ -1,4 +1,5 @@
-//! Databases that are not as the proxy would like them: of another version, too old, silent, closed for changes, or started again.
+//! Tests with databases that have another version, are too old, unresponsive or read-only, or
+//! restart.
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,7 +13,7 @@ use crate::support::{Client, Running, Server, servers};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A proxy in front of a shared server and one of a test's own, with an account of 100 on each.
+/// Starts a proxy for one shared and one private server, each with an account that holds 100.
 fn bank(name: &str, own: &Server, change: impl Fn(String) -> String) -> Running {
     for (at, server) in [servers()[0], own].into_iter().enumerate() {
         let mut client = server.client("");
@@ -44,7 +45,7 @@ fn databases_of_other_versions_work_together() {
         transfer(&mut client);
         client.ok("COMMIT");
         assert_eq!(client.text(BALANCES), "90, 110");
-        // What is code is the same for all of them.
+        // Executable comments resolve the same way for all shards.
         let sum = client.text("SELECT /*!50701 1 + */ /*M! 2 + */ COUNT(*) FROM account");
         assert_eq!(sum, "4", "{version}");
         let found = client
@@ -52,7 +53,7 @@ fn databases_of_other_versions_work_together() {
             .unwrap();
         assert_eq!((found.parameters, found.columns), (2, 1));
 
-        // It is the one that greets: clients see its version, and comments mean what they mean there.
+        // With only this server, clients see its version, and comments follow its dialect.
         let alone = Running::with(&[own.address()], name, |text| text, None);
         let mut client = alone.client();
         assert_eq!(client.text("SELECT VERSION()"), version);
@@ -60,7 +61,7 @@ fn databases_of_other_versions_work_together() {
     }
 }
 
-/// Greets as a MySQL server of this version, and says nothing more.
+/// Starts a mock that sends the handshake of this MySQL version and then never responds.
 fn greeter(version: &'static str, capabilities: u32) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -80,7 +81,7 @@ fn greeter(version: &'static str, capabilities: u32) -> SocketAddr {
             };
             let mut packet = Vec::new();
             write_packet(&mut packet, 0, &greeting.write());
-            // The proxy may have gone.
+            // The proxy may have disconnected.
             let _ = client.write_all(&packet);
             kept.push(client);
         }
@@ -96,8 +97,8 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
         | Capabilities::SECURE_CONNECTION
         | Capabilities::PLUGIN_AUTH;
     for (name, told, capabilities) in [
-        ("old", "5.7 is the oldest", OLD),
-        ("silent", "said nothing", u32::MAX),
+        ("old", "5.7 or later is required", OLD),
+        ("silent", "timed out during login", u32::MAX),
     ] {
         let mut own = servers()[0].client("");
         own.ok(&format!("CREATE OR REPLACE DATABASE {name}"));
@@ -128,7 +129,7 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
 #[ignore = "needs MariaDB"]
 fn a_server_that_becomes_read_only_tears_no_transaction() {
     let own = Server::with("");
-    // `read_only` means nobody who may do everything.
+    // `read_only` does not apply to users with all privileges, so create a restricted user.
     let mut root = own.client("");
     for server in [servers()[0], &own] {
         server
@@ -142,7 +143,7 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
         text.replace("username: root", "username: teller")
     });
     let mut client = running.client();
-    // The server has promised to commit, and does so as soon as it may.
+    // The branch is prepared, so it commits as soon as the server is writable again.
     transfer(&mut client);
     root.ok("SET GLOBAL read_only = ON");
     assert_eq!(client.ok("COMMIT").done.warnings, 1);
@@ -156,13 +157,13 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
         thread::sleep(Duration::from_millis(20));
     }
 
-    // Alone it has promised nothing.
+    // A one-phase commit prepares nothing, so it is rolled back.
     client.ok("BEGIN");
     client.ok("UPDATE account SET balance = 0 WHERE id = 1");
     root.ok("SET GLOBAL read_only = ON");
     let error = client.query("COMMIT").unwrap_err();
     assert_eq!(&error.state, b"40001", "{error}");
-    // Reads go on, and so do changes on others.
+    // Reads still work, and so do writes to other databases.
     client.ok("BEGIN");
     client.ok("UPDATE account SET balance = 80 WHERE id = 0");
     assert_eq!(
@@ -190,7 +191,7 @@ fn a_server_that_is_started_again_is_used_again() {
         "90"
     );
     own.run();
-    // Without a new session, and at once.
+    // The existing session uses the restarted server without reconnecting.
     let began = Instant::now();
     while client.query(BALANCES).is_err() {
         assert!(began.elapsed() < WAIT_TIMEOUT, "it is not used again");

@@ -1,4 +1,4 @@
-//! Whatever a client sends, it ends its own session at most.
+//! Tests that invalid client input affects at most that client's session.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use diwan_mysql::{Command, Kind, PAYLOAD_BYTES_MAX, Parameter, write_packet};
 
 use crate::support::{Client, Running, Server, servers};
 
-/// Pieces of statements, which seldom make sense together.
+/// SQL fragments that are combined into mostly invalid statements.
 const WORDS: [&str; 40] = [
     "SELECT",
     "*",
@@ -102,12 +102,12 @@ fn nonsense_ends_no_other_session() {
     for _ in 0..60 {
         let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
         for _ in 0..25 {
-            // Answers are not read: some commands have none.
+            // Do not read responses, because some commands have none.
             client.write_only(&nonsense(&mut random));
         }
     }
     for _ in 0..60 {
-        // Before a login, and packets that are not what they say.
+        // Send malformed packets before logging in.
         let mut stream = TcpStream::connect(running.address).unwrap();
         let mut bytes = Vec::new();
         let payload: Vec<u8> = (0..draw(&mut random, 90))
@@ -145,10 +145,11 @@ fn what_is_too_long_is_refused() {
             stream.write_all(part).unwrap();
         }
     };
-    // More than the proxy takes.
+    // Exceed the proxy's packet limit.
     send(&vec![b' '; 5 * PAYLOAD_BYTES_MAX + 1]);
     assert_eq!(client.next().unwrap_err().number, 1153);
-    // More than a database takes: that one is not even asked, and the transaction goes on.
+    // Exceed the database's packet limit. The proxy rejects the command itself, and the transaction
+    // continues.
     client.ok("BEGIN");
     client.ok("INSERT INTO item VALUES (1), (2)");
     let long = "x".repeat(PAYLOAD_BYTES_MAX);
@@ -165,7 +166,7 @@ fn what_is_wrong_costs_one_statement() {
     let mut client = running.client();
     client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20), price DECIMAL(10,2))");
     client.ok("INSERT INTO item VALUES (1, 'a''b', 1.5), (2, 'c\\\\d', 2.5), (3, NULL, NULL)");
-    // One of them has another schema.
+    // Give one shard a different schema.
     servers()[0]
         .client("wrong")
         .ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount INT)");
@@ -223,7 +224,7 @@ fn what_is_wrong_costs_one_statement() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    // A day where a number is wanted, and too few values.
+    // Pass a date where a number is expected, and then too few parameters.
     let statement = client
         .prepare("SELECT name FROM item WHERE id = ?")
         .unwrap();

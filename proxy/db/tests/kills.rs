@@ -1,5 +1,6 @@
-//! Clients move money while the proxy is killed between prepare and commit, or loses its databases: the sum is right, and each transfer is there
-//! or not, as its client was told.
+//! Tests that transfer money while the proxy is killed between prepare and commit, or loses its
+//! databases. The total must be conserved, and each transfer must match the outcome reported to its
+//! client.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -22,7 +23,8 @@ const CLIENTS: u64 = 4;
 const KILLS: usize = 12;
 const CUTS: usize = 40;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Says that this program is to be a proxy: its configuration.
+/// Environment variable that makes the test binary run as a proxy. Its value is the configuration
+/// path.
 const BE_A_PROXY: &str = "DIWAN_TEST_PROXY";
 
 /// The proxy process that `start` spawns.
@@ -61,7 +63,7 @@ fn start(configuration: &Path) -> (Child, SocketAddr) {
     panic!("the proxy has ended: {:?}", child.wait());
 }
 
-/// What clients were told of their transfers.
+/// Transfer outcomes as reported to the clients.
 #[derive(Default)]
 struct ClientRecord {
     committed: BTreeSet<u64>,
@@ -77,7 +79,7 @@ struct Movers {
 }
 
 impl Movers {
-    /// Opens the accounts first.
+    /// Creates the accounts and starts the clients.
     fn start(address: SocketAddr) -> Self {
         let mut client = Client::connect(address, "root", "diwan", "bank").unwrap();
         client.ok("CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)");
@@ -101,7 +103,7 @@ impl Movers {
         }
     }
 
-    /// Waits until so many transfers more have been begun.
+    /// Waits until `transfers` more transfers have started.
     fn work(&self, transfers: u64) {
         let begun = self.next.load(Relaxed);
         let began = Instant::now();
@@ -111,7 +113,8 @@ impl Movers {
         }
     }
 
-    /// Ends them. Then no branch stays open, the sum is right, and each transfer is there or not, as its client was told.
+    /// Stops the clients. Checks that no branch stays prepared, that the total is conserved and
+    /// that each transfer matches its reported outcome.
     fn check(self, transfers_min: usize) {
         self.is_over.store(true, Relaxed);
         let mut told = ClientRecord::default();
@@ -204,7 +207,8 @@ fn move_money(
             }
             match outcome {
                 Ok(Ok(())) => {}
-                // A deadlock, a lock that others keep: the transaction may go on, and must not.
+                // The transaction may still be open after a deadlock or lock timeout, so roll it
+                // back.
                 Ok(Err(_)) if client.try_query("ROLLBACK").is_ok_and(|it| it.is_ok()) => {}
                 _ => break,
             }
@@ -235,7 +239,7 @@ fn money_survives_kills_between_prepare_and_commit() {
     let (mut proxy, first) = start(&path);
     let movers = Movers::start(first);
     for kill in 0..KILLS {
-        // Some work first, then the word that is to be the last one.
+        // Run some transfers, then kill the proxy when it sends the chosen statement.
         movers.work(20);
         let relay = &relays[kill % relays.len()];
         let word = if kill % 3 == 2 {
@@ -260,7 +264,7 @@ fn money_survives_kills_between_prepare_and_commit() {
     proxy.wait().unwrap();
 }
 
-/// A client that reads slowly slows its databases down: nothing piles up in between.
+/// A slow client applies backpressure to the databases, so the proxy's memory does not grow.
 #[test]
 #[ignore = "needs MariaDB"]
 fn a_client_that_does_not_read_costs_no_memory() {
@@ -283,7 +287,7 @@ fn a_client_that_does_not_read_costs_no_memory() {
     };
     let before = memory_kib();
     for (condition, rows) in [("WHERE id = 3 OR id = 6", 2), ("ORDER BY id", 600)] {
-        // Up to 600 MB, of which nobody reads the first byte for some time.
+        // The result has up to 600 MB, and the client does not read any of it for a while.
         let sql = format!("SELECT id, REPEAT('x', 1000000) FROM item {condition}");
         client.write_only(&[&[Query::QUERY][..], sql.as_bytes()].concat());
         thread::sleep(Duration::from_millis(1500));

@@ -1,4 +1,4 @@
-//! Users prove who they are in the way of their clients, to a proxy in front of one database and of several.
+//! Tests of each client authentication plugin, with one database and with several.
 
 use diwan_mysql::Command;
 use diwan_mysql::auth::{CACHING_SHA2, NATIVE};
@@ -38,7 +38,7 @@ fn a_client_becomes_another_user_with_a_new_session() {
             client.change_user(plugin, "ann", "ann", "bank").unwrap();
             assert_eq!(client.text("SELECT @x"), "NULL");
             assert_eq!(client.error("SELECT * FROM mine"), 1146);
-            // Its framing is kept.
+            // Packet framing stays in sync after the change of user.
             assert_eq!(client.command(&[Command::PING]).unwrap()[0], 0);
             client.change_user(plugin, "root", "diwan", "bank").unwrap();
         }

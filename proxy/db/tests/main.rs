@@ -1,5 +1,5 @@
-//! All integration tests of this crate are one program: it links once. Those that need MariaDB are ignored by default;
-//! `./test interop db` runs them.
+//! Integration tests of this crate, built as one binary so that they link once. Tests that need
+//! MariaDB are ignored by default; `./test interop db` runs them.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod backends;

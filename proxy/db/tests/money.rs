@@ -1,4 +1,4 @@
-//! No transaction is committed on some databases only, whatever fails.
+//! Tests that a transaction is never committed on only some databases, regardless of failures.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use crate::support::{Client, Relay, Running, Server, Watch, servers};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A proxy whose databases are behind relays, with three accounts of 100.
+/// Starts a proxy whose databases are behind relays, with three accounts that hold 100 each.
 fn bank(name: &str) -> (Running, Vec<Relay>, Client) {
     let relays: Vec<Relay> = servers()
         .iter()
@@ -20,7 +20,7 @@ fn bank(name: &str) -> (Running, Vec<Relay>, Client) {
     (running, relays, client)
 }
 
-/// What the databases themselves have.
+/// Reads the balances directly from the databases.
 fn balances(name: &str) -> Vec<String> {
     let of = |server: &Server| server.client(name).text("SELECT balance FROM account");
     servers().map(of).to_vec()
@@ -65,7 +65,7 @@ fn a_database_that_leaves_before_it_is_prepared_takes_all_back() {
             .block_on(running.proxy.open_transactions())
             .is_empty()
     });
-    // Its locks are gone, too.
+    // The transaction's locks have also been released.
     transfer(&mut running.client());
 }
 
@@ -125,7 +125,7 @@ fn what_a_lost_connection_had_done_is_not_forgotten() {
     let (_running, relays, mut client) = bank("shaken");
     transfer(&mut client);
     relays[1].shake();
-    // Nobody has noticed yet.
+    // The proxy has not detected the lost connection yet.
     client.ok("UPDATE account SET balance = balance + 1 WHERE id = 0");
     let error = client.query("COMMIT").unwrap_err();
     assert_eq!(&error.state, b"40001", "{error}");
@@ -176,7 +176,7 @@ fn a_deadlock_on_one_database_undoes_the_transaction_on_all() {
         }
     };
     assert_eq!(error.number, 1213);
-    // What comes now is outside of the transaction that is gone.
+    // Further statements run outside the rolled-back transaction.
     let answer = loser.ok("SELECT 1");
     assert_eq!(answer.done.status & diwan_mysql::Status::IN_TRANSACTION, 0);
     winner.ok("ROLLBACK");
@@ -235,7 +235,7 @@ fn a_lock_that_is_waited_for_too_long_costs_one_statement() {
     );
 }
 
-/// On one database it ends the transaction, as other statements do that define something.
+/// `ANALYZE TABLE` commits implicitly, as DDL does on a single database.
 #[test]
 #[ignore = "needs MariaDB"]
 fn a_table_is_analyzed_in_the_middle_of_a_transaction() {
@@ -269,7 +269,8 @@ fn branches_of_others_are_left_alone_until_an_operator_ends_them() {
     assert!(servers()[0].client("").text("XA RECOVER").contains(id));
     let resolve = |id, commits| running.runtime.block_on(running.proxy.resolve(id, commits));
     assert!(resolve("1-1", false).is_err());
-    // As long as its connection lives, nobody else can end it: that is ended first.
+    // Only the owning connection can resolve the branch while it is open, so the proxy kills it
+    // first.
     assert_eq!(resolve(id, true).unwrap(), 1);
     assert!(own.try_query("SELECT 1").is_err());
     assert_eq!(balances("strangers"), ["1", "100", "100"]);

@@ -1,4 +1,5 @@
-//! Cursors, and many rows of parameters at once. Each test runs on MariaDB itself, and through the proxy on three of them.
+//! Tests of cursors and bulk execution. Each runs directly on MariaDB and through the proxy on
+//! three servers.
 
 use diwan_mysql::{Command, Execute, Kind, Status};
 
@@ -16,7 +17,7 @@ fn as_one_database(name: &str, test: impl Fn(&mut Client)) {
     }
 }
 
-/// Rows of an id and NULL.
+/// Builds a bulk execution whose rows each have an ID and NULL.
 fn bulk(statement: u32, ids: impl IntoIterator<Item = i64>) -> Vec<u8> {
     let mut payload = vec![Command::STMT_BULK_EXECUTE];
     payload.extend(statement.to_le_bytes());
@@ -33,7 +34,7 @@ fn a_cursor_has_the_rows_of_the_moment_when_it_was_opened() {
     as_one_database("cursors", |client| {
         let rows: Vec<String> = (0..100).map(|id| format!("({id}, 'n{id}')")).collect();
         client.ok(&format!("INSERT INTO item VALUES {}", rows.join(",")));
-        // More than stays in memory.
+        // The result exceeds the cursor's memory limit.
         let select = client.prepare("SELECT id, REPEAT(name, 3000) FROM item ORDER BY id");
         let select = select.unwrap().statement;
         let all = client.execute(select, &[]).unwrap().rows;
@@ -95,7 +96,8 @@ fn all_rows_of_a_bulk_are_written_or_none() {
     });
 }
 
-/// MariaDB's clients send parameters for "the last statement" without waiting for what becomes of it.
+/// MariaDB clients send parameters for the last prepared statement without waiting for the prepare
+/// response.
 #[test]
 #[ignore = "needs MariaDB"]
 fn parameters_of_a_refused_statement_do_not_run_the_one_before() {

@@ -1,4 +1,4 @@
-//! `!READWRITE_SPLITTING` in front of a real primary with a replica.
+//! Tests of `!READWRITE_SPLITTING` with a real primary and replica.
 
 use std::time::{Duration, Instant};
 
@@ -64,7 +64,7 @@ fn replicas_answer_reads_and_nothing_else() {
     );
     client.ok("COMMIT");
 
-    // Of two replicas that answer in turn, a transaction stays with one.
+    // With two round-robin replicas, a transaction keeps using the same one.
     let two = |text| change(text).replace("[ds_1]", "[ds_1, ds_2]");
     let addresses = [primary.address(), replica.address(), primary.address()];
     let two = Running::with(&addresses, "split", two, None);
@@ -75,7 +75,7 @@ fn replicas_answer_reads_and_nothing_else() {
         assert_eq!(ports[0] == ports[1], is_same, "{ports:?}");
     }
 
-    // A replica that does not follow, and one that is gone, is passed over.
+    // Replicas that have stopped replicating or are unreachable are skipped.
     let asked = |running: &Running, wanted: &str| {
         let began = Instant::now();
         let mut client = running.client();

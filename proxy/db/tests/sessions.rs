@@ -1,4 +1,4 @@
-//! A client of three databases is answered as by one.
+//! Tests that three sharded databases behave like a single database.
 
 use diwan_mysql::{Change, Command, Kind, Parameter, ServerError, Status};
 
@@ -49,7 +49,7 @@ fn statements_are_answered_as_by_one_database() {
     assert_eq!(client.ok("/* nothing */").rows.len(), 0);
     assert_eq!(client.error(""), 1065);
 
-    // One of several rows is there already: none of them is taken.
+    // One row has a duplicate key, so no row is inserted.
     assert_eq!(
         client.error("INSERT INTO item VALUES (5, 'e', 0), (6, 'f', 0), (1, 'x', 0)"),
         1062
@@ -89,9 +89,9 @@ fn prepared_statements_find_their_database() {
         statement[2],
         statement[3],
     ];
-    // A close has no answer: the one that comes is the ping's.
+    // `COM_STMT_CLOSE` has no response, so the next response belongs to the ping.
     client.write_only(&close);
-    // Tables change: what is prepared anew tells of the new columns.
+    // After a schema change, a newly prepared statement reports the new columns.
     assert_eq!(client.prepare("SELECT * FROM item").unwrap().columns, 3);
     client.ok("ALTER TABLE item ADD extra INT");
     assert_eq!(client.prepare("SELECT * FROM item").unwrap().columns, 4);
@@ -142,7 +142,7 @@ fn transactions_and_savepoints_span_databases() {
     client.ok("ROLLBACK");
     assert_eq!(other.text("SELECT COUNT(*) FROM item"), "3");
     client.ok("UPDATE item SET price = 9 WHERE id IN (0, 1)");
-    // As in one database, this commits.
+    // Enabling autocommit commits the transaction, as on a single database.
     client.ok("SET autocommit = 1");
     assert_eq!(other.text("SELECT SUM(price) FROM item"), "23.00");
     drop(client);
@@ -164,7 +164,7 @@ fn a_text_is_one_statement_however_a_transaction_begins() {
         client.ok("BEGIN");
         client.ok(first);
         client.execute(price.statement, &[number(1)]).unwrap();
-        // What fails first has begun nothing less.
+        // The transaction starts on a shard even if its first statement there fails.
         assert_eq!(client.error("SELECT nope FROM item WHERE id = 2"), 1054);
         client.ok("UPDATE item SET price = 3 WHERE id = 2");
         client.ok("ROLLBACK");
@@ -191,7 +191,7 @@ fn what_a_session_has_set_is_set_everywhere() {
     );
     assert_eq!(client.text("SELECT @@autocommit"), "1");
 
-    // A reset makes all of it new.
+    // A reset restores all defaults.
     assert_eq!(client.command(&[Command::RESET_CONNECTION]).unwrap()[0], 0);
     assert_eq!(
         client.text("SELECT @x, \"id\" FROM item WHERE id = 1"),
@@ -237,7 +237,7 @@ fn kill_query_ends_a_statement_that_no_database_has_yet() {
         }
         other.ok(&format!("KILL QUERY {}", client.id));
         match client.next() {
-            // SLEEP says 1 when it is interrupted, other statements fail.
+            // An interrupted `SLEEP` returns 1, whereas other statements fail.
             Ok(answer) => assert_eq!(answer.text(), "1"),
             Err(error) => assert_eq!(error.number, 1317),
         }
@@ -377,7 +377,7 @@ fn a_proxy_that_ends_waits_for_queries_and_transactions() {
 fn many_sessions_share_few_connections() {
     let (running, mut client) = with_items("many");
     client.ok("INSERT INTO item (id, name) VALUES (1, 'a')");
-    // The configuration allows 20 for each database.
+    // The configuration allows 20 connections per database.
     let mut clients: Vec<Client> = (0..100).map(|_| running.client()).collect();
     for client in &mut clients {
         client.ok("SET time_zone = '+02:00'");

@@ -1,4 +1,5 @@
-//! TLS between a client and the proxy, and between the proxy and databases, in front of one of them and of several.
+//! Tests of TLS between client and proxy and between proxy and databases, with one database and
+//! with several.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::{Running, Server, alone};
 
-/// An authority's certificate, and one for 127.0.0.1 with its key, as files.
+/// Files with a CA certificate, and a certificate and key for 127.0.0.1.
 struct Certificates {
     folder: TempDir,
 }
@@ -20,7 +21,7 @@ impl Certificates {
         let key = KeyPair::generate().unwrap();
         let mut authority = CertificateParams::new(Vec::new()).unwrap();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        // Two certificates of one name would look like one that has signed itself.
+        // With identical subject names, the server certificate would look self-signed.
         let name = &mut authority.distinguished_name;
         name.push(DnType::CommonName, "an authority for tests");
         let pem = authority.self_signed(&key).unwrap().pem();
@@ -39,7 +40,8 @@ impl Certificates {
     }
 }
 
-/// MariaDB's own client, which insists on TLS with a server that the authority has signed.
+/// Runs a statement with the `mariadb` client, which requires TLS and verifies the server against
+/// the CA.
 fn told(running: &Running, certificates: &Certificates, sql: &str) -> String {
     let output = Command::new("mariadb")
         .args([
@@ -81,7 +83,7 @@ fn both_sides_have_tls() {
     let server = Server::with(&options);
     let tls = || ServerTls::from_files(&own, &key, None).unwrap();
     for count in [1, 2] {
-        // The same server under two names is two databases.
+        // One server under two names counts as two data sources.
         let addresses = vec![server.address(); count];
         let change = |text: String| {
             let wanted = format!("?sslMode=VERIFY_IDENTITY&serverSslCert={}", ca.display());
@@ -100,7 +102,7 @@ fn both_sides_have_tls() {
             "SHOW SESSION STATUS LIKE 'Ssl_version'",
         );
         assert!(version.contains("TLSv1"), "{count}: {version}");
-        // Those without TLS come in, too.
+        // Clients without TLS can also connect.
         assert_eq!(running.client().text("SELECT 1"), "1");
     }
 }

@@ -1,4 +1,4 @@
-//! How a transaction begins on a connection: together with its first statement.
+//! Deferred transaction start: the opening statement is sent together with the first query.
 
 use diwan_mysql::Command;
 
@@ -6,8 +6,10 @@ use super::connection::{Backend, BackendError};
 use super::variables::joined;
 
 impl Backend {
-    /// Begins a transaction with the next command. A statement that comes as text goes the same way there and back, and does not run if
-    /// the beginning fails; others wait for it. What has failed is tried again with the command after.
+    /// Schedules `begin` to be sent with the next command.
+    ///
+    /// A `COM_QUERY` shares a round trip with `begin` and does not run if `begin` fails. Other
+    /// commands wait for its response. A failed `begin` is retried with the following command.
     pub(crate) fn begin_with(&mut self, begin: String) {
         self.before = Some(begin.into_bytes());
     }
@@ -29,7 +31,10 @@ impl Backend {
         begun
     }
 
-    /// From now on a text is one statement for the server, too, whatever it takes for the end of a literal: nobody puts in a second one.
+    /// Disables multi-statement support on the connection if `sql` contains a semicolon.
+    ///
+    /// This prevents the injection of a second statement, even if the server and the proxy disagree
+    /// about where a literal ends.
     pub(super) async fn keep_whole(&mut self, sql: &[u8]) -> Result<(), BackendError> {
         if self.takes_several && sql.contains(&b';') {
             self.send(&[Command::SET_OPTION, 1, 0]).await?;
@@ -40,7 +45,7 @@ impl Backend {
         Ok(())
     }
 
-    /// Sends a statement.
+    /// Sends a `COM_QUERY`, together with a pending transaction start if both fit into one command.
     pub(crate) async fn send_query(&mut self, sql: &[u8]) -> Result<(), BackendError> {
         self.keep_whole(sql).await?;
         let fits = |before: &mut Vec<u8>| {

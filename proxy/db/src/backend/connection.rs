@@ -1,4 +1,4 @@
-//! One connection to a database.
+//! A single connection from the proxy to a database.
 
 use std::io;
 use std::sync::Arc;
@@ -20,11 +20,13 @@ use crate::DataSource;
 use crate::login::{LoginError, enter, greeted};
 use crate::packets::{MESSAGE_BYTES_MAX, Packets};
 
-/// What every connection tells, so that the proxy knows what has happened there.
+/// Statement that enables session state tracking, so that the server reports changes of variables,
+/// schema and transaction state.
 const TRACK: &[u8] = b"SET SESSION session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
-/// What a connection is asked that no client has sent is answered within this, or it is given up.
+/// Timeout for statements that the proxy issues itself. The connection is abandoned when it
+/// expires.
 const CONTROL_WITHIN: Duration = Duration::from_secs(15);
-/// What every connection can do.
+/// Capability flags that the proxy requests on every database connection.
 const CAPABILITIES: u32 = Capabilities::LONG_FLAG
     | Capabilities::PROTOCOL_41
     | Capabilities::TRANSACTIONS
@@ -38,22 +40,22 @@ const CAPABILITIES: u32 = Capabilities::LONG_FLAG
     | Capabilities::SESSION_TRACK
     | Capabilities::DEPRECATE_EOF;
 
-/// Why a database has not done what it was asked.
+/// Error of a request to a database.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum BackendError {
-    /// It says why.
+    /// The server returned an error packet.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// Nobody knows whether it was done, if it was asked.
+    /// The connection was lost, so the request may or may not have been executed.
     #[error("{name}: {why}")]
     Lost { name: Arc<str>, why: String },
-    /// It was not asked.
+    /// The database is unavailable, and the request was not sent.
     #[error("{name}: {why}")]
     Away { name: Arc<str>, why: String },
 }
 
 impl BackendError {
-    /// What a client is told.
+    /// Returns the MySQL error to send to the client.
     pub(crate) fn to_client(&self) -> ServerError {
         match self {
             Self::Server(error) => error.clone(),
@@ -70,10 +72,10 @@ impl BackendError {
     }
 }
 
-/// What a connection has agreed on when it was made. Those that differ cannot stand for each other.
+/// Options negotiated in the handshake. Connections with different options are not interchangeable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kind {
-    /// Of a client's capabilities those that change what statements do.
+    /// Client capability flags that affect the semantics of statements.
     capabilities: u32,
     charset: u8,
 }
@@ -89,56 +91,60 @@ impl Kind {
     }
 }
 
-/// The beginning of an answer.
+/// The first part of a server response.
 pub(crate) enum ResponseStart {
-    /// There are no rows.
+    /// An OK packet without a result set.
     Done(Done),
-    /// The server wants a file of the client: the packet that says so.
+    /// The packet with which the server requests a client file for `LOAD DATA LOCAL`.
     File(Bytes),
-    /// Rows follow, whose columns these are.
+    /// Column definitions of a result set whose rows follow.
     Columns(Vec<Bytes>),
 }
 
-/// What follows columns.
+/// A row of a result set, or the packet that terminates it.
 pub(crate) enum Row {
     Row(Bytes),
     End(Done),
 }
 
-/// A connection to a database. Dropped while something is under way, it is closed, and the server rolls back what is not prepared.
+/// A connection to a database.
+///
+/// Dropping it closes the connection, and the server rolls back any transaction that is not
+/// prepared.
 pub(crate) struct Backend {
     pub(super) packets: Packets,
-    /// The number of the data source.
+    /// Index of the data source.
     pub(crate) source: usize,
     pub(crate) name: Arc<str>,
-    /// The server's number of this connection.
+    /// Connection ID assigned by the server.
     pub(crate) id: u32,
     pub(crate) kind: Kind,
     pub(crate) variables: Arc<Variables>,
-    /// Answers that are still to come.
+    /// Number of outstanding responses.
     pub(super) awaited: usize,
-    /// What the next command begins with.
+    /// Statement that starts a transaction, to be sent with the next command.
     pub(super) before: Option<Vec<u8>>,
-    /// The same, once it is said and until it is answered.
+    /// Statement that starts a transaction, once it has been sent and until its response is read.
     pub(super) beginning: Option<Vec<u8>>,
-    /// Several statements may stand in one text.
+    /// Whether multi-statement queries are enabled.
     pub(super) takes_several: bool,
     is_broken: bool,
-    /// `@@autocommit` here.
+    /// Value of `@@autocommit` on this connection.
     pub(crate) commits_itself: bool,
-    /// What the open transaction has done.
+    /// Transaction state string, as reported by session state tracking.
     pub(crate) transaction: Vec<u8>,
-    /// Variables that the last statements have changed.
+    /// Names and values of the variables that recent statements changed.
     pub(crate) changed: Vec<(Vec<u8>, Vec<u8>)>,
     statements: Statements,
-    /// Of the tables that these statements were prepared for.
+    /// Schema version for which the cached statements were prepared.
     schema_version: u64,
     pub(crate) idle_since: Instant,
-    /// Its place in a pool.
+    /// Pool slot that this connection occupies.
     pub(super) slot: Option<Slot>,
-    /// While a session has it.
+    /// Pool permit, held while a session uses the connection.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
-    /// `max_allowed_packet`, as far as it is known: the server ends the connection of whoever sends more.
+    /// The server's `max_allowed_packet`, if known. The server closes a connection that sends a
+    /// larger command.
     pub(crate) command_bytes_max: usize,
 }
 
@@ -171,7 +177,7 @@ impl Backend {
         let missing = CAPABILITIES & !greeting.capabilities;
         if missing & (Capabilities::SESSION_TRACK | Capabilities::DEPRECATE_EOF) != 0 {
             return Err(away(
-                "MariaDB 10.2 or MySQL 5.7 is the oldest that tells enough".into(),
+                "the server lacks session state tracking; MariaDB 10.2, MySQL 5.7 or later is required".into(),
             ));
         }
         let login = Login {
@@ -222,50 +228,52 @@ impl Backend {
         self.lost(malformed)
     }
 
-    /// Whether nothing is to be read.
+    /// Returns whether the connection is intact and no response is outstanding.
     pub(crate) fn is_answered(&self) -> bool {
         self.awaited == 0 && !self.is_broken
     }
 
-    /// Whether all that was asked is answered, and no transaction is open.
+    /// Returns whether no response is outstanding and no transaction is open.
     pub(crate) fn is_clean(&self) -> bool {
         self.is_answered()
             && self.before.is_none()
             && self.transaction.iter().all(|letter| *letter == b'_')
     }
 
-    /// Whether the open transaction may have changed something, or locked it.
+    /// Returns whether the open transaction may have modified or locked data.
     pub(crate) fn has_written(&self) -> bool {
         Change::has_written(&self.transaction)
     }
 
-    /// Whether LOCK TABLES is in force.
+    /// Returns whether `LOCK TABLES` is in effect.
     pub(crate) fn has_locked_tables(&self) -> bool {
         self.transaction.contains(&b'L')
     }
 
-    /// Whether the server is still there, while nothing is under way.
+    /// Returns whether the idle connection is still open and has received no unexpected data.
     pub(crate) async fn is_silent(&mut self) -> bool {
         self.is_answered() && self.packets.is_silent().await
     }
 
-    /// It is of no use to others.
+    /// Marks the connection as broken, so that it is not returned to the pool.
     pub(crate) fn close(&mut self) {
         self.is_broken = true;
     }
 
-    /// Holds no buffer while nothing is under way.
+    /// Releases the buffers and marks the connection as idle.
     pub(crate) fn rest(&mut self) {
         self.packets.rest();
         self.idle_since = Instant::now();
     }
 
-    /// Sends a command that will be answered.
+    /// Sends a command that has a response.
     pub(crate) async fn send(&mut self, payload: &[u8]) -> Result<(), BackendError> {
         self.begin_alone().await?;
         if payload.len() > self.command_bytes_max {
             let (name, bytes, most) = (&self.name, payload.len(), self.command_bytes_max);
-            let text = format!("{bytes} bytes: {name} takes {most} (max_allowed_packet)");
+            let text = format!(
+                "the command has {bytes} bytes, but max_allowed_packet of {name} is {most}"
+            );
             return Err(ServerError::new(1153, b"08S01", text).into());
         }
         self.awaited += 1;
@@ -273,7 +281,7 @@ impl Backend {
         self.packets.flush().await.map_err(|error| self.lost(error))
     }
 
-    /// Sends what belongs to the command that is under way: a file's pieces.
+    /// Sends a further packet of the current command, such as a chunk of a file.
     pub(crate) async fn send_on(&mut self, payload: &[u8]) -> Result<(), BackendError> {
         self.packets.write(payload);
         self.packets.flush().await.map_err(|error| self.lost(error))
@@ -289,7 +297,7 @@ impl Backend {
                 }
             };
             if begun.status & Status::MORE_RESULTS == 0 {
-                return Err(self.lost("a transaction has begun without its first statement"));
+                return Err(self.lost("the server started the transaction but returned no result for its first statement"));
             }
         }
         self.payload().await
@@ -299,7 +307,7 @@ impl Backend {
         let payload = match self.packets.read().await {
             Ok(payload) => payload,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(self.lost("the connection has ended"));
+                return Err(self.lost("the server closed the connection"));
             }
             Err(error) => return Err(self.lost(error)),
         };
@@ -331,7 +339,7 @@ impl Backend {
         Ok(done)
     }
 
-    /// The beginning of the next answer.
+    /// Reads the start of the next response.
     pub(crate) async fn answer(&mut self) -> Result<ResponseStart, BackendError> {
         let payload = self.next().await?;
         match payload.first() {
@@ -353,7 +361,7 @@ impl Backend {
         Ok(definitions)
     }
 
-    /// The next row.
+    /// Reads the next row of the current result set.
     pub(crate) async fn row(&mut self) -> Result<Row, BackendError> {
         let payload = self.next().await?;
         if Done::ends_rows(&payload) {
@@ -363,12 +371,12 @@ impl Backend {
         }
     }
 
-    /// Reads the next answer to its end, without its rows.
+    /// Reads the next response to its end and discards its rows.
     pub(crate) async fn finish(&mut self) -> Result<Done, BackendError> {
         loop {
             let done = match self.answer().await? {
                 ResponseStart::Done(done) => done,
-                // Nobody has a file for it.
+                // No client can supply the file here, so send an empty one.
                 ResponseStart::File(_) => {
                     self.send_on(&[]).await?;
                     continue;
@@ -385,14 +393,15 @@ impl Backend {
         }
     }
 
-    /// Runs statements of the proxy's own, one after the other on one way there and back. After the first that fails the others are
-    /// tried, too: they must not do harm then.
+    /// Runs internal statements, pipelined in one round trip.
+    ///
+    /// Statements after a failed one still run, so they must be harmless in that case.
     pub(crate) async fn control<T: AsRef<[u8]>>(&mut self, all: &[T]) -> Result<(), BackendError> {
         self.send_control(all).await?;
         self.finish_control(all.len()).await
     }
 
-    /// Sends statements of the proxy's own, which [`Self::finish_control`] waits for.
+    /// Sends internal statements. Call [`Self::finish_control`] to read their responses.
     pub(crate) async fn send_control<T: AsRef<[u8]>>(
         &mut self,
         all: &[T],
@@ -411,7 +420,7 @@ impl Backend {
             .map_err(|error| self.lost(error))
     }
 
-    /// Waits for the answers to so many statements; the first error of them.
+    /// Reads the responses to `count` statements and returns the first error.
     pub(crate) async fn finish_control(&mut self, count: usize) -> Result<(), BackendError> {
         let name = self.name.clone();
         let finishing = async {
@@ -429,12 +438,12 @@ impl Backend {
         finished.unwrap_or_else(|_| {
             Err(BackendError::Lost {
                 name,
-                why: format!("no answer within {} s", CONTROL_WITHIN.as_secs()),
+                why: format!("no response within {} s", CONTROL_WITHIN.as_secs()),
             })
         })
     }
 
-    /// All rows of a query of the proxy's own, as texts.
+    /// Runs an internal query and returns all rows in text format.
     pub(crate) async fn rows(
         &mut self,
         sql: &[u8],
@@ -455,7 +464,8 @@ impl Backend {
         Ok(rows)
     }
 
-    /// The value of one column of a query's first row: None if there is no row.
+    /// Returns the value of column `name` in the first row of a query, or `None` if there is no
+    /// row.
     pub(crate) async fn column(
         &mut self,
         sql: &[u8],
@@ -477,7 +487,7 @@ impl Backend {
         Ok(found)
     }
 
-    /// Makes the connection one of a session that has set these variables.
+    /// Applies a session's variables to this connection.
     pub(crate) async fn adopt(&mut self, variables: &Arc<Variables>) -> Result<(), BackendError> {
         if Arc::ptr_eq(&self.variables, variables) {
             return Ok(());
@@ -504,12 +514,13 @@ impl Backend {
         Ok(())
     }
 
-    /// As after connecting. Never while a branch is prepared here: MariaDB would say that it commits it, and not do so.
+    /// Resets the connection to its initial state.
+    ///
+    /// Never call this while an XA branch is prepared on the connection: MariaDB would later report
+    /// the branch as committed without committing it.
     async fn make_new(&mut self) -> Result<(), BackendError> {
         if !self.is_clean() {
-            return Err(
-                self.lost("a transaction is open, and the connection would have to be made new")
-            );
+            return Err(self.lost("cannot reset the connection while a transaction is open"));
         }
         self.send(&[Command::RESET_CONNECTION]).await?;
         self.finish_control(1).await?;
@@ -518,7 +529,7 @@ impl Backend {
         self.control(&[TRACK]).await
     }
 
-    /// Prepares a statement, unless it is.
+    /// Prepares a statement, or returns it from the connection's cache.
     pub(crate) async fn prepare(&mut self, sql: &[u8]) -> Result<Statement, BackendError> {
         if let Some(statement) = self.statements.get(sql) {
             return Ok(statement);
@@ -527,7 +538,7 @@ impl Backend {
         self.send(&joined(&[&[Command::STMT_PREPARE], sql])).await?;
         let payload = self.next().await?;
         let prepared = Prepared::read(&payload).map_err(|malformed| self.malformed(&malformed))?;
-        // They tell nothing that the client does not know better.
+        // The parameter definitions are not needed, because the client sends the parameter types.
         self.definitions(prepared.parameters.into()).await?;
         let columns = self.definitions(prepared.columns.into()).await?;
         self.awaited = self.awaited.saturating_sub(1);
@@ -541,14 +552,15 @@ impl Backend {
         Ok(statement)
     }
 
-    /// Is not answered; it leaves with the next command.
+    /// Queues `COM_STMT_CLOSE`, which has no response. The packet is sent with the next command.
     fn close_statement(&mut self, statement: u32) {
         let id = statement.to_le_bytes();
         let close = [Command::STMT_CLOSE, id[0], id[1], id[2], id[3]];
         self.packets.write_command(&close);
     }
 
-    /// What was prepared for other tables would tell of columns that are gone.
+    /// Closes the cached statements if the schema version changed, because their column definitions
+    /// may be stale.
     pub(crate) fn expect_schema(&mut self, version: u64) {
         if self.schema_version != version {
             self.schema_version = version;

@@ -1,8 +1,10 @@
-//! Connections that wait for the next session that needs one.
+//! Pool of database connections.
 //!
-//! # Why it is so
-//! A connection belongs to the core that made it, where its answers arrive: a session there wakes no other thread. `maxPoolSize` is for all
-//! cores together, so once it is reached they lend each other what they have.
+//! # Design
+//!
+//! A connection belongs to the core that opened it, where its responses arrive. A session on that
+//! core therefore wakes no other thread. `maxPoolSize` applies to all cores together, so cores
+//! borrow connections from each other once it is reached.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,39 +17,39 @@ use super::connection::{Backend, BackendError, Kind};
 use super::variables::Variables;
 use crate::DataSource;
 
-/// As ShardingSphere's `connectionTimeoutMilliseconds`.
+/// Maximum wait for a free connection. Matches ShardingSphere's `connectionTimeoutMilliseconds`.
 const TAKE_WITHIN: Duration = Duration::from_secs(30);
-/// A connection that nobody wants for so long is closed.
+/// Idle time after which a pooled connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 struct SourcePool {
     source: DataSource,
-    /// How many more sessions may have a connection.
+    /// Permits for sessions to check out a connection.
     free: Arc<Semaphore>,
-    /// How many more may be made.
+    /// Permits to open further connections.
     unopened: Arc<Semaphore>,
-    /// Of each core. The one that was used last stands last.
+    /// Idle connections of each core, with the most recently used last.
     idle: Vec<Mutex<Vec<Backend>>>,
     command_bytes_max: AtomicUsize,
 }
 
-/// One of the connections that a data source allows.
+/// A permit for one open connection to a data source, tied to a core.
 pub(super) struct Slot {
     core: usize,
     _opened: OwnedSemaphorePermit,
 }
 
-/// Connections to all data sources.
+/// Connection pools of all data sources.
 pub(crate) struct Pool {
     places: Vec<SourcePool>,
 }
 
-/// How many connections there are to a data source.
+/// Connection counts of a data source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolCounts {
-    /// Sessions have them.
+    /// Number of connections in use by sessions.
     pub in_use: usize,
-    /// Nobody has them.
+    /// Number of idle connections.
     pub idle: usize,
 }
 
@@ -74,13 +76,13 @@ impl Pool {
         }
     }
 
-    /// A server has told its `max_allowed_packet`.
+    /// Records the `max_allowed_packet` of a data source.
     pub(crate) fn limit_commands(&self, number: usize, bytes_max: usize) {
         let limit = &self.places[number].command_bytes_max;
         limit.store(bytes_max, Relaxed);
     }
 
-    /// A connection with these variables on which nothing is under way.
+    /// Checks out an idle or new connection and applies `variables` to it.
     pub(crate) async fn take(
         &self,
         number: usize,
@@ -94,7 +96,7 @@ impl Pool {
             return Err(BackendError::Away {
                 name: place.source.name.as_str().into(),
                 why: format!(
-                    "all {} connections were in use for {} s; maxPoolSize allows more",
+                    "all {} connections were in use for {} s; increase maxPoolSize",
                     place.source.connections_max,
                     TAKE_WITHIN.as_secs()
                 ),
@@ -116,7 +118,7 @@ impl Pool {
                 continue;
             }
             match backend.adopt(variables).await {
-                // It has ended while nobody looked.
+                // The pooled connection was closed while idle, so try another one.
                 Err(BackendError::Lost { .. }) if !is_new => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
@@ -128,7 +130,7 @@ impl Pool {
         }
     }
 
-    /// Gives a connection back. One on which something is under way is closed.
+    /// Returns a connection to the pool, or closes it if a response or a transaction is pending.
     pub(crate) fn give(&self, mut backend: Backend) {
         if !backend.is_clean() || !backend.commits_itself {
             return;
@@ -140,14 +142,14 @@ impl Pool {
         drop(permit);
     }
 
-    /// Closes connections that nobody has wanted for long.
+    /// Closes connections that have exceeded the idle timeout.
     pub(crate) fn tidy(&self) {
         for mut idle in self.places.iter().flat_map(SourcePool::all_idle) {
             idle.retain(|backend| backend.idle_since.elapsed() < IDLE_MAX);
         }
     }
 
-    /// Closes all that nobody has.
+    /// Closes all idle connections of a data source.
     pub(crate) fn close_idle(&self, number: usize) {
         for mut idle in self.places[number].all_idle() {
             idle.clear();
@@ -165,7 +167,8 @@ impl SourcePool {
         (0..self.idle.len()).map(|core| self.idle(core))
     }
 
-    /// One that waits, or else room for a new one. For a session that may have a connection there is one of both.
+    /// Returns an idle connection, or a slot for a new one. One of the two is always available to a
+    /// session that holds a permit.
     async fn find(
         &self,
         core: usize,
@@ -183,7 +186,7 @@ impl SourcePool {
             if let Some(lent) = self.all_idle().find_map(best) {
                 return Ok(lent);
             }
-            // One of another kind makes room.
+            // Close an idle connection of another kind to free a slot.
             if let Some(mut idle) = self.all_idle().find(|idle| !idle.is_empty()) {
                 idle.remove(0);
             }
@@ -192,7 +195,7 @@ impl SourcePool {
     }
 }
 
-/// One with the same variables, or else one that can have them.
+/// Removes an idle connection of the given kind, preferring one that already has `variables`.
 fn take_best(idle: &mut Vec<Backend>, kind: Kind, variables: &Arc<Variables>) -> Option<Backend> {
     let last = |fits: &dyn Fn(&Arc<Variables>) -> bool| {
         let mut all = idle.iter();

@@ -1,22 +1,23 @@
-//! What is prepared on a connection.
+//! Per-connection cache of prepared statements.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
-/// There may be 16,382 on a server: a few hundred connections have room.
+/// Maximum number of prepared statements per connection. A server allows 16,382 by default, which
+/// is enough for a few hundred connections.
 const STATEMENTS_MAX: usize = 40;
 
-/// A statement that a server has prepared.
+/// A statement prepared on a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
-    /// Its number on this connection.
+    /// Statement ID on this connection.
     pub(crate) id: u32,
-    /// The definitions of its columns.
+    /// Column definition packets.
     pub(crate) columns: Vec<Bytes>,
 }
 
-/// Statements by their text; those that were not used for longest leave.
+/// Prepared statements keyed by SQL text, with least-recently-used eviction.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
     known: HashMap<Vec<u8>, (Statement, u64)>,
@@ -31,7 +32,7 @@ impl Statements {
         Some(statement.clone())
     }
 
-    /// Adds one; the number of the one that has to be closed for it.
+    /// Adds a statement and returns the ID of the evicted one, which the caller must close.
     pub(crate) fn add(&mut self, sql: &[u8], statement: Statement) -> Option<u32> {
         let oldest = if self.known.len() >= STATEMENTS_MAX {
             self.known.iter().min_by_key(|(_, (_, used))| *used)
@@ -44,7 +45,7 @@ impl Statements {
         closed.map(|(statement, _)| statement.id)
     }
 
-    /// Forgets all; their numbers.
+    /// Removes all statements and returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u32> {
         let known = std::mem::take(&mut self.known);
         known

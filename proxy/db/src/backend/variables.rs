@@ -1,4 +1,4 @@
-//! What a session has set, as SQL that makes another connection the same.
+//! Session variables, stored as SQL literals so that they can be replayed on another connection.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,15 @@ use diwan_mysql::ServerError;
 /// `ER_INCORRECT_GLOBAL_LOCAL_VAR` and `ER_VARIABLE_IS_READONLY`.
 const READ_ONLY_VARIABLE: [u16; 2] = [1238, 1621];
 
-/// System variables of a session that differ from those of a new connection, and its user variables, each with a literal.
+/// A session's user variables and its system variables that differ from the defaults, each with its
+/// value as an SQL literal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Variables {
     system: BTreeMap<Vec<u8>, Vec<u8>>,
     user: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Are the proxy's affair.
+/// Returns whether the proxy manages this variable itself.
 fn is_own(name: &[u8]) -> bool {
     name == b"autocommit" || name.starts_with(b"session_track_")
 }
@@ -44,12 +45,12 @@ fn is_number(value: &[u8]) -> bool {
         && parts.next().is_none()
 }
 
-/// Pieces of SQL, or of a packet, as one.
+/// Concatenates fragments of SQL or of a packet.
 pub(crate) fn joined(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
-/// A text as SQL that reads the same under every `sql_mode`.
+/// Returns an SQL string literal that has the same meaning under every `sql_mode`.
 pub(crate) fn quoted(value: &[u8]) -> Vec<u8> {
     if value.contains(&b'\\') || value.contains(&b'\'') {
         return joined(&[b"x'", hex::encode(value).as_bytes(), b"'"]);
@@ -58,18 +59,19 @@ pub(crate) fn quoted(value: &[u8]) -> Vec<u8> {
 }
 
 impl Variables {
-    /// A server says that a system variable has a new value.
+    /// Records a new value of a system variable, as reported by the server.
     pub(crate) fn set_system(&mut self, name: &[u8], value: &[u8]) {
         if is_own(name) || is_server_maintained(name) {
             return;
         }
         let literal = match value {
-            // It has no other way to say NULL, which an empty name of a character set is not.
+            // Session tracking reports NULL as an empty string, which is not a valid character set
+            // name.
             b"" if name == b"character_set_results" => b"NULL".to_vec(),
             value if is_number(value) => value.to_vec(),
             value => quoted(value),
         };
-        // The character set of a connection brings a collation with it.
+        // Setting the connection's character set also resets its collation.
         if name == b"character_set_connection" {
             self.system.remove(&b"collation_connection"[..]);
         }
@@ -96,7 +98,10 @@ impl Variables {
         self.user.insert(name.to_vec(), literal);
     }
 
-    /// What a connection that has `other` must be told to have these. None: it has more than these, and must be made new first.
+    /// Returns the `SET` statement, if one is needed, that turns the variables `other` into these.
+    ///
+    /// The outer `None` means that `other` has additional variables, so the connection must be
+    /// reset first.
     pub(crate) fn beyond(&self, other: &Self) -> Option<Option<Vec<u8>>> {
         let is_known = |own: &BTreeMap<_, _>, other: &BTreeMap<Vec<u8>, _>| {
             other.keys().all(|name| own.contains_key(name))
@@ -111,7 +116,8 @@ impl Variables {
                 sql.extend_from_slice(part);
             }
         };
-        // In this order: collation_connection comes behind character_set_connection.
+        // The sorted order matters: `collation_connection` must be set after
+        // `character_set_connection`.
         for (name, literal) in &self.system {
             if other.system.get(name) != Some(literal) {
                 add(b"SESSION ", name, literal);

@@ -1,4 +1,7 @@
-//! Deadlocks over several databases, which none of them sees: each shows who waits for whom, and together that may be a circle.
+//! Detection of deadlocks that span several databases.
+//!
+//! No single database can detect them. The proxy combines the lock waits of all databases into a
+//! wait-for graph and searches it for a cycle.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -9,25 +12,25 @@ use tokio::time::{Instant, sleep};
 use super::Cluster;
 use crate::backend::{Backend, BackendError};
 
-/// How often sessions are looked at.
+/// Interval between deadlock checks.
 const PERIOD: Duration = Duration::from_millis(200);
-/// Who waits for less is not suspected.
+/// Minimum time that a statement must have been waiting to be included in a deadlock check.
 const SUSPICIOUS: Duration = Duration::from_millis(300);
-/// The connections that wait, and those they wait for.
+/// Query that returns pairs of waiting and blocking connection IDs.
 const WAITS: &str = "SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id FROM information_schema.INNODB_LOCK_WAITS w \
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.requesting_trx_id \
      JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id";
-/// The same in MySQL 8, which has no such table.
+/// Lock wait query for MySQL 8, which has no `INNODB_LOCK_WAITS` table.
 const WAITS_MYSQL: &str = "SELECT waiting_pid, blocking_pid FROM sys.innodb_lock_waits";
 
-/// A session whose transaction has been waiting for an answer.
+/// A session that is in a transaction and is waiting for a database response.
 #[derive(Clone, Debug)]
 struct Waiting {
     session: u32,
     since: Instant,
 }
 
-/// Looks for deadlocks as long as anybody has the cluster.
+/// Checks for deadlocks periodically until the cluster is dropped.
 pub(super) async fn watch(cluster: Weak<Cluster>) {
     let mut connections: HashMap<usize, Backend> = HashMap::new();
     loop {
@@ -40,14 +43,15 @@ pub(super) async fn watch(cluster: Weak<Cluster>) {
             continue;
         }
         if let Err(error) = cluster.look_for_deadlock(&mut connections).await {
-            tracing::debug!(%error, "who waits for whom is not known");
+            tracing::debug!(%error, "failed to read lock waits for deadlock detection");
             connections.clear();
         }
     }
 }
 
 impl Cluster {
-    /// Sessions that wait, and which of them each connection works for.
+    /// Returns the waiting sessions and a map from each of their database connections to the
+    /// session ID.
     fn waiting(&self) -> (Vec<Waiting>, HashMap<(usize, u32), u32>) {
         let mut waiting = Vec::new();
         let mut owners = HashMap::new();
@@ -77,7 +81,7 @@ impl Cluster {
         for source in self.primaries() {
             let mut backend = match connections.remove(&source) {
                 Some(backend) => backend,
-                // Not from the pool: those who wait may have all of it.
+                // Bypass the pool, because the waiting sessions may have exhausted it.
                 None => {
                     let settings = &self.settings.sources[source];
                     Backend::connect(source, settings, Self::own_kind()).await?
@@ -100,7 +104,8 @@ impl Cluster {
         let Some(circle) = circle(&waits) else {
             return Ok(());
         };
-        // What was seen at different moments is one picture only if nobody has moved since.
+        // The databases were queried at different times. The cycle is real only if none of its
+        // sessions has made progress since.
         let (now, _) = self.waiting();
         let has_stayed = |session: &u32| {
             let of = |all: &[Waiting]| {
@@ -118,7 +123,7 @@ impl Cluster {
             tracing::info!(
                 session = victim.id,
                 ?circle,
-                "a deadlock over several databases"
+                "detected a deadlock across databases; interrupting the session"
             );
             victim.activity().is_deadlocked = true;
             self.interrupt(&victim);
@@ -127,13 +132,14 @@ impl Cluster {
     }
 }
 
-/// Some that wait for each other in a circle.
+/// Returns a cycle in the wait-for graph, if there is one.
 fn circle(waits: &[(u32, u32)]) -> Option<Vec<u32>> {
     let mut next: HashMap<u32, Vec<u32>> = HashMap::new();
     for (waiting, owner) in waits {
         next.entry(*waiting).or_default().push(*owner);
     }
-    // Who waits for nobody is in no circle, nor is who waits for such ones only: what is left waits for others that are left.
+    // Repeatedly remove sessions that wait for no remaining session, because they cannot be in a
+    // cycle. Every path among the remaining sessions then leads to a cycle.
     loop {
         let left: Vec<u32> = next.keys().copied().collect();
         let before = next.len();

@@ -10,11 +10,11 @@ use super::Cluster;
 use crate::backend::{Backend, BackendError};
 use crate::session::Visible;
 
-/// Until the databases are told again; it doubles.
+/// Initial delay before `KILL QUERY` is repeated. The delay doubles after each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// Ends the statement of a session, on all databases that work for it.
+    /// Cancels a session's current statement on all databases that run it.
     pub(crate) fn interrupt(self: &Arc<Self>, session: &Arc<Visible>) {
         let mut activity = session.activity();
         if activity.statement.is_some() {
@@ -24,7 +24,8 @@ impl Cluster {
         }
     }
 
-    /// A server forgets a KILL QUERY that overtakes its statement: so it is said until the statement is over.
+    /// Repeats `KILL QUERY` until the statement finishes, because a server ignores a kill that
+    /// arrives before the statement.
     async fn insist(self: Arc<Self>, session: Weak<Visible>) {
         let mut pause = FIRST_PAUSE;
         while let Some(session) = session.upgrade() {
@@ -36,7 +37,7 @@ impl Cluster {
             let kill = |(source, connection)| self.clone().kill_query(source, connection);
             let kills: JoinSet<_> = backends.into_iter().map(kill).collect();
             for error in kills.join_all().await.into_iter().filter_map(Result::err) {
-                tracing::warn!(session = session.id, %error, "a statement goes on that was to be ended");
+                tracing::warn!(session = session.id, %error, "failed to cancel a statement with KILL QUERY");
             }
             drop(killing);
             sleep(pause).await;
@@ -49,7 +50,7 @@ impl Cluster {
         source: usize,
         connection: u32,
     ) -> Result<(), BackendError> {
-        // Not from the pool, which may be what the statement keeps busy.
+        // Bypass the pool, because the statement may have exhausted it.
         let settings = &self.settings.sources[source];
         let mut backend = Backend::connect(source, settings, Self::own_kind()).await?;
         backend.control(&[format!("KILL QUERY {connection}")]).await

@@ -1,4 +1,4 @@
-//! The databases behind one address, and what all sessions share.
+//! The set of databases behind one proxy address, and the state that all sessions share.
 
 mod deadlocks;
 mod interrupt;
@@ -27,40 +27,43 @@ use crate::{Settings, TransactionKind};
 
 pub(crate) use replicas::{ReadPreference, Replicas};
 
-/// UTF-8 with all characters: what the proxy speaks when it has something to ask itself.
+/// Collation ID of `utf8mb4`, used for the proxy's internal queries.
 const UTF8MB4: u8 = 45;
 const PLAN_CACHE_BYTES: usize = 32 << 20;
-/// Between two tries to reach the first database.
+/// Delay between attempts to reach the first database at startup.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What a proxy is started with beside its configuration.
+/// Startup options that are not part of the ShardingSphere configuration.
 #[derive(Clone, Debug, Default)]
 pub struct StartOptions {
-    /// Where decisions about transactions over several databases are kept, for this proxy alone.
+    /// Directory of the XA decision log, for use by this proxy only.
     pub data: Option<PathBuf>,
-    /// Where several proxies keep them. Each finishes what dead ones have left, and gets its `worker` there.
+    /// Decision logs shared by several proxies. Each proxy recovers the transactions of failed
+    /// peers and gets its `worker` ID from these logs.
     pub logs: Option<SharedLogs>,
-    /// Clients may have TLS with this certificate.
+    /// Certificate that enables TLS for clients.
     pub tls: Option<ServerTls>,
-    /// Makes the keys of SNOWFLAKE differ from those of other proxies: 0 to 1023.
+    /// SNOWFLAKE worker ID, from 0 to 1023. Must be unique among the proxies.
     pub worker: u16,
 }
 
-/// Why a proxy does not start.
+/// Error that prevents the proxy from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Transactions need a place.
+    /// XA transactions are enabled, but no decision log is configured.
     #[error(
-        "transactions over several databases need a place for their decisions: --data DIR, --log URL or --cluster NODE,.. for several \
-         proxies, or `transaction: {{defaultType: LOCAL}}` if half of a transaction may be lost"
+        "transactions across databases require a decision log: use --data DIR, or --log URL \
+         or --cluster NODE,.. for several proxies, or set `transaction: {{defaultType: \
+         LOCAL}}` if partial commits are acceptable"
     )]
     NoData,
-    /// A reload would give a data source's name to another server.
+    /// A reload would change the server address of an existing data source.
     #[error(
-        "the data source {0} would be another server while clients still use this one: stop the proxy once `diwan db tx list` is empty, and start it again"
+        "cannot change the address of data source {0} while clients may still use it: wait \
+         until `diwan db tx list` is empty, then restart the proxy"
     )]
     Moved(String),
-    /// The place cannot be used.
+    /// The decision log cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenError),
 }
@@ -69,15 +72,15 @@ pub enum StartError {
 pub(crate) struct Counters {
     pub(crate) statements: AtomicU64,
     pub(crate) errors: AtomicU64,
-    /// Transactions by how they have ended.
+    /// Number of transactions committed in one phase.
     pub(crate) one_phase: AtomicU64,
     pub(crate) two_phase: AtomicU64,
     pub(crate) rolled_back: AtomicU64,
-    /// Nobody knows.
+    /// Number of transactions whose outcome is unknown.
     pub(crate) unknown: AtomicU64,
     pub(crate) committed_late: AtomicU64,
     pub(crate) rolled_back_late: AtomicU64,
-    /// Was to be committed, and a server has undone it.
+    /// Number of branches that were decided to commit but were rolled back by a server.
     pub(crate) lost: AtomicU64,
     /// Decided branches that disappeared before their commit was confirmed.
     pub(crate) unconfirmed: AtomicU64,
@@ -87,7 +90,7 @@ pub(crate) struct Counters {
 
 type SchemaRow = Vec<Option<Vec<u8>>>;
 
-/// Where a name of the planner leads.
+/// The data source or replica group to which a logical name of the planner resolves.
 enum Route {
     Source(usize),
     Group(Replicas),
@@ -97,31 +100,33 @@ pub(crate) struct Cluster {
     pub(crate) settings: Settings,
     pub(crate) planner: Planner,
     pub(crate) pool: Pool,
-    /// None: transactions are LOCAL.
+    /// XA decision logs, or `None` if transactions are LOCAL or there is only one primary.
     pub(crate) logs: Option<Arc<Logs>>,
     pub(crate) sessions: Registry,
     pub(crate) counters: Arc<Counters>,
-    /// As the databases greet.
+    /// Handshake sent to clients, derived from that of the first reachable database.
     pub(crate) greeting: Greeting,
-    /// What its servers take for code.
+    /// SQL dialect of the servers, which determines the comments that they execute.
     pub(crate) dialect: Dialect,
-    /// The number of each character set's first collation.
+    /// Default collation ID of each character set.
     pub(crate) collations: HashMap<Vec<u8>, u16>,
     routes: HashMap<String, Route>,
-    /// Of all primaries since the logs were opened, by their names.
+    /// Addresses of all primaries configured since the logs were opened, by data source name.
     addresses: HashMap<String, String>,
-    /// Of each data source, as it was last read.
+    /// Most recently read schema rows of each data source.
     schemas: Mutex<Vec<Vec<SchemaRow>>>,
-    /// How often tables were found to be others.
+    /// Counter that is incremented on every detected schema change.
     pub(crate) schema_version: AtomicU64,
-    /// Wakes whoever looks after a data source.
+    /// Wakes the monitoring task of each data source.
     wakes: Vec<Notify>,
     health: Vec<watch::Health>,
 }
 
 impl Cluster {
-    /// Opens the log, and waits until a database answers. A cluster that takes the place of another one has its logs and its keys, because
-    /// that one may have clients for long.
+    /// Opens the decision log and waits until a database is reachable.
+    ///
+    /// After a reload, the new cluster shares the logs and key generators of `former`, which may
+    /// still serve clients for a long time.
     pub(crate) async fn start(
         settings: Settings,
         options: &StartOptions,
@@ -132,8 +137,9 @@ impl Cluster {
         let databases: BTreeSet<String> = databases.collect();
         let former_logs = former.and_then(|former| former.logs.clone());
         let is_first = former_logs.is_none();
-        // Decisions name data sources. Whoever finds no branch on one server of that name takes it for committed, and it would be rolled back on
-        // the other one.
+        // Decisions identify data sources by name. If a name moved to another server, recovery
+        // would find no branch there and treat it as committed, while the branch on the old server
+        // would be rolled back.
         let mut addresses = former
             .filter(|_| !is_first)
             .map(|former| former.addresses.clone())
@@ -147,7 +153,8 @@ impl Cluster {
         let logs = match (settings.transactions, &options.logs, &options.data) {
             (TransactionKind::Local, ..) => {
                 tracing::warn!(
-                    "transaction.defaultType is LOCAL: a transaction over several databases may be committed on some of them only"
+                    "transaction.defaultType is LOCAL: a transaction across databases may be \
+                     committed on only some of them"
                 );
                 None
             }
@@ -157,7 +164,7 @@ impl Cluster {
                     .for_each(|logs| logs.add_databases(&databases));
                 former_logs
             }
-            // One database needs nobody to decide for it.
+            // A single database needs no transaction coordinator.
             (_, None, None) if settings.primaries().count() == 1 => None,
             (_, None, None) => return Err(StartError::NoData),
             (_, None, Some(data)) => Some(Arc::new(Logs::on_disk(data)?)),
@@ -189,7 +196,7 @@ impl Cluster {
             Options {
                 database: settings.database.clone(),
                 schema: Schema::default(),
-                // Where proxies share their logs, they have their numbers there.
+                // With shared logs, the worker ID is allocated through the logs.
                 worker: options.logs.is_none().then_some(options.worker),
                 seed: u128::from_le_bytes(seed),
                 cache_bytes_max: PLAN_CACHE_BYTES,
@@ -227,7 +234,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The data source that answers for a name of the planner.
+    /// Returns the data source that should serve a statement for a logical name of the planner.
     pub(crate) fn source(&self, name: &str, wish: &ReadPreference) -> Option<usize> {
         match self.routes.get(name)? {
             Route::Source(source) => Some(*source),
@@ -237,12 +244,13 @@ impl Cluster {
         }
     }
 
-    /// Whether a data source is a replica that answers for a name of the planner.
+    /// Returns whether `source` is a replica in the group `name`.
     pub(crate) fn is_replica_of(&self, name: &str, source: usize) -> bool {
         matches!(self.routes.get(name), Some(Route::Group(group)) if group.replicas.contains(&source))
     }
 
-    /// What the planner calls a data source: its group if it is the primary, nothing if it is a replica.
+    /// Returns the planner's name for a data source: the group name for a primary, and `None` for a
+    /// replica.
     fn logical_name(&self, source: usize) -> Option<&str> {
         let name = &self.settings.sources[source].name;
         let mut groups = self.settings.groups.iter();
@@ -252,7 +260,7 @@ impl Cluster {
         }
     }
 
-    /// All data sources that have tables of their own.
+    /// Returns the indexes of all data sources that are not replicas.
     pub(crate) fn primaries(&self) -> Vec<usize> {
         self.settings.primaries().collect()
     }
@@ -261,12 +269,12 @@ impl Cluster {
         &self.health[source]
     }
 
-    /// Somebody has left a transaction unfinished there.
+    /// Wakes the monitoring task of a data source so that it resolves an unfinished branch.
     pub(crate) fn wake(&self, source: usize) {
         self.wakes[source].notify_one();
     }
 
-    /// Reads what tables there are on a data source, and tells the planner if they are others now.
+    /// Reads the schema of a data source and updates the planner if it changed.
     pub(crate) async fn read_schema(&self, backend: &mut Backend) -> Result<(), BackendError> {
         if self.logical_name(backend.source).is_none() {
             return Ok(());
@@ -287,7 +295,7 @@ impl Cluster {
                 schema.add(name, &values);
             }
         }
-        // Under the lock: an older schema must not come last.
+        // Update while holding the lock, so that an older schema cannot overwrite a newer one.
         self.planner.set_schema(schema);
         self.schema_version.fetch_add(1, Relaxed);
         Ok(())
@@ -298,7 +306,8 @@ impl Cluster {
     }
 }
 
-/// What the first database says that answers: clients see the same.
+/// Returns the handshake and default collations of the first reachable database, to be presented to
+/// clients.
 async fn first_greeting(settings: &Settings) -> (Greeting, HashMap<Vec<u8>, u16>) {
     loop {
         for (number, source) in settings.sources.iter().enumerate() {
@@ -307,13 +316,13 @@ async fn first_greeting(settings: &Settings) -> (Greeting, HashMap<Vec<u8>, u16>
             let greeting = match greeting {
                 Ok(greeting) => greeting,
                 Err(error) => {
-                    tracing::warn!(database = source.name, %error, "does not answer");
+                    tracing::warn!(database = source.name, %error, "database is unreachable");
                     continue;
                 }
             };
             match collations(number, settings).await {
                 Ok(collations) => return (own(greeting), collations),
-                Err(error) => tracing::warn!(%error, "does not answer"),
+                Err(error) => tracing::warn!(%error, "failed to read collations from the database"),
             }
         }
         sleep(PAUSE).await;

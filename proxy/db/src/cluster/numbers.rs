@@ -1,4 +1,5 @@
-//! The proxy's place among those that share their logs: what dead ones have left, and the number that makes its keys its own.
+//! Background tasks for shared decision logs: adoption of the logs of failed proxies, and
+//! reservation of the SNOWFLAKE worker ID.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,17 +10,19 @@ use tokio::time::sleep;
 
 use crate::xa::{Logs, Number};
 
-/// How often others are looked at.
+/// Interval between checks of the other proxies' logs.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Keys can be made for so long while the logs are away.
+/// Length of a SNOWFLAKE reservation, in milliseconds. Key generation continues for up to this long
+/// while the logs are unavailable.
 const RESERVED_MS: u64 = 20_000;
 
-/// Has the first number, and looks after all of it as long as anybody has the logs.
+/// Makes the first key reservation and starts the background tasks, which run while the logs are in
+/// use.
 pub(super) async fn look_after(logs: &Arc<Logs>, keys: Keys) {
     if logs.own().number.is_none() {
         return;
     }
-    // What others have is known before branches are looked at.
+    // Load the state of the other proxies' logs before recovery inspects any branch.
     let _ = logs.look_around().await;
     let mut reserved = Reserved::default();
     reserved.renew(logs, &keys).await;
@@ -30,7 +33,7 @@ pub(super) async fn look_after(logs: &Arc<Logs>, keys: Keys) {
     tokio::spawn(async move {
         loop {
             sleep(PERIOD).await;
-            // One is `keep_own`'s.
+            // One reference belongs to this task and one to `keep_own`.
             let Some(logs) = logs.upgrade().filter(|logs| Arc::strong_count(logs) > 2) else {
                 return keeping.abort();
             };
@@ -42,14 +45,14 @@ pub(super) async fn look_after(logs: &Arc<Logs>, keys: Keys) {
 async fn watch(logs: Weak<Logs>) {
     while let Some(logs) = logs.upgrade() {
         if let Err(failure) = logs.look_around().await {
-            tracing::debug!(%failure, "the logs of others cannot be seen");
+            tracing::debug!(%failure, "failed to read the decision logs of other proxies");
         }
         drop(logs);
         sleep(PERIOD).await;
     }
 }
 
-/// What SNOWFLAKE may use.
+/// The worker ID and time range reserved for SNOWFLAKE keys.
 #[derive(Default)]
 struct Reserved {
     number: Option<Number>,
@@ -66,7 +69,7 @@ impl Reserved {
         let Some(number) = own.number else { return };
         let until_ms = now_ms.max(number.used_until_ms) + RESERVED_MS;
         if let Err(error) = own.reserve(until_ms).await {
-            tracing::warn!(%error, "no more keys can be reserved for SNOWFLAKE yet");
+            tracing::warn!(%error, "failed to extend the SNOWFLAKE key reservation; will retry");
             return;
         }
         (self.number, self.until_ms) = (Some(number), until_ms);

@@ -1,4 +1,4 @@
-//! Which server of a group answers.
+//! Selection of the primary or a replica within a read-write splitting group.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -7,16 +7,17 @@ use diwan_sharding::Access;
 
 use crate::config::{Group, InTransaction, LoadBalancer};
 
-/// Who asks for an answer.
+/// Properties of a statement that determine whether a replica may serve it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadPreference {
     pub(crate) access: Access,
     pub(crate) is_in_transaction: bool,
-    /// It must see what the transaction has written, or what else only the primary knows.
+    /// Whether the statement must see the transaction's writes or other state that only the primary
+    /// has.
     pub(crate) needs_primary: bool,
 }
 
-/// A group's servers by the numbers of their data sources.
+/// The servers of a read-write splitting group, as data source indexes.
 #[derive(Debug)]
 pub(crate) struct Replicas {
     primary: usize,
@@ -37,7 +38,8 @@ impl Replicas {
         }
     }
 
-    /// The server for a statement. Replicas that cannot answer are passed over; if none can, the primary does.
+    /// Returns the data source for a statement. Skips unavailable replicas and falls back to the
+    /// primary.
     pub(crate) fn choose(
         &self,
         wish: &ReadPreference,

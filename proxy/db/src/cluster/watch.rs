@@ -1,4 +1,4 @@
-//! Looks after each data source: whether it answers, how far a replica is behind, and what transactions have left there.
+//! Monitoring of each data source: health checks, replication lag and XA recovery.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -11,22 +11,23 @@ use super::Cluster;
 use crate::backend::{Backend, BackendError};
 use crate::xa::sweep;
 
-/// Between two looks, if nobody wakes it.
+/// Interval between checks of a data source, unless its task is woken earlier.
 const PERIOD: Duration = Duration::from_secs(3);
-/// Tables that others have changed are seen after so many looks.
+/// Number of checks between schema reloads, which detect changes made outside this proxy.
 const SCHEMA_PERIODS: u64 = 20;
-/// What the first look may take: a database that is away is no reason not to start.
+/// Timeout of the first check, so that an unreachable database does not block startup.
 const START_WITHIN: Duration = Duration::from_secs(10);
-/// A replica that is further behind does not answer.
+/// Maximum replication lag at which a replica still serves reads, in seconds.
 const LAG_SECONDS_MAX: u64 = 5;
 
-/// What is known of a data source.
+/// Health state of a data source.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     is_up: AtomicBool,
-    /// Of a replica; [`u64::MAX`] if it does not follow its primary.
+    /// Replication lag in seconds, or [`u64::MAX`] if replication has stopped.
     lag_seconds: AtomicU64,
-    /// Prepared branches that nobody here may end.
+    /// Number of prepared branches that belong to another decision log, which this proxy must not
+    /// resolve.
     pub(super) foreign: AtomicU64,
 }
 
@@ -39,14 +40,15 @@ impl Health {
         self.lag_seconds.load(Relaxed)
     }
 
-    /// Whether reads may go there.
+    /// Returns whether the data source may serve reads.
     pub(crate) fn can_answer(&self) -> bool {
         self.is_up() && self.lag_seconds() <= LAG_SECONDS_MAX
     }
 }
 
 impl Cluster {
-    /// Looks at all data sources once, and then again and again as long as anybody has the cluster.
+    /// Checks all data sources once, then keeps checking them in the background until the cluster
+    /// is dropped.
     pub(super) async fn watch(self: &Arc<Self>) {
         let mut first = JoinSet::new();
         for source in 0..self.settings.sources.len() {
@@ -87,7 +89,7 @@ impl Cluster {
         }
     }
 
-    /// One look at a data source.
+    /// Checks a data source once and updates its health state.
     async fn look(&self, source: usize, backend: &mut Option<Backend>, look: u64) {
         let health = &self.health[source];
         let outcome = self.try_look(source, backend, look).await;
@@ -95,13 +97,13 @@ impl Cluster {
         if health.is_up.swap(is_up, Relaxed) != is_up || look == 0 {
             let name = &self.settings.sources[source].name;
             match &outcome {
-                Ok(()) => tracing::info!(database = name, "answers"),
-                Err(error) => tracing::warn!(database = name, %error, "does not answer"),
+                Ok(()) => tracing::info!(database = name, "database is reachable"),
+                Err(error) => tracing::warn!(database = name, %error, "database is unreachable"),
             }
         }
         if !is_up {
             *backend = None;
-            // They are of no use when it comes back.
+            // The pooled connections will be stale when the database recovers.
             self.pool.close_idle(source);
         }
         if source == 0 {
@@ -144,7 +146,8 @@ impl Cluster {
                 tracing::warn!(
                     database = self.settings.sources[source].name,
                     branches = swept.foreign,
-                    "has prepared transactions of a proxy with another log; `diwan db tx list` shows them"
+                    "database has prepared transactions of a proxy with a different decision \
+                     log; run `diwan db tx list` to see them"
                 );
             }
         }
@@ -161,11 +164,12 @@ impl Cluster {
     }
 }
 
-/// Seconds that a replica is behind. A server that follows nobody, or does not tell, is as good as its data.
+/// Returns the replication lag in seconds. Returns 0 if the server is not a replica or rejects the
+/// status query.
 async fn lag(backend: &mut Backend) -> Result<u64, BackendError> {
     let told = backend.column(b"SHOW SLAVE STATUS", b"Seconds_Behind_Master");
     let told = match told.await {
-        // MySQL calls it so since 8.4.
+        // MySQL 8.4 and later support only the new name of the statement.
         Err(BackendError::Server(_)) => {
             let told = backend.column(b"SHOW REPLICA STATUS", b"Seconds_Behind_Source");
             told.await
@@ -180,7 +184,7 @@ async fn lag(backend: &mut Backend) -> Result<u64, BackendError> {
             Ok(seconds.unwrap_or(u64::MAX))
         }
         Err(BackendError::Server(error)) => {
-            tracing::debug!(database = %backend.name, %error, "does not tell how far it is behind");
+            tracing::debug!(database = %backend.name, %error, "failed to read the replication lag; assuming none");
             Ok(0)
         }
         Err(error) => Err(error),

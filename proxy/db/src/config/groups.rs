@@ -5,42 +5,42 @@ use diwan_document::{Node, Value};
 
 use super::reader::text_of;
 
-/// A primary with replicas that may answer for it.
+/// A primary and the replicas that may serve its reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// What rules call it.
+    /// Name by which rules refer to the group.
     pub name: String,
-    /// The data source that is written to.
+    /// Name of the data source for writes.
     pub primary: String,
-    /// The data sources that are read from.
+    /// Names of the data sources for reads.
     pub replicas: Vec<String>,
-    /// Who answers inside a transaction.
+    /// Routing of reads inside a transaction.
     pub in_transaction: InTransaction,
-    /// Which replica is next.
+    /// Algorithm that selects a replica.
     pub balancer: LoadBalancer,
 }
 
-/// Who answers reads inside a transaction that has not written yet.
+/// Routing of reads inside a transaction that has not written yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InTransaction {
-    /// The primary.
+    /// Reads use the primary.
     Primary,
-    /// A replica, the same one until the end.
+    /// Reads use the same replica until the transaction ends.
     Replica,
 }
 
-/// Which replica is next.
+/// Algorithm that selects a replica for a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoadBalancer {
-    /// One after the other.
+    /// Selects the replicas in turn.
     RoundRobin,
-    /// Any of them.
+    /// Selects a replica uniformly at random.
     Random,
-    /// Any of them, some more often: weights in the order of the replicas.
+    /// Selects a replica at random by weight. The weights are in the order of the replicas.
     Weighted(Vec<u32>),
 }
 
-/// Reads one rule; `problem` is told what is wrong, with its line.
+/// Parses one `!READWRITE_SPLITTING` rule. Calls `problem` with the line and message of each error.
 pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) -> Vec<Group> {
     let node = rule
         .get("dataSourceGroups")
@@ -78,17 +78,16 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
         };
         let primary = text("writeDataSourceName");
         if primary.is_empty() || replicas.is_empty() {
-            wrong("writeDataSourceName and readDataSourceNames are needed".into());
+            wrong("writeDataSourceName and readDataSourceNames are required".into());
             continue;
         }
         let in_transaction = match &*text("transactionalReadQueryStrategy") {
             "PRIMARY" => InTransaction::Primary,
-            // With DYNAMIC, the original's default, each read of a transaction may see another moment; here it never does.
+            // With DYNAMIC, ShardingSphere's default, each read of a transaction may see a
+            // different snapshot. Diwan always keeps one replica for the whole transaction.
             "" | "DYNAMIC" | "FIXED" => InTransaction::Replica,
             other => {
-                wrong(format!(
-                    "transactionalReadQueryStrategy {other} is not known"
-                ));
+                wrong(format!("unknown transactionalReadQueryStrategy {other}"));
                 continue;
             }
         };
@@ -113,7 +112,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                         LoadBalancer::Weighted(weights)
                     }
                     _ => {
-                        wrong(format!("the load balancer {name} is not known"));
+                        wrong(format!("unknown load balancer {name}"));
                         continue;
                     }
                 }

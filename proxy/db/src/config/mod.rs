@@ -1,5 +1,5 @@
-//! ShardingSphere's configuration, as far as it is served.
-//! Source: apache/shardingsphere:proxy/bootstrap/src/main/resources/conf
+//! The supported subset of ShardingSphere's configuration. Source:
+//! apache/shardingsphere:proxy/bootstrap/src/main/resources/conf
 
 mod groups;
 mod reader;
@@ -14,16 +14,16 @@ use diwan_mysql::rsa::PublicKey;
 use diwan_net::ClientTls;
 use diwan_sharding::Rules;
 
-/// Something in a configuration that its author should know.
+/// An error or warning about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The file.
+    /// Name of the configuration file.
     pub file: String,
-    /// The line in it.
+    /// Line number in the file.
     pub line: u32,
-    /// What is wrong.
+    /// Description of the problem.
     pub text: String,
-    /// Whether nothing runs with it.
+    /// Whether the problem prevents the proxy from starting.
     pub is_fatal: bool,
 }
 
@@ -33,81 +33,81 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Who may log in at the proxy.
+/// An account that may log in to the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// The name.
     pub name: String,
-    /// `%` for everywhere, or an address.
+    /// Client address from which the user may connect, or `%` for any address.
     pub host: String,
-    /// The password.
     pub password: String,
-    /// May end the sessions of others.
+    /// Whether the user may kill the sessions of other users.
     pub is_admin: bool,
 }
 
-/// A database's server.
+/// Connection settings of a database server.
 #[derive(Clone, Debug)]
 pub struct DataSource {
-    /// What the configuration calls it.
+    /// Name of the data source in the configuration.
     pub name: String,
-    /// `HOST:PORT`
+    /// Server address as `HOST:PORT`.
     pub address: String,
-    /// The database there.
+    /// Name of the database on the server.
     pub database: String,
-    /// The proxy's name there.
+    /// User name with which the proxy logs in to the server.
     pub user: String,
-    /// The proxy's password there.
+    /// Password with which the proxy logs in to the server.
     pub password: String,
-    /// Connections to it have TLS.
+    /// TLS settings for connections to the server, if TLS is enabled.
     pub tls: Option<ClientTls>,
-    /// How a password reaches it encrypted without TLS.
+    /// Source of the RSA key that encrypts the password when TLS is disabled.
     pub server_key: ServerKey,
-    /// How many connections there may be to it.
+    /// Maximum number of pooled connections to the server.
     pub connections_max: usize,
 }
 
-/// The public key of a server that wants a password itself, and not only a proof, over a connection without TLS.
+/// Source of the server's public key, used when the server requires the full password over a
+/// connection without TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ServerKey {
-    /// The password does not leave.
+    /// No key is available, so the password is not sent.
     #[default]
     Unknown,
-    /// Whoever answers for the server is asked for it.
+    /// The key is requested from the server, whose identity is not verified.
     Asked,
-    /// It is in a file.
+    /// The key was read from a file.
     Known(PublicKey),
 }
 
-/// What a transaction over several databases is.
+/// Commit protocol for transactions across databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TransactionKind {
-    /// All of it or nothing, whatever fails.
+    /// XA two-phase commit, which is atomic despite failures.
     #[default]
     Xa,
-    /// One transaction on each database: a failure in the middle of COMMIT leaves some committed.
+    /// One local transaction per database. A failure during `COMMIT` can leave only some of them
+    /// committed.
     Local,
 }
 
-/// What a proxy needs to know.
+/// Parsed configuration of a proxy.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What clients call the database.
+    /// Logical database name that clients use.
     pub database: String,
-    /// The databases' servers, in the configuration's order. Never empty.
+    /// Data sources in configuration order. Never empty.
     pub sources: Vec<DataSource>,
-    /// Primaries with their replicas, which rules know as one source.
+    /// Read-write splitting groups. Rules treat each group as one data source.
     pub groups: Vec<Group>,
-    /// Where tables are. None: there is one database, which answers everything itself.
+    /// Sharding rules, or `None` if all traffic is relayed to a single database.
     pub rules: Option<Rules>,
-    /// How transactions over several databases end.
+    /// Commit protocol for transactions across databases.
     pub transactions: TransactionKind,
-    /// Who may come in.
+    /// Accounts that may log in to the proxy.
     pub users: Vec<User>,
 }
 
 impl Settings {
-    /// The same with clients that share their connections also where there is one database.
+    /// Enables connection pooling even if there is only one database.
     #[must_use]
     pub fn pooled(mut self) -> Self {
         let name = &self.sources[0].name;
@@ -121,7 +121,7 @@ impl Settings {
         replicas.any(|replica| replica == name)
     }
 
-    /// The numbers of those data sources that have tables of their own.
+    /// Returns the indexes of the data sources that are not replicas.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = usize> {
         let sources = self.sources.iter().enumerate();
         let own = sources.filter(|(_, source)| !self.is_replica(&source.name));

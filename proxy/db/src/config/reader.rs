@@ -10,11 +10,11 @@ use super::url::{place, server_key_of, tls_of};
 use super::{DataSource, Diagnostic, ServerKey, Settings, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// Say nothing about answers here.
+/// Top-level ShardingSphere keys that are accepted but ignored.
 const WITHOUT_EFFECT: [&str; 4] = ["mode", "logging", "sqlParser", "props"];
-/// Rules that change nothing where there is one database.
+/// Rules that have no effect with a single database.
 const PLAIN_RULES: [&str; 2] = ["SINGLE", "BROADCAST"];
-/// What a data source has if it does not say.
+/// Default `maxPoolSize` of a data source.
 const CONNECTIONS_MAX: usize = 50;
 
 #[derive(Default)]
@@ -23,32 +23,44 @@ struct Reader {
     database: Option<String>,
     sources: Vec<DataSource>,
     groups: Vec<Group>,
-    /// `rules:`, and the file.
+    /// The `rules:` node and the file that contains it.
     rules: Option<(PathBuf, Node)>,
     transactions: TransactionKind,
     users: Vec<User>,
 }
 
-/// Reads a file, or a folder with `global.yaml` and one `database-*.yaml`.
+/// Loads a configuration file, or a directory with `global.yaml` and one `database-*.yaml`.
+///
 /// # Errors
-/// With everything that is wrong, if nothing runs with it.
+///
+/// Returns all diagnostics if at least one of them is fatal.
 pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     let mut reader = Reader::default();
     for file in reader.files(path) {
         reader.file(&file);
     }
     if reader.users.is_empty() {
-        reader.problem(path, 1, "authority.users: nobody could log in", true);
+        reader.problem(
+            path,
+            1,
+            "authority.users: at least one user is required",
+            true,
+        );
     }
     if reader.sources.is_empty() {
-        reader.problem(path, 1, "dataSources: there is none", true);
+        reader.problem(
+            path,
+            1,
+            "dataSources: at least one data source is required",
+            true,
+        );
     }
     let rules = reader.rules();
     if reader.problems.iter().any(|problem| problem.is_fatal) {
         return Err(reader.problems);
     }
     let database = reader.database.unwrap_or_else(|| {
-        // A configuration without a name has its first database's.
+        // Without `databaseName`, use the database name of the first data source.
         reader.sources[0].database.clone()
     });
     let settings = Settings {
@@ -89,14 +101,21 @@ impl Reader {
         files.retain(is_ours);
         files.sort();
         if files.is_empty() {
-            self.problem(path, 1, "no global.yaml and no database-*.yaml", true);
+            self.problem(
+                path,
+                1,
+                "the directory contains neither global.yaml nor database-*.yaml",
+                true,
+            );
         }
         files
     }
 
     fn file(&mut self, file: &Path) {
         let text = match fs::metadata(file) {
-            Ok(metadata) if metadata.len() > FILE_BYTES_MAX => Err("is too long".to_owned()),
+            Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
+                Err("the file is too large".to_owned())
+            }
             _ => fs::read_to_string(file).map_err(|error| error.to_string()),
         };
         let root = text.and_then(|text| {
@@ -108,7 +127,12 @@ impl Reader {
             Err(why) => return self.problem(file, 1, why, true),
         };
         let Value::Map(entries) = &root.value else {
-            return self.problem(file, root.line, "this is no object", true);
+            return self.problem(
+                file,
+                root.line,
+                "the top level of the file must be a mapping",
+                true,
+            );
         };
         for entry in entries {
             let node = &entry.node;
@@ -118,28 +142,28 @@ impl Reader {
                     Some(_) => self.problem(
                         file,
                         entry.line,
-                        "databaseName: one database is served, and there is one already",
+                        "databaseName is set twice; only one logical database is supported",
                         true,
                     ),
                 },
                 "dataSources" => self.sources(file, node),
                 "rules" if self.rules.is_some() => {
-                    self.problem(file, entry.line, "rules: there are some already", true);
+                    self.problem(file, entry.line, "rules are defined twice", true);
                 }
                 "rules" => self.rules = Some((file.to_owned(), node.clone())),
                 "transaction" => self.transaction(file, node),
                 "authority" => self.authority(file, node),
                 key if WITHOUT_EFFECT.contains(&key) => {
-                    self.problem(file, entry.line, format!("{key} has no effect here"), false);
+                    self.problem(file, entry.line, format!("{key} is ignored"), false);
                 }
-                key => self.problem(file, entry.line, format!("{key} is not known"), true),
+                key => self.problem(file, entry.line, format!("unknown key {key}"), true),
             }
         }
     }
 
     fn sources(&mut self, file: &Path, node: &Node) {
         let Value::Map(entries) = &node.value else {
-            return self.problem(file, node.line, "dataSources: an object", true);
+            return self.problem(file, node.line, "dataSources must be a mapping", true);
         };
         for entry in entries {
             let of = |key: &str| entry.node.get(key).map(text_of).unwrap_or_default();
@@ -170,7 +194,7 @@ impl Reader {
                 }),
                 None => {
                     let text = format!(
-                        "dataSources.{}.url: jdbc:mysql://HOST:PORT/DATABASE is expected",
+                        "dataSources.{}.url: expected jdbc:mysql://HOST:PORT/DATABASE",
                         entry.key
                     );
                     self.problem(file, entry.line, text, true);
@@ -185,18 +209,18 @@ impl Reader {
             "LOCAL" => TransactionKind::Local,
             other => {
                 let text =
-                    format!("transaction.defaultType: {other} is not served, XA and LOCAL are");
+                    format!("transaction.defaultType: {other} is not supported; use XA or LOCAL");
                 return self.problem(file, node.line, text, true);
             }
         };
     }
 
-    /// The rules that a planner needs; none if one database answers everything itself.
+    /// Returns the planner's rules, or `None` if all traffic can be relayed to a single database.
     fn rules(&mut self) -> Option<Rules> {
         let (file, node) = match self.rules.take() {
             Some(rules) => rules,
             None if self.sources.len() <= 1 => return None,
-            // Tables are where they are.
+            // Without rules, each table is routed to the data source that contains it.
             None => (
                 PathBuf::new(),
                 Node {
@@ -225,7 +249,7 @@ impl Reader {
                 if !self.sources.iter().any(|source| source.name == *name) {
                     own.push((
                         node.line,
-                        format!("{}: there is no data source {name}", group.name),
+                        format!("{}: unknown data source {name}", group.name),
                     ));
                 }
             }
@@ -251,12 +275,7 @@ impl Reader {
             let name = user.get("user").map(text_of).unwrap_or_default();
             let (name, host) = name.rsplit_once('@').unwrap_or((&name, "%"));
             if name.is_empty() {
-                self.problem(
-                    file,
-                    user.line,
-                    "authority.users: NAME@HOST is expected",
-                    true,
-                );
+                self.problem(file, user.line, "authority.users: expected NAME@HOST", true);
                 continue;
             }
             self.users.push(User {
@@ -269,7 +288,7 @@ impl Reader {
     }
 }
 
-/// What rules know of: groups, and data sources that are in none.
+/// Returns the names that rules can refer to: groups, and data sources outside any group.
 fn logical_sources(sources: &[DataSource], groups: &[Group]) -> Vec<String> {
     let members: BTreeSet<&String> = groups
         .iter()
@@ -315,7 +334,7 @@ mod tests {
         assert!(
             problems[0]
                 .to_string()
-                .ends_with("global.yaml:1: mode has no effect here")
+                .ends_with("global.yaml:1: mode is ignored")
         );
 
         assert!(settings.rules.is_none());
@@ -351,7 +370,7 @@ mod tests {
         let problems = load(&file).unwrap_err();
         let said = problems
             .iter()
-            .any(|it| it.text == "bank: there is no data source four");
+            .any(|it| it.text == "bank: unknown data source four");
         assert!(said, "{problems:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What a data source's `url` says, as Connector/J and MariaDB's connector read it.
+//! Parsing of a data source's JDBC `url`, compatible with MySQL and MariaDB Connector/J.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use diwan_net::{ClientTls, Pem};
 
 use super::ServerKey;
 
-/// The value behind a name in a URL's options.
+/// Returns the value of a URL query option. Names are case-insensitive.
 fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
     let (_, options) = url.split_once('?')?;
     let mut pairs = options.split('&').filter_map(|pair| pair.split_once('='));
@@ -15,7 +15,7 @@ fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
     found.map(|(_, value)| value)
 }
 
-/// `jdbc:mysql://HOST:PORT/DATABASE?...`
+/// Returns the address and database name of a `jdbc:mysql://HOST:PORT/DATABASE?...` URL.
 pub(super) fn place(url: &str) -> Option<(String, String)> {
     let rest = ["jdbc:mysql://", "jdbc:mariadb://"]
         .iter()
@@ -34,7 +34,7 @@ pub(super) fn place(url: &str) -> Option<(String, String)> {
     (!address.starts_with(':')).then(|| (address, database.to_owned()))
 }
 
-/// TLS: without a word there is none.
+/// Returns the TLS settings of a URL. TLS is disabled unless an option enables it.
 pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
     let option = |name: &str| option(url, name);
     let mode = option("sslMode").unwrap_or_default().to_ascii_uppercase();
@@ -43,12 +43,12 @@ pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
         "" | "DISABLED" | "DISABLE" | "PREFERRED" => return Ok(None),
         "REQUIRED" | "TRUST" => false,
         "VERIFY_CA" | "VERIFY_IDENTITY" | "VERIFY_FULL" => true,
-        _ => return Err(format!("sslMode={mode} is not known")),
+        _ => return Err(format!("unknown sslMode={mode}")),
     };
     let ca = match option("serverSslCert") {
         None if verifies => {
             return Err(format!(
-                "sslMode={mode} needs serverSslCert=FILE, a PEM with who is trusted"
+                "sslMode={mode} requires serverSslCert=FILE, a PEM file with the trusted certificates"
             ));
         }
         None => None,
@@ -64,7 +64,7 @@ pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
     tls.map(Some).map_err(|error| error.to_string())
 }
 
-/// With which key a password is encrypted where there is no TLS.
+/// Returns the source of the RSA key that encrypts the password when TLS is disabled.
 pub(super) fn server_key_of(url: &str) -> Result<ServerKey, String> {
     match option(url, "serverRSAPublicKeyFile") {
         Some(path) => {

@@ -1,4 +1,4 @@
-//! Clients prove who they are to the proxy, which knows their passwords.
+//! Authentication of clients against the passwords in the proxy's configuration.
 
 use std::net::IpAddr;
 
@@ -13,21 +13,24 @@ use tokio::time::timeout;
 use super::{Connection, LOGIN_WITHIN, LoginError, Side};
 use crate::{Settings, User};
 
-/// Tells a client of [`CACHING_SHA2`] that its first answer was enough.
+/// Packet that tells a [`CACHING_SHA2`] client that fast authentication succeeded.
 const FAST: [u8; 2] = [1, 3];
-/// It takes MariaDB's greeting for MySQL 5.5, which has no such packet, and misreads it. OK alone is enough for it.
-/// Source: mysql/mysql-connector-j:src/main/protocol-impl/java/com/mysql/cj/protocol/a/NativeAuthenticationProvider.java
+/// Name of a client that must not receive the fast authentication packet. Connector/J treats
+/// MariaDB's handshake as MySQL 5.5, which has no such packet, and misreads it. An OK packet alone
+/// is sufficient. Source:
+/// mysql/mysql-connector-j:src/main/protocol-impl/java/com/mysql/cj/protocol/a/NativeAuthenticationProvider.java
 const WITHOUT_FAST: &[u8] = b"MySQL Connector/J";
 
-/// Bytes that can stand in a text, as servers have them.
+/// Returns a random salt of printable ASCII characters, as servers generate it.
 fn salt() -> [u8; SALT_BYTES] {
     let mut salt = [0; SALT_BYTES];
-    // Without randomness nobody can prove a password: that is refused below.
+    // A failure of the system's random number generator is ignored here.
     let _ = SystemRandom::new().fill(&mut salt);
     salt.map(|byte| byte % 94 + 33)
 }
 
-/// A greeting like another one, with a way to prove passwords that the proxy knows.
+/// Returns a copy of a server handshake with a fresh salt and an authentication plugin that the
+/// proxy supports.
 pub(crate) fn own_greeting(like: &Greeting, capabilities: u32) -> Greeting {
     Greeting {
         capabilities,
@@ -37,15 +40,15 @@ pub(crate) fn own_greeting(like: &Greeting, capabilities: u32) -> Greeting {
     }
 }
 
-/// A client has answered the greeting.
+/// A client connection whose handshake response has been read.
 pub(crate) struct Arrival {
     pub(crate) line: Connection,
     pub(crate) login: Login,
-    /// Of the next packet.
+    /// Sequence number of the next packet.
     pub(crate) sequence: u8,
 }
 
-/// Greets a client, and begins TLS if it wants that.
+/// Sends the handshake to a client, and starts TLS if the client requests it.
 pub(crate) async fn greet(
     mut client: TcpStream,
     greeting: &Greeting,
@@ -72,7 +75,7 @@ pub(crate) async fn greet(
         }
     };
     let mut login = Login::read(&answer)?;
-    // That was between the client and the proxy.
+    // TLS applies only between the client and the proxy.
     login.capabilities &= !Capabilities::TLS;
     Ok(Arrival {
         line,
@@ -102,7 +105,8 @@ fn denied(name: &str, peer: IpAddr, proof: &[u8]) -> ServerError {
     ServerError::new(1045, b"28000", why)
 }
 
-/// Asks for a password by a way that the client has named, or by [`NATIVE`], with a salt of its own. How it was proved, and the proof.
+/// Sends an authentication switch request with `salt`, for the client's plugin or else for
+/// [`NATIVE`]. Returns the plugin used and the client's proof.
 async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     client: &mut Side<'_, S>,
     plugin: &[u8],
@@ -122,7 +126,8 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
     Ok((plugin, client.read().await?))
 }
 
-/// Looks at a proof. A refusal has been told; what else there is to say is the caller's.
+/// Verifies a password proof. Sends the error packet on failure; the caller sends the OK packet on
+/// success.
 async fn judge<S: AsyncRead + AsyncWrite + Unpin>(
     settings: &Settings,
     client: &mut Side<'_, S>,
@@ -132,12 +137,12 @@ async fn judge<S: AsyncRead + AsyncWrite + Unpin>(
     attributes: &[u8],
 ) -> Result<User, LoginError> {
     let name = String::from_utf8_lossy(name);
-    // Some say with a zero that they have no password.
+    // Some clients send a single zero byte for an empty password.
     let proof = if proof == [0] { Vec::new() } else { proof };
     let Some(user) = allowed(settings, &name, peer, (plugin, salt, &proof)) else {
         return client.refuse(denied(&name, peer, &proof)).await;
     };
-    // The proxy knows the password: nobody has to tell it.
+    // The proxy has the password, so full authentication is never needed.
     let reads_fast = !attributes
         .windows(WITHOUT_FAST.len())
         .any(|name| name == WITHOUT_FAST);
@@ -147,7 +152,8 @@ async fn judge<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(user.clone())
 }
 
-/// Looks at a client's answer to a greeting. What comes of it is the caller's to say; a refusal has been told.
+/// Authenticates a client from its handshake response. Sends the error packet on failure; the
+/// caller sends the OK packet on success.
 pub(crate) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
     settings: &Settings,
     client: &mut Side<'_, S>,
@@ -160,7 +166,8 @@ pub(crate) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
     } else if login.plugin == CACHING_SHA2.as_bytes() && !login.proof.is_empty() {
         (CACHING_SHA2, login.proof.clone())
     } else {
-        // MySQL's own clients prove nothing at first if the greeting names another way than theirs.
+        // MySQL's clients send no initial proof if the handshake names a plugin other than their
+        // own.
         ask(client, &login.plugin, &greeting.salt).await?
     };
     judge(
@@ -174,7 +181,8 @@ pub(crate) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
     .await
 }
 
-/// The same for COM_CHANGE_USER. The password is asked for anew: clients differ in which salt they use for their first answer.
+/// Authenticates `COM_CHANGE_USER`. Always requests a new proof, because clients differ in the salt
+/// that they use for the first one.
 pub(crate) async fn change_user<S: AsyncRead + AsyncWrite + Unpin>(
     settings: &Settings,
     client: &mut Side<'_, S>,

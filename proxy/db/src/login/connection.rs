@@ -1,4 +1,4 @@
-//! A connection that may begin TLS after its first packets.
+//! A connection that can be upgraded to TLS after its first packets.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,13 +11,14 @@ use tokio::net::TcpStream;
 
 use crate::packets::Duplex;
 
-/// A connection on which nothing happens is asked after this whether the other side is there.
+/// Idle time before the first TCP keepalive probe.
 const QUIET: Duration = Duration::from_secs(20);
-/// And then so often, until it is given up.
+/// Interval between TCP keepalive probes.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 const ASKED_MAX: u32 = 3;
 
-/// Sends at once, and notices when the other side's machine is gone: a client's locks would stay, and a database would be waited for.
+/// Enables `TCP_NODELAY` and keepalive. Without keepalive, a dead client host would keep its locks,
+/// and the proxy would wait forever for a dead database host.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -27,7 +28,7 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// A plain connection, which others can take apart, or one with TLS.
+/// A plain TCP connection, which can be split into halves, or a TLS connection.
 pub(crate) enum Connection {
     Plain(TcpStream),
     Tls(Box<dyn Duplex>),

@@ -1,4 +1,4 @@
-//! A client logs in at the proxy, and the proxy at databases.
+//! Authentication of clients to the proxy, and of the proxy to databases.
 
 mod client;
 mod connection;
@@ -14,33 +14,33 @@ pub(crate) use client::{Arrival, admit, change_user, greet, own_greeting};
 pub(crate) use connection::{Connection, prepare};
 pub(crate) use server::{enter, enter_again, greeted};
 
-/// Nothing that is said before a login is longer.
+/// Maximum size of a packet before authentication, in bytes.
 const PACKET_BYTES_MAX: usize = 64 << 10;
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 
-/// Why somebody did not come in.
+/// Error of a failed login.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoginError {
-    #[error("the connection: {0}")]
+    #[error("connection error: {0}")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("it said nothing for too long")]
+    #[error("timed out during login")]
     Late,
-    #[error("a packet of {0} bytes")]
+    #[error("login packet of {0} bytes is too large")]
     TooLong(usize),
-    /// The client has been told.
+    /// The login was rejected. If the peer is a client, it has already received the error.
     #[error("{0}")]
     Refused(String),
-    /// A database says so.
+    /// The database returned an error.
     #[error(transparent)]
     Server(#[from] ServerError),
 }
 
-/// One side of a login.
+/// Packet reader and writer for one connection during login.
 pub(crate) struct Side<'a, S> {
     pub(crate) stream: &'a mut S,
-    /// Of the next packet.
+    /// Sequence number of the next packet.
     pub(crate) sequence: u8,
 }
 
@@ -76,7 +76,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Side<'a, S> {
         Ok(())
     }
 
-    /// Tells a client why not.
+    /// Sends an error packet to the client and fails the login.
     pub(crate) async fn refuse<T>(&mut self, error: ServerError) -> Result<T, LoginError> {
         self.write(&error.write()).await?;
         let why = String::from_utf8_lossy(&error.text).into_owned();

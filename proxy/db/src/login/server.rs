@@ -1,4 +1,4 @@
-//! The proxy proves who it is to databases.
+//! Authentication of the proxy to databases.
 
 use std::time::Duration;
 
@@ -13,14 +13,15 @@ use tokio::time::timeout;
 use super::{Connection, LoginError, Side, prepare};
 use crate::{DataSource, ServerKey};
 
-/// What a server says in the course of `caching_sha2_password`: the proof was enough, or it wants the password itself.
+/// `caching_sha2_password` status for successful fast authentication. The next constant is the
+/// request for the full password.
 const FAST_IS_ENOUGH: [u8; 1] = [3];
 const PASSWORD_ITSELF: [u8; 1] = [4];
-/// Asks for the key with which the password is to be encrypted.
+/// Request for the server's public key, with which the password is encrypted.
 const ASK_FOR_KEY: u8 = 2;
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Connects; what the server says first.
+/// Connects to a data source and returns the stream and the server's first packet.
 pub(crate) async fn greeted(source: &DataSource) -> Result<(TcpStream, Vec<u8>), LoginError> {
     let connected = timeout(CONNECT_WITHIN, TcpStream::connect(&source.address)).await;
     let mut stream = connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))?;
@@ -29,9 +30,11 @@ pub(crate) async fn greeted(source: &DataSource) -> Result<(TcpStream, Vec<u8>),
     Ok((stream, first))
 }
 
-/// Begins TLS if the configuration wants it, logs in, and says the database's last word.
+/// Starts TLS if it is configured and logs in. Returns the connection and the server's OK packet.
+///
 /// # Errors
-/// [`LoginError::Server`] if it refuses.
+///
+/// Returns [`LoginError::Server`] if the server rejects the login.
 pub(crate) async fn enter(
     source: &DataSource,
     mut stream: TcpStream,
@@ -44,7 +47,10 @@ pub(crate) async fn enter(
         return Ok((Connection::Plain(stream), done));
     };
     if greeting.capabilities & Capabilities::TLS == 0 {
-        return Err(LoginError::Refused(format!("{} has no TLS", source.name)));
+        return Err(LoginError::Refused(format!(
+            "{} does not support TLS",
+            source.name
+        )));
     }
     login.capabilities |= Capabilities::TLS;
     let mut side = Side::new(&mut stream, 1);
@@ -66,7 +72,7 @@ async fn prove_oneself<S: AsyncRead + AsyncWrite + Unpin>(
     let is_secure = login.capabilities & Capabilities::TLS != 0;
     let login = Login {
         user: source.user.clone().into_bytes(),
-        // Another way is asked for next.
+        // The proof is empty for an unsupported plugin; the server may then switch to another one.
         proof: proof.unwrap_or_default(),
         plugin: greeting.plugin.clone(),
         ..login
@@ -75,9 +81,12 @@ async fn prove_oneself<S: AsyncRead + AsyncWrite + Unpin>(
     converse(source, server, &greeting.salt, is_secure).await
 }
 
-/// Becomes a new session of the same user, with this database and character set; the server's last word.
+/// Starts a new session as the same user with `COM_CHANGE_USER`, using the given database and
+/// character set. Returns the server's OK packet.
+///
 /// # Errors
-/// [`LoginError::Server`] if it refuses.
+///
+/// Returns [`LoginError::Server`] if the server rejects the login.
 pub(crate) async fn enter_again<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
     stream: &mut S,
@@ -95,14 +104,14 @@ pub(crate) async fn enter_again<S: AsyncRead + AsyncWrite + Unpin>(
     converse(source, &mut server, &greeting.salt, source.tls.is_some()).await
 }
 
-/// Answers what a server asks until it says yes or no.
+/// Responds to the server's authentication requests until it accepts or rejects the login.
 async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
     server: &mut Side<'_, S>,
     salt: &[u8],
     is_secure: bool,
 ) -> Result<Vec<u8>, LoginError> {
-    // That is the proxy's own fault: the client's password is right.
+    // Name the data source: the proxy's own credentials failed, not the client's.
     let refused = |why: &str| {
         let text = format!("{}: {why}", source.name);
         LoginError::Server(ServerError::new(1045, b"28000", text))
@@ -110,7 +119,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     let unknown = |plugin: &[u8]| {
         let plugin = String::from_utf8_lossy(plugin);
         refused(&format!(
-            "its way to prove a password is not known: {plugin}"
+            "the server requested an unsupported authentication plugin: {plugin}"
         ))
     };
     let password = source.password.as_bytes();
@@ -144,17 +153,23 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 }
                 ServerKey::Unknown => {
                     return Err(refused(
-                        "this password is told over TLS or encrypted only, unless somebody has logged in with it before; in its url, \
-                         sslMode=REQUIRED turns TLS on, and allowPublicKeyRetrieval=true lets the server say how to encrypt",
+                        "the server has not cached this password and accepts it only over TLS \
+                         or RSA-encrypted; add sslMode=REQUIRED to the url to enable TLS, or \
+                         allowPublicKeyRetrieval=true to request the server's public key",
                     ));
                 }
             },
             Reply::More(pem) if std::mem::take(&mut is_key_asked) => {
-                let key = PublicKey::read(&pem)
-                    .map_err(|error| refused(&format!("its public key is unusable: {error}")))?;
+                let key = PublicKey::read(&pem).map_err(|error| {
+                    refused(&format!("the server's public key is invalid: {error}"))
+                })?;
                 server.write(&encrypted(source, &key, &salt)?).await?;
             }
-            Reply::More(_) => return Err(refused("it asks for something that is not known")),
+            Reply::More(_) => {
+                return Err(refused(
+                    "the server sent an unexpected authentication request",
+                ));
+            }
         }
     }
 }
@@ -164,7 +179,7 @@ fn encrypted(source: &DataSource, key: &PublicKey, salt: &[u8]) -> Result<Vec<u8
     let is_random = SystemRandom::new().fill(&mut seed).is_ok();
     let encrypted = key.encrypt(source.password.as_bytes(), salt, &seed);
     encrypted.filter(|_| is_random).ok_or_else(|| {
-        let why = "the password cannot be encrypted with its key";
+        let why = "cannot encrypt the password with the server's public key";
         LoginError::Refused(format!("{}: {why}", source.name))
     })
 }
@@ -176,7 +191,8 @@ mod tests {
 
     use super::*;
 
-    /// As MySQL 8 speaks that has not seen the password yet. Which bytes it can decrypt is `diwan_mysql::rsa`'s test.
+    /// Mock of a MySQL 8 server that has not cached the password. The encryption itself is tested
+    /// in `diwan_mysql::rsa`.
     async fn server(mut stream: tokio::io::DuplexStream, pem: &[u8]) -> Vec<Vec<u8>> {
         let mut side = Side::new(&mut stream, 1);
         let mut heard = vec![side.read().await.unwrap()];

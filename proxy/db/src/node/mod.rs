@@ -1,6 +1,7 @@
-//! Logs of proxies that the nodes of a cluster keep: an engine as `diwan-external-protocol` wants it, whose state is replicated.
+//! Storage of the proxies' decision logs on cluster nodes: a replicated log store that implements
+//! the requests of `diwan-external-protocol`.
 
-/// The class of the frames that proxies send nodes.
+/// Frame class of the requests that proxies send to nodes.
 pub const NODE_CLASS: &str = "diwan.db";
 
 mod state;

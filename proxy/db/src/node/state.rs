@@ -1,4 +1,4 @@
-//! The logs as one replicated state.
+//! Replicated state machine that holds the proxies' decision logs.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -11,16 +11,16 @@ use diwan_log::{Command, SnapshotWriter, StateMachine};
 use super::wire::{OtherVersion, is_change, read_request, write_reply};
 use crate::xa::RESTORED_TERMS;
 
-/// What one log may hold: a proxy has some megabytes at most.
+/// Maximum size of one log, in bytes. A proxy normally uses a few megabytes at most.
 const LOG_BYTES_MAX: usize = 64 << 20;
-/// Blocks and pieces that one request deletes at most.
+/// Maximum number of blocks, and of snapshot chunks, that one request deletes.
 const CLEAN_MAX: usize = 64;
-/// As many as proxies can have numbers.
+/// Maximum number of logs, equal to the number of proxy worker IDs.
 const LOGS_MAX: usize = 1024;
-/// Of snapshots.
+/// Version of the snapshot format.
 const VERSION: u8 = 1;
 
-/// One log.
+/// The stored decision log of one proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct NodeLog {
     seen: Seen,
@@ -36,7 +36,7 @@ impl NodeLog {
         blocks + self.pieces.values().map(Bytes::len).sum::<usize>()
     }
 
-    /// Does what only the owner of a term may do.
+    /// Applies `change` only if the log has an owner and `term` is the current term.
     fn owned(&mut self, term: u64, change: impl FnOnce(&mut Self) -> Reply) -> Reply {
         if self.owner.is_some() && self.seen.term == term {
             change(self)
@@ -55,7 +55,8 @@ impl NodeLog {
             Request::Read { from, bytes_max } => {
                 let mut bytes = 0;
                 let mut blocks = Vec::new();
-                // In this order: there is no number behind the last one.
+                // Zip the blocks first, so that the counter is not advanced past the last block and
+                // cannot overflow.
                 for ((number, block), expected) in self.blocks.range(*from..).zip(*from..) {
                     bytes += block.len();
                     if *number != expected || !blocks.is_empty() && bytes > *bytes_max {
@@ -102,7 +103,7 @@ impl NodeLog {
                 if number != log.seen.next {
                     return Reply::Refused;
                 }
-                // A copy: the message it came with would stay.
+                // Copy the block, so that it does not keep the whole request buffer alive.
                 log.blocks.insert(number, Bytes::copy_from_slice(&block));
                 log.seen.next += 1;
                 Reply::Done
@@ -155,7 +156,7 @@ impl NodeLog {
             out.put_u64(number);
         }
         for one in [&self.owner, &self.snapshot] {
-            // Neither is ever empty.
+            // An empty string encodes `None`, because neither value can be empty.
             text(out, one.as_deref().unwrap_or_default().as_bytes());
         }
         out.put_u32(u32::try_from(self.blocks.len()).unwrap_or(u32::MAX));
@@ -203,44 +204,47 @@ impl NodeLog {
     }
 }
 
-/// How a log stands, for operators.
+/// Status of a proxy's decision log, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLogStatus {
-    /// Its name: `db-` and the proxy's number.
+    /// Log name: `db-` followed by the proxy's worker ID.
     pub name: String,
-    /// The proxy that has it.
+    /// The proxy that currently owns the log.
     pub owner: Option<String>,
-    /// How often it was taken.
+    /// Ownership term, which increases each time a proxy acquires the log.
     pub term: u64,
-    /// Blocks that were appended.
+    /// Number of blocks appended so far.
     pub blocks: u64,
-    /// What is kept of it.
+    /// Stored size of the log, in bytes.
     pub bytes: u64,
 }
 
-/// The logs that a node keeps for database proxies. Cheap to clone; all clones are one.
+/// The decision logs that a node stores for database proxies. Clones are cheap and share their
+/// state.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLogs(Arc<Mutex<BTreeMap<String, NodeLog>>>);
 
 impl NodeLogs {
-    /// The command that says that the nodes' log comes from a backup. No request begins with its first byte.
+    /// Command that signals that the cluster was restored from a backup. No request starts with its
+    /// first byte.
     pub const RESTORED: &[u8] = b"\xffrestored";
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<String, NodeLog>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The replica that a node's log drives.
+    /// Returns the state machine to which the node's replicated log is applied.
     pub fn machine(&self) -> Box<dyn StateMachine> {
         Box::new(Replica(self.clone()))
     }
 
-    /// Whether a request has to go through the nodes' log. Others are answered from the state, once that is up to date.
+    /// Returns whether a request must go through the replicated log. Other requests are served from
+    /// the local state once it is up to date.
     pub fn is_change(request: &[u8]) -> bool {
         is_change(request)
     }
 
-    /// Answers a request that changes nothing, from the state as it is.
+    /// Serves a read-only request from the local state.
     pub fn read(&self, request: Bytes) -> Bytes {
         let reply = read_request(request).map_err(foreign);
         let reply = reply.map(|(name, request)| {
@@ -252,7 +256,7 @@ impl NodeLogs {
         write_reply(&reply)
     }
 
-    /// How the logs stand.
+    /// Returns the status of every log.
     pub fn status(&self) -> Vec<NodeLogStatus> {
         let status = |(name, log): (&String, &NodeLog)| NodeLogStatus {
             name: name.clone(),
@@ -301,7 +305,7 @@ impl StateMachine for Replica {
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
-        // Blocks are shared, not copied.
+        // Cloning is cheap, because the blocks are reference-counted.
         let frozen = self.0.all().clone();
         Box::new(move |out: &mut dyn Write| {
             out.write_all(&[VERSION])?;
@@ -318,7 +322,12 @@ impl StateMachine for Replica {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
         let mut rest = Bytes::from(bytes);
-        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "no snapshot of proxies' logs");
+        let wrong = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "invalid snapshot of the database proxies' decision logs",
+            )
+        };
         if rest.try_get_u8() != Ok(VERSION) {
             return Err(wrong());
         }

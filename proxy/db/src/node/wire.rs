@@ -1,13 +1,15 @@
-//! Requests about logs and their replies as bytes: a kind, then its fields. Numbers are big-endian, texts and bytes have their length before
-//! them.
+//! Wire format of decision log requests and responses.
+//!
+//! Each message is a kind byte followed by its fields. Integers are big-endian. Strings and byte
+//! arrays are length-prefixed.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 
-/// Bytes are no request, or no reply, of this version.
+/// Error for bytes that are not a valid request or response in this protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster's nodes and this program speak of logs in other ways: one of them is of another version"
+    "incompatible decision log protocol: the cluster's nodes and this proxy run different versions"
 )]
 pub(super) struct OtherVersion;
 
@@ -105,7 +107,7 @@ impl Reader {
     }
 }
 
-/// What a node is sent to have a request about a log carried out.
+/// Encodes a request for the named log, to be sent to a node.
 pub fn write_request(log: &str, request: &Request) -> Bytes {
     let mut out = BytesMut::new();
     let mut begin = |kind: u8, numbers: &[u64]| {
@@ -159,12 +161,12 @@ pub fn write_request(log: &str, request: &Request) -> Bytes {
     out.freeze()
 }
 
-/// Whether a request changes a log.
+/// Returns whether an encoded request modifies a log.
 pub(super) fn is_change(request: &[u8]) -> bool {
     !matches!(request.first(), Some(&(LOOK | READ | GET_PIECE)) | None)
 }
 
-/// Reads what [`write_request`] has written.
+/// Decodes a request encoded by [`write_request`].
 pub(super) fn read_request(bytes: Bytes) -> Read<(String, Request)> {
     let mut from = Reader(bytes);
     let kind = from.byte()?;
@@ -215,7 +217,7 @@ pub(super) fn read_request(bytes: Bytes) -> Read<(String, Request)> {
     from.end((log, request))
 }
 
-/// What a node answers.
+/// Encodes a node's response.
 pub(super) fn write_reply(reply: &Result<Reply, Failure>) -> Bytes {
     let mut out = BytesMut::new();
     match reply {
@@ -250,9 +252,11 @@ pub(super) fn write_reply(reply: &Result<Reply, Failure>) -> Bytes {
     out.freeze()
 }
 
-/// Reads a node's answer.
+/// Decodes a node's response.
+///
 /// # Errors
-/// The node's own, or it cannot be read.
+///
+/// Fails if the node reported an error or the response cannot be decoded.
 pub fn read_reply(bytes: Bytes) -> Result<Reply, Failure> {
     let mut from = Reader(bytes);
     let mut read = || -> Read<Result<Reply, Failure>> {
@@ -279,7 +283,8 @@ pub fn read_reply(bytes: Bytes) -> Result<Reply, Failure> {
                 more: from.byte()? != 0,
             },
             NO_SPACE => {
-                let why = "the nodes keep as many bytes of this log as they may".to_owned();
+                let why =
+                    "the decision log has reached the size limit of the cluster's nodes".to_owned();
                 return from.end(Err(Failure::NoSpace(why)));
             }
             _ => return Err(OtherVersion),

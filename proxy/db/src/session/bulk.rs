@@ -1,4 +1,5 @@
-//! Many rows of parameters for one prepared statement: each goes to its shard, and all of them happen or none.
+//! Bulk execution of a prepared statement. Each parameter row is routed to its shard, and the batch
+//! is atomic.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,11 @@ use super::prepared::wrong_arguments;
 use super::{CommandError, Session};
 
 const SAVEPOINT: &[u8] = b"diwan_bulk";
-/// As MariaDB's `max_error_count`.
+/// Maximum number of warnings kept, as with MariaDB's `max_error_count`.
 const NOTES_MAX: usize = 64;
 
 impl Session {
-    /// COM_STMT_BULK_EXECUTE
+    /// Handles `COM_STMT_BULK_EXECUTE`.
     pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let statement = self.prepared.get(read_statement(payload)?)?;
         let bulk = Bulk::read(payload, statement.long.len(), &statement.types);
@@ -54,7 +55,8 @@ impl Session {
         }
     }
 
-    /// Connections are taken in the order of their data sources: in that of the rows, two sessions could each have the last one that the other needs.
+    /// Acquires all connections that the batch needs, in data source order. In row order, two
+    /// sessions could deadlock, each holding the last connection that the other needs.
     async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
         let (mut sources, all) = (BTreeSet::new(), self.cluster.primaries().len());
         while sources.len() < all
@@ -85,7 +87,7 @@ impl Session {
         Ok(total.unwrap_or_default())
     }
 
-    /// `returned`: the rows of RETURNING.
+    /// Sends the response to a bulk execution. `returned` holds the rows of a `RETURNING` clause.
     async fn finish_bulk(
         &mut self,
         done: Done,

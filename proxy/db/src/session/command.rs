@@ -1,4 +1,4 @@
-//! Commands of the protocol, and statements that are about the session.
+//! Dispatch of protocol commands and of statements that change the session.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +14,7 @@ use crate::backend::{BackendError, Kind, ResponseStart, Row, joined};
 use crate::login::{LoginError, Side, change_user};
 
 impl Session {
-    /// One packet of the client.
+    /// Handles one command from the client.
     pub(super) async fn dispatch(&mut self, payload: &Bytes) -> Result<Next, CommandError> {
         let Some((code, argument)) = payload.split_first() else {
             return Err(unknown());
@@ -32,7 +32,7 @@ impl Session {
                 self.prepare(payload.slice(1..)).await?;
             }
             Code::STMT_EXECUTE => self.execute(payload).await?,
-            // In a box: each command has room for the largest of them.
+            // Box this large future so that it does not increase the future size of every command.
             Code::STMT_BULK_EXECUTE => Box::pin(self.execute_bulk(payload)).await?,
             Code::STMT_FETCH => self.fetch(payload).await?,
             Code::STMT_SEND_LONG_DATA => self.add_long_data(payload),
@@ -80,7 +80,7 @@ impl Session {
         Ok(Next::Command)
     }
 
-    /// OK, with nothing to tell.
+    /// Sends an empty OK packet.
     fn done(&mut self) {
         self.finish(Ending::Ok, Done::default());
     }
@@ -121,7 +121,7 @@ impl Session {
         Ok(())
     }
 
-    /// A statement that the planner leaves to the session.
+    /// Executes a statement that the planner delegates to the session.
     pub(super) async fn command(
         &mut self,
         command: Command,
@@ -135,7 +135,8 @@ impl Session {
                 self.commit_or_tell().await?;
                 self.begin(read_only, snapshot);
                 if snapshot {
-                    // The moment is now, on all of them.
+                    // `WITH CONSISTENT SNAPSHOT` must start the transaction on all primaries now,
+                    // not on first use.
                     for source in self.cluster.primaries() {
                         match self.take(source).await {
                             Ok(held) => self.keep(held),
@@ -185,7 +186,7 @@ impl Session {
         Ok(())
     }
 
-    /// What AND CHAIN begins: the same again.
+    /// Returns the characteristics of the transaction that `AND CHAIN` starts, if any.
     fn again(&self, chain: bool) -> Option<(bool, bool)> {
         let open = self.transaction.as_ref().filter(|_| chain);
         open.map(|open| (open.is_read_only, false))
@@ -197,7 +198,7 @@ impl Session {
         }
     }
 
-    /// The session becomes as new.
+    /// Resets the session to its initial state.
     async fn reset(&mut self) {
         self.roll_back().await;
         for held in self.held.values_mut().filter(|held| held.pin.is_some()) {
@@ -230,13 +231,9 @@ impl Session {
         self.client.packets.sequence = side.sequence;
         match changed {
             Ok(user) => self.user = user,
-            // It has been told; MariaDB closes the connection then, too.
+            // The client has received the error. MariaDB also closes the connection in this case.
             Err(LoginError::Refused(why)) => {
-                tracing::warn!(
-                    session = self.visible.id,
-                    why,
-                    "has not become another user"
-                );
+                tracing::warn!(session = self.visible.id, why, "COM_CHANGE_USER failed");
                 return Ok(Next::End);
             }
             Err(error) => return Err(std::io::Error::other(error.to_string()).into()),
@@ -255,7 +252,7 @@ impl Session {
         Ok(Next::Command)
     }
 
-    /// KILL: also of the session that says so.
+    /// Handles `KILL`. A session may also kill itself.
     fn kill(&mut self, id: u64, only_query: bool) -> Result<(), CommandError> {
         let Some(session) = self.cluster.sessions.get(id) else {
             let text = format!("Unknown thread id: {id}");
@@ -265,7 +262,12 @@ impl Session {
             let text = format!("You are not owner of thread {id}");
             return Err(ServerError::new(1095, b"HY000", text).into());
         }
-        tracing::info!(session = id, by = self.visible.id, only_query, "is ended");
+        tracing::info!(
+            session = id,
+            by = self.visible.id,
+            only_query,
+            "killing a session or its query"
+        );
         if !only_query {
             session.kill();
         }
@@ -273,7 +275,8 @@ impl Session {
         Ok(())
     }
 
-    /// COM_FIELD_LIST: a table's name, a zero, a pattern that only old clients have.
+    /// Handles `COM_FIELD_LIST`. The argument is a table name, a zero byte and a pattern that only
+    /// old clients send.
     async fn fields(&mut self, argument: &[u8]) -> Result<(), CommandError> {
         let table = argument.split(|byte| *byte == 0).next().unwrap_or_default();
         let name = super::transaction::identifier(table);
@@ -299,7 +302,7 @@ impl Session {
             Err(error) => return Err(self.fail(error).await),
         };
         for column in columns {
-            // A default value follows each: none is told.
+            // Each definition is followed by the column's default value; send NULL.
             self.client.packets.write(&joined(&[&column[..], &[0xfb]]));
         }
         self.finish(Ending::Rows, Done::default());

@@ -1,5 +1,6 @@
-//! Comments that are code for some servers: `/*!40101 SET NAMES utf8 */`. The proxy knows its servers, and says what is meant.
-//! Source: MariaDB/server:sql/sql_lex.cc, Lex_input_stream::lex_one_token, MY_LEX_LONG_COMMENT
+//! Resolution of executable comments such as `/*!40101 SET NAMES utf8 */`, according to the product
+//! and version of the servers. Source: MariaDB/server:sql/sql_lex.cc,
+//! Lex_input_stream::lex_one_token, MY_LEX_LONG_COMMENT
 
 use std::borrow::Cow;
 
@@ -7,16 +8,16 @@ use diwan_sharding::Context;
 
 use super::split::{line_bytes, text_bytes};
 
-/// What a server reads of such comments.
+/// Server product and version, which determine the executable comments that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Dialect {
     is_mariadb: bool,
-    /// 101119 is 10.11.19.
+    /// Server version as a number, such as 101119 for 10.11.19.
     version: u32,
 }
 
 impl Dialect {
-    /// From the version in a greeting: `5.5.5-10.11.19-MariaDB-..` or `8.0.36`.
+    /// Parses the version string of a handshake, such as `5.5.5-10.11.19-MariaDB-..` or `8.0.36`.
     pub(crate) fn of(version: &[u8]) -> Self {
         let text = String::from_utf8_lossy(version).into_owned();
         let is_mariadb = text.contains("MariaDB");
@@ -31,7 +32,8 @@ impl Dialect {
         }
     }
 
-    /// Whether the text behind `/*!` or `/*M!` is code, and how many digits of a version it begins with.
+    /// Returns whether the server executes the text after `/*!` or `/*M!`, and the length of its
+    /// version prefix.
     fn reads(self, code: &[u8], is_mariadb: bool) -> (bool, usize) {
         let digits = code.iter().take(6).take_while(|byte| byte.is_ascii_digit());
         let digits = match digits.count() {
@@ -40,7 +42,7 @@ impl Dialect {
         };
         let text = String::from_utf8_lossy(&code[..digits]);
         let version = text.parse::<u32>().unwrap_or(0);
-        // MariaDB went other ways from MySQL 5.7 on.
+        // MariaDB ignores comments that are versioned for MySQL 5.7 or later.
         let is_mysql_alone = (50_700..100_000).contains(&version) && !is_mariadb;
         let is_for_us = if self.is_mariadb {
             !is_mysql_alone
@@ -51,7 +53,8 @@ impl Dialect {
     }
 }
 
-/// The statement with what is code for its servers in place of such comments, and spaces for the rest.
+/// Returns the statement with applicable executable comments unwrapped and the others replaced by
+/// spaces.
 pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -> Cow<'a, [u8]> {
     if !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
         return Cow::Borrowed(sql);
@@ -94,7 +97,7 @@ pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -
     Cow::Owned(out)
 }
 
-/// To the end of a comment, which may have another one inside.
+/// Returns the length of the comment at the start of `rest`, including nested comments.
 fn comment_bytes(rest: &[u8]) -> usize {
     let mut depth = 0_u32;
     let mut at = 0;
@@ -124,7 +127,7 @@ mod tests {
     use super::*;
     use crate::session::split::split;
 
-    /// What MariaDB 10.11.19 makes of these.
+    /// The expected values match the behaviour of MariaDB 10.11.19.
     #[test]
     fn comments_are_code_for_whom_they_are_meant() {
         let mariadb = Dialect::of(b"5.5.5-10.11.19-MariaDB-0+deb12u1");
@@ -166,7 +169,7 @@ mod tests {
         check(mariadb, "/*!40101 'x*/", "'x*/");
     }
     proptest! {
-        /// Pieces that may belong together in any way.
+        /// Checks arbitrary combinations of SQL fragments.
         #[test]
         fn any_text_keeps_its_length(pieces in vec(select(&PIECES[..]), 0..30), cut: Index) {
             let sql = pieces.concat();

@@ -1,8 +1,10 @@
-//! Rows that wait until their client fetches them.
+//! Server-side cursors, which buffer rows until the client fetches them.
 //!
-//! # Why it is so
-//! MariaDB computes all rows of a cursor when it is opened, and keeps them in a temporary table. The proxy does the same with a file that has no
-//! name: the session may run other statements meanwhile, and keeps no connection from others.
+//! # Design
+//!
+//! MariaDB computes all rows when a cursor is opened and stores them in a temporary table. The
+//! proxy does the same with an unnamed temporary file. The session can therefore run other
+//! statements, and an open cursor holds no database connection.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -17,7 +19,7 @@ use super::client::Ending;
 use super::{CommandError, Session};
 use crate::packets::Packets;
 
-/// Further rows go to a file.
+/// Maximum size of a cursor's rows in memory, in bytes. Further rows are written to a file.
 const MEMORY_BYTES_MAX: u64 = 256 << 10;
 const BYTES_MAX: u64 = 4 << 30;
 
@@ -25,18 +27,22 @@ const BYTES_MAX: u64 = 4 << 30;
 pub(crate) struct Cursor {
     pub(super) columns: Vec<Vec<u8>>,
     first: VecDeque<Bytes>,
-    /// The rows behind the first ones, and their file once more, to go back to its beginning.
+    /// The rows that did not fit in memory, and a second handle to their file for rewinding.
     rest: Option<(Packets, File)>,
-    /// Not fetched yet.
+    /// Number of rows not yet fetched.
     rows: u64,
     bytes: u64,
-    /// Told when all rows have come: their connections stay usable.
+    /// Error from writing the file. It is reported after all rows have been read, so that the
+    /// database connections stay usable.
     failure: Option<io::Error>,
 }
 
 fn not_kept(error: &io::Error) -> ServerError {
     let folder = std::env::temp_dir();
-    let text = format!("rows of a cursor in {}: {error}", folder.display());
+    let text = format!(
+        "cannot store the rows of a cursor in {}: {error}",
+        folder.display()
+    );
     ServerError::new(1114, b"HY000", text)
 }
 
@@ -53,7 +59,9 @@ impl Cursor {
 
     async fn spill(&mut self, row: &[u8]) -> io::Result<()> {
         if self.bytes > BYTES_MAX {
-            return Err(io::Error::other(format!("more than {BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!(
+                "the result exceeds {BYTES_MAX} bytes"
+            )));
         }
         let (packets, _) = match &mut self.rest {
             Some(rest) => rest,
@@ -67,7 +75,7 @@ impl Cursor {
         packets.relieve().await
     }
 
-    /// All rows have come.
+    /// Prepares the cursor for reading after all rows have been stored.
     async fn rewind(&mut self) -> io::Result<()> {
         match (self.failure.take(), &mut self.rest) {
             (Some(failure), _) => Err(failure),
@@ -91,7 +99,7 @@ impl Cursor {
 }
 
 impl Session {
-    /// A statement begins whose rows go to a cursor, until [`Self::collected`].
+    /// Redirects result rows into a cursor until [`Self::collected`] is called.
     pub(super) fn collect(&mut self) {
         self.cluster.counters.statements.fetch_add(1, Relaxed);
         self.client.cursor = Some(Box::default());
@@ -103,7 +111,7 @@ impl Session {
         Ok(cursor)
     }
 
-    /// Runs a query, and tells its columns only.
+    /// Runs a query into a cursor and sends only its column definitions to the client.
     pub(super) async fn open_cursor(
         &mut self,
         plan: Plan,
@@ -125,7 +133,8 @@ impl Session {
         Ok((ending == Ending::Rows).then_some(cursor))
     }
 
-    /// COM_STMT_FETCH. As MariaDB's, a cursor ends with the first fetch that gets fewer rows than it wants.
+    /// Handles `COM_STMT_FETCH`. As in MariaDB, the first fetch that returns fewer rows than
+    /// requested closes the cursor.
     pub(super) async fn fetch(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let fetch = Fetch::read(payload)?;
         let number = self.prepared.number(fetch.statement);

@@ -3,14 +3,14 @@ use std::io;
 use diwan_mysql::{Malformed, ServerError};
 use diwan_sharding::Rejection;
 
-/// Why a command has no answer yet.
+/// Failure of a command, before any error has been sent to the client.
 #[derive(Debug)]
 pub(crate) enum CommandError {
-    /// The client has gone, or says what means nothing.
+    /// The client disconnected or violated the protocol.
     Client(io::Error),
-    /// The client is told, and goes on.
+    /// An error to send to the client. The session continues.
     Told(ServerError),
-    /// The client is told and has to connect anew: what it had here is gone.
+    /// An error to send to the client before disconnecting it, because its session state was lost.
     Ended(ServerError),
 }
 

@@ -1,4 +1,4 @@
-//! Answers of several parts become one.
+//! Execution of a statement on several shards, and merging of their responses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -13,31 +13,33 @@ use super::{CommandError, Held, Session};
 use crate::backend::{BackendError, ResponseStart, Row};
 use crate::packets::MESSAGE_BYTES_MAX;
 
-/// Rows that one merge may hold in memory.
+/// Maximum size of the rows that one merge may hold in memory, in bytes.
 const ROWS_BYTES_MAX: usize = MESSAGE_BYTES_MAX;
-/// What is read of rows that nobody needs any more, before the connection is closed instead.
+/// Maximum number of bytes of unneeded rows to discard before closing the connection instead.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
-/// Undoes one statement.
+/// Name of the savepoint used to roll back a single statement.
 const SAVEPOINT: &str = "diwan_statement";
 
-/// The parts that one connection runs, one after the other.
+/// A connection and the parts of a statement that it runs sequentially.
 pub(super) struct Lane {
     held: Held,
     parts: VecDeque<usize>,
 }
 
-/// Where a part's rows are.
+/// Location of the rows of one part of a statement.
 enum Rows {
-    /// Read already, because the connection had something else to do.
+    /// Rows buffered in memory, because the connection had to run another part.
     Here(VecDeque<Bytes>),
-    /// Still on the connection of this lane.
+    /// Rows still to be read from the connection of the lane with this index.
     There(usize),
     Ended,
 }
 
 impl Session {
-    /// A connection for each data source, with its parts. What cannot be had gives back what was taken.
+    /// Acquires a connection for each data source and assigns it its parts. On failure, releases
+    /// the connections already acquired.
     pub(super) async fn lanes(&mut self, sources: &[usize]) -> Result<Vec<Lane>, CommandError> {
+        // Acquire connections in data source order, so that sessions cannot deadlock on the pools.
         let mut parts: BTreeMap<usize, VecDeque<usize>> = BTreeMap::new();
         for (part, source) in sources.iter().enumerate() {
             parts.entry(*source).or_default().push_back(part);
@@ -61,7 +63,7 @@ impl Session {
         }
     }
 
-    /// Runs parts whose answers are no rows.
+    /// Runs the parts of a statement that returns no rows.
     pub(crate) async fn run_all(
         &mut self,
         parts: &[Part],
@@ -70,7 +72,8 @@ impl Session {
         parameters: Option<&[Parameter]>,
     ) -> Result<(Ending, Done), CommandError> {
         let mut lanes = self.lanes(sources).await?;
-        // One database would undo the whole statement if a part of it failed.
+        // A single database rolls back the whole statement if it fails. Savepoints give the same
+        // atomicity across parts.
         let needs_savepoint =
             lanes.iter().all(|lane| lane.held.branch.is_some()) && parts.len() > 1;
         let mut failed: Option<BackendError> = None;
@@ -82,7 +85,8 @@ impl Session {
                 }
             }
         }
-        // Nothing has run yet, and a savepoint of that name may be an earlier statement's.
+        // If creating a savepoint failed, nothing has run yet, and rolling back could reach an
+        // earlier statement's savepoint of the same name.
         let may_undo = needs_savepoint && failed.is_none();
         let mut answers: Vec<Option<Done>> = vec![None; parts.len()];
         while failed.is_none() && lanes.iter().any(|lane| !lane.parts.is_empty()) {
@@ -106,7 +110,8 @@ impl Session {
             if may_undo {
                 let back = format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}");
                 for lane in &mut lanes {
-                    // What cannot be undone there must not be committed: without its connection the transaction cannot be.
+                    // A partial statement must not be committed. Closing the connection prevents
+                    // the transaction from committing.
                     if lane.held.backend.control(&[&back]).await.is_err() {
                         lane.held.backend.close();
                     }
@@ -119,7 +124,7 @@ impl Session {
         Ok((Ending::Ok, sum(answers.into_iter().flatten(), merge)))
     }
 
-    /// Runs parts whose rows become one answer, while the client reads it.
+    /// Runs the parts of a query and streams their merged rows to the client.
     pub(crate) async fn run_merged(
         &mut self,
         parts: &[Part],
@@ -166,16 +171,18 @@ impl Session {
             for (at, part) in asked {
                 let lane = &mut lanes[at];
                 let ResponseStart::Columns(definitions) = lane.held.backend.answer().await? else {
-                    return Err(unexpected("a part of the answer has no rows"));
+                    return Err(unexpected("a shard returned no result set"));
                 };
                 let read = definitions.iter().map(|it| Column::read(it, false));
                 columns[part] = read
                     .collect::<Option<_>>()
-                    .ok_or_else(|| unexpected("a column's definition is malformed"))?;
+                    .ok_or_else(|| unexpected("a shard returned a malformed column definition"))?;
                 if lane.parts.is_empty() {
                     rows[part] = Rows::There(at);
                     continue;
                 }
+                // A connection streams one result at a time, so buffer this one before its next
+                // part.
                 let mut here = VecDeque::new();
                 loop {
                     match lane.held.backend.row().await? {
@@ -260,13 +267,13 @@ fn unexpected(text: &str) -> MergeError {
 
 fn too_much() -> MergeError {
     let text = format!(
-        "rows of several tables on one database take more than {ROWS_BYTES_MAX} bytes; a condition on the sharding column, or LIMIT, makes \
-         them fewer"
+        "buffered rows of several tables on one database exceed {ROWS_BYTES_MAX} bytes; add a \
+         condition on the sharding column or a LIMIT"
     );
     MergeError::Trouble(ServerError::new(1038, b"HY001", text).into())
 }
 
-/// Reads what is left of answers that nobody needs; false if the connection is to be closed.
+/// Discards the rest of the outstanding responses. Returns false if the connection must be closed.
 async fn drain(held: &mut Held) -> bool {
     let mut bytes = 0;
     while !held.backend.is_answered() {
@@ -275,7 +282,7 @@ async fn drain(held: &mut Held) -> bool {
             Ok(Row::End(_)) | Err(BackendError::Server(_)) => {}
             Err(_) => return false,
         }
-        // A transaction would be lost with it.
+        // Close the connection only if it has no transaction or pinned state, which would be lost.
         if bytes > UNREAD_BYTES_MAX && held.branch.is_none() && held.pin.is_none() {
             return false;
         }
@@ -283,7 +290,7 @@ async fn drain(held: &mut Held) -> bool {
     true
 }
 
-/// The error that says most: a lost connection before a lost transaction before others.
+/// Keeps the most severe error: a lost connection, then a deadlock rollback, then any other error.
 fn worst(known: &mut Option<BackendError>, error: BackendError) {
     let weight = |error: &BackendError| match error {
         BackendError::Lost { .. } => 3,
@@ -324,7 +331,8 @@ pub(super) fn sum(answers: impl Iterator<Item = Done>, merge: &Merge) -> Done {
     total.unwrap_or_default()
 }
 
-/// `Rows matched: 1  Changed: 1  Warnings: 0`, twice, is `2 2 0`; other texts do not go together.
+/// Adds the numbers in two info strings such as `Rows matched: 1  Changed: 1  Warnings: 0`. Returns
+/// an empty string if their words differ.
 fn sum_info(one: &[u8], other: &[u8]) -> Vec<u8> {
     let words = |info: &[u8]| -> Vec<String> {
         let text = String::from_utf8_lossy(info).into_owned();

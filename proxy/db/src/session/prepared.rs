@@ -1,4 +1,4 @@
-//! Statements that the client has prepared. Their numbers are the proxy's.
+//! The client's prepared statements. The proxy assigns their IDs.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -12,11 +12,14 @@ use super::cursor::Cursor;
 use super::{CommandError, Session};
 use crate::packets::MESSAGE_BYTES_MAX;
 
-/// As MariaDB's `max_prepared_stmt_count`, which is for all connections there.
+/// Maximum number of prepared statements per session. MariaDB's `max_prepared_stmt_count` has the
+/// same value but applies to all connections together.
 const STATEMENTS_MAX: usize = 16_382;
-/// Rows of further ones come at once, as those of any statement that can have no cursor.
+/// Maximum number of open cursors per session. Beyond it, rows are sent immediately, as for a
+/// statement that cannot have a cursor.
 const CURSORS_MAX: usize = 32;
-/// "The statement that was prepared last": MariaDB's clients do not wait for its number.
+/// Statement ID that means the most recently prepared statement. MariaDB clients use it to avoid
+/// waiting for the real ID.
 const LAST: u32 = u32::MAX;
 
 #[derive(Debug)]
@@ -24,23 +27,23 @@ pub(super) struct Statement {
     pub(super) sql: Bytes,
     has_columns: bool,
     pub(super) types: Vec<(u8, bool)>,
-    /// What was sent of each parameter before it is run.
+    /// Data received for each parameter through `COM_STMT_SEND_LONG_DATA`.
     pub(super) long: Vec<Option<Vec<u8>>>,
-    /// A piece was refused: the next run says so.
+    /// Error from a rejected chunk of long data, reported on the next execution.
     refused: Option<ServerError>,
 }
 
-/// All statements of a session.
+/// The prepared statements of a session.
 #[derive(Default)]
 pub(crate) struct All {
     last: u32,
     known: HashMap<u32, Statement>,
-    /// By the numbers of their statements.
+    /// Open cursors by statement ID.
     pub(super) cursors: HashMap<u32, Box<Cursor>>,
 }
 
 impl All {
-    /// The statement that a client means.
+    /// Resolves a statement ID from the client, which may refer to the last prepared statement.
     pub(super) fn number(&self, said: u32) -> u32 {
         if said == LAST { self.last } else { said }
     }
@@ -60,9 +63,10 @@ pub(super) fn wrong_arguments(malformed: Malformed) -> ServerError {
 }
 
 impl Session {
-    /// COM_STMT_PREPARE
+    /// Handles `COM_STMT_PREPARE`.
     pub(crate) async fn prepare(&mut self, sql: Bytes) -> Result<(), CommandError> {
-        // Also one that is refused has a number: else LAST would run the one before, with parameters that were meant for this one.
+        // Allocate an ID even if preparing fails. Otherwise `LAST` would run the previous statement
+        // with the parameters meant for this one.
         let all = &mut self.prepared;
         all.last = all.last.wrapping_add(1);
         while all.last == 0 || all.last == LAST || all.known.contains_key(&all.last) {
@@ -85,7 +89,7 @@ impl Session {
                 needs_primary: true,
             };
             let Some(source) = self.cluster.source(source, &wish) else {
-                let text = format!("there is no data source {source}");
+                let text = format!("unknown data source {source}");
                 return Err(ServerError::new(1105, b"HY000", text).into());
             };
             let mut held = match self.take(source).await {
@@ -99,7 +103,7 @@ impl Session {
                 Err(error) => return Err(self.fail(error).await),
             }
         }
-        // As MariaDB describes a parameter, whose type it does not know either.
+        // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
             name: b"?".to_vec(),
             collation: 63,
@@ -136,7 +140,7 @@ impl Session {
         Ok(())
     }
 
-    /// COM_STMT_EXECUTE
+    /// Handles `COM_STMT_EXECUTE`.
     pub(crate) async fn execute(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let number = self.prepared.number(read_statement(payload)?);
         self.prepared.cursors.remove(&number);
@@ -164,7 +168,8 @@ impl Session {
         self.statement(&sql, Some(&execute.parameters)).await
     }
 
-    /// COM_STMT_SEND_LONG_DATA, which has no answer: what is wrong with it is told when the statement is run.
+    /// Handles `COM_STMT_SEND_LONG_DATA`. The command has no response, so errors are reported when
+    /// the statement is executed.
     pub(crate) fn add_long_data(&mut self, payload: &[u8]) {
         let Ok(number) = read_statement(payload) else {
             return;
@@ -181,17 +186,17 @@ impl Session {
                 long.get_or_insert_default().extend_from_slice(piece);
             }
             Some(_) => {
-                let text = format!("Parameters of more than {MESSAGE_BYTES_MAX} bytes");
+                let text = format!("Long data parameters exceed {MESSAGE_BYTES_MAX} bytes");
                 statement.refused = Some(ServerError::new(1153, b"08S01", text));
             }
             None => {
-                let text = format!("There is no parameter {parameter}");
+                let text = format!("Long data was sent for unknown parameter {parameter}");
                 statement.refused = Some(ServerError::new(1210, b"HY000", text));
             }
         }
     }
 
-    /// COM_STMT_RESET
+    /// Handles `COM_STMT_RESET`.
     pub(crate) fn reset_statement(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let number = self.prepared.number(read_statement(payload)?);
         self.prepared.cursors.remove(&number);
@@ -201,7 +206,7 @@ impl Session {
         Ok(())
     }
 
-    /// COM_STMT_CLOSE, which has no answer.
+    /// Handles `COM_STMT_CLOSE`, which has no response.
     pub(crate) fn close_statement(&mut self, payload: &[u8]) {
         if let Ok(number) = read_statement(payload) {
             let number = self.prepared.number(number);

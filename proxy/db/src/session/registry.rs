@@ -1,4 +1,4 @@
-//! All sessions, so that one can look at another and end it.
+//! Registry of all sessions, through which they can be listed and killed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,31 +8,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// What others see of a statement.
+/// Maximum length of the statement text shown to other sessions, in bytes.
 const SHOWN_BYTES: usize = 1024;
 
-/// What a session does right now.
+/// The current activity of a session.
 #[derive(Debug)]
 pub(crate) struct Activity {
-    /// Of what is done, or of doing nothing.
+    /// Time at which the current statement or idle period started.
     pub(crate) since: Instant,
     pub(crate) statement: Option<Vec<u8>>,
-    /// Connections that work for it: data sources and the servers' numbers.
+    /// Data source index and server connection ID of each connection that the session holds.
     pub(crate) backends: Vec<(usize, u32)>,
-    /// Somebody is ending their statements. They are of no use to others: that may come late.
+    /// Whether `KILL QUERY` was issued for these connections. Other sessions must not reuse them,
+    /// because the kill may arrive late.
     pub(crate) is_interrupted: bool,
-    /// The statement that runs now is to end.
+    /// Whether the current statement has been cancelled.
     pub(crate) is_cancelled: bool,
-    /// It was ended because it waited in a circle.
+    /// Whether the current statement was cancelled as a deadlock victim.
     pub(crate) is_deadlocked: bool,
-    /// Why it has connections of its own.
+    /// The statements that pinned connections to the session.
     pub(crate) pins: Vec<String>,
     pub(crate) is_in_transaction: bool,
-    /// Rows wait for it.
+    /// Whether the session has open cursors.
     pub(crate) has_cursors: bool,
 }
 
-/// A session as others see it.
+/// The state of a session that other sessions and background tasks can access.
 #[derive(Debug)]
 pub(crate) struct Visible {
     pub(crate) id: u32,
@@ -41,7 +42,7 @@ pub(crate) struct Visible {
     is_ended: AtomicBool,
     is_killed: AtomicBool,
     pub(crate) ended: Notify,
-    /// Locked while a KILL QUERY is on its way to the databases.
+    /// Lock held while a `KILL QUERY` is in flight.
     pub(crate) killing: tokio::sync::Mutex<()>,
     activity: Mutex<Activity>,
 }
@@ -61,7 +62,7 @@ impl Visible {
         name.clone_into(&mut user);
     }
 
-    /// A statement begins, or with None the session waits for the next one.
+    /// Records the start of a statement, or of an idle period if `statement` is `None`.
     pub(crate) fn begin(&self, statement: Option<&[u8]>) {
         let mut activity = self.activity();
         activity.since = Instant::now();
@@ -70,7 +71,8 @@ impl Visible {
         activity.statement = statement.map(|sql| sql[..sql.len().min(SHOWN_BYTES)].to_vec());
     }
 
-    /// Whether it has nothing under way, and nothing of its own on any database.
+    /// Returns whether the session has no running statement, transaction, pinned connection or
+    /// cursor.
     pub(crate) fn is_idle(&self) -> bool {
         let activity = self.activity();
         activity.statement.is_none()
@@ -79,18 +81,18 @@ impl Visible {
             && !activity.has_cursors
     }
 
-    /// Whether it is to end.
+    /// Returns whether the session has been asked to close.
     pub(crate) fn is_ended(&self) -> bool {
         self.is_ended.load(Relaxed)
     }
 
-    /// It ends as soon as it has nothing under way that must not be left.
+    /// Asks the session to close once its current command has finished.
     pub(crate) fn end(&self) {
         self.is_ended.store(true, Relaxed);
         self.ended.notify_one();
     }
 
-    /// It ends, and begins nothing more.
+    /// Asks the session to close without starting any further statement.
     pub(crate) fn kill(&self) {
         self.is_killed.store(true, Relaxed);
         self.end();
@@ -101,7 +103,7 @@ impl Visible {
     }
 }
 
-/// All sessions by their numbers, which are what CONNECTION_ID() says.
+/// All sessions, keyed by the ID that `CONNECTION_ID()` returns.
 #[derive(Default)]
 pub(crate) struct Registry {
     next: AtomicU32,
@@ -113,7 +115,7 @@ impl Registry {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One whose sessions have other numbers.
+    /// Returns an empty registry that continues this one's ID sequence.
     pub(crate) fn next(&self) -> Self {
         Self {
             next: AtomicU32::new(self.next.load(Relaxed)),
@@ -121,7 +123,7 @@ impl Registry {
         }
     }
 
-    /// A number for a greeting.
+    /// Allocates a connection ID for a handshake.
     pub(crate) fn number(&self) -> u32 {
         loop {
             let id = self.next.fetch_add(1, Relaxed).wrapping_add(1);
@@ -165,7 +167,7 @@ impl Registry {
         self.sessions().get(&id).cloned()
     }
 
-    /// Looks at all of them, briefly: nobody comes or goes meanwhile.
+    /// Calls `look` for every session. Keep it short, because the registry is locked meanwhile.
     pub(crate) fn each(&self, mut look: impl FnMut(&Visible)) {
         self.sessions().values().for_each(|session| look(session));
     }

@@ -1,4 +1,4 @@
-//! Savepoints of a transaction: on each of its databases.
+//! Savepoints, applied on every database of a transaction.
 
 use diwan_mysql::ServerError;
 
@@ -7,7 +7,7 @@ use super::{CommandError, Session};
 use crate::backend::joined;
 
 impl Session {
-    /// SAVEPOINT, which databases that join later have, too.
+    /// Creates a savepoint on all branches, including those that join the transaction later.
     pub(crate) async fn save(&mut self, name: &[u8]) -> Result<(), CommandError> {
         if self.transaction.is_none() && !self.commits_itself {
             self.begin(false, false);
@@ -22,7 +22,7 @@ impl Session {
         Ok(())
     }
 
-    /// ROLLBACK TO, and RELEASE SAVEPOINT.
+    /// Handles `ROLLBACK TO`, or `RELEASE SAVEPOINT` if `releases` is true.
     pub(crate) async fn back_to(
         &mut self,
         name: &[u8],
@@ -57,7 +57,7 @@ impl Session {
         }
         match failed {
             None => Ok(()),
-            // Some have it and others do not.
+            // The branches may now differ in their savepoints, so roll back the whole transaction.
             Some(error) => {
                 self.roll_back().await;
                 Err(self.after(error, true))

@@ -1,4 +1,7 @@
-//! SET: what belongs to the session stays here, everything else is set on a server first, which knows what is allowed and what comes of it.
+//! Handling of `SET`.
+//!
+//! The proxy stores the variables that it manages itself. All others are first set on a server,
+//! which validates them and reports the resulting values.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +14,8 @@ use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row, joined, quoted};
 
 const UNSIGNED: u16 = 32;
-/// Count for the next statement only, on whichever connection that runs.
+/// Variables that apply only to the next statement on the same connection, and therefore cannot be
+/// supported.
 const ONCE: [&[u8]; 3] = [b"insert_id", b"rand_seed1", b"rand_seed2"];
 const CHARACTERISTICS: [&str; 6] = [
     "ISOLATION LEVEL READ UNCOMMITTED",
@@ -43,7 +47,8 @@ impl Session {
                     });
                 }
                 Target::Session(name) if name == b"session_track_system_variables" => {
-                    // An expression adds to the default: the names in it are what counts.
+                    // The value may be an expression that extends the default, so extract only the
+                    // names from it.
                     let words =
                         value.split(|byte| !byte.is_ascii_alphanumeric() && !b"_*".contains(byte));
                     self.client.tracked = words
@@ -54,7 +59,10 @@ impl Session {
                 Target::Session(name) if name.starts_with(b"session_track_") => {}
                 Target::Session(name) if ONCE.contains(&&**name) => {
                     let name = String::from_utf8_lossy(name);
-                    let text = format!("{name} would count for one connection of several");
+                    let text = format!(
+                        "setting {name} is not supported, because it would apply to only one of \
+                         several connections"
+                    );
                     return Err(ServerError::new(1235, b"42000", text).into());
                 }
                 Target::Session(name) if name == b"last_insert_id" || name == b"identity" => {
@@ -94,7 +102,7 @@ impl Session {
         Ok(())
     }
 
-    /// SET TRANSACTION: for the next one.
+    /// Handles `SET TRANSACTION`, which applies to the next transaction.
     fn characteristics(&mut self, value: &[u8]) -> Result<(), CommandError> {
         if self.transaction.is_some() {
             let text =
@@ -113,7 +121,7 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a statement whose answer is no rows on one data source.
+    /// Runs a statement that returns no rows on one data source.
     async fn tell_server(&mut self, source: usize, sql: &[u8]) -> Result<Done, CommandError> {
         let mut held = match self.take(source).await {
             Ok(held) => held,
@@ -131,7 +139,8 @@ impl Session {
         }
     }
 
-    /// The source that is asked what has no table: one that is there already, or else the first.
+    /// Returns the data source for statements without a table: one that the session already holds,
+    /// or else the first primary.
     pub(crate) fn any_source(&self) -> usize {
         let first = self.cluster.primaries().first().copied().unwrap_or(0);
         self.held.keys().next().copied().unwrap_or(first)
@@ -153,7 +162,8 @@ impl Session {
         }
     }
 
-    /// Takes over what a connection has been told, so that others can be told the same.
+    /// Copies changed variables from a connection into the session, so that they can be replayed on
+    /// other connections.
     async fn learn(
         &mut self,
         backend: &mut Backend,
@@ -176,7 +186,7 @@ impl Session {
                 _ => {}
             }
         }
-        // Servers do not tell when a collation changes.
+        // Session tracking does not report collation changes.
         if sql
             .to_ascii_lowercase()
             .windows(6)
@@ -199,7 +209,8 @@ impl Session {
         Ok(())
     }
 
-    /// A statement such as `SELECT @x := 1` has run on the first of these: other connections must know `@x`, too.
+    /// Reads the user variables that a statement such as `SELECT @x := 1` set on the first of
+    /// `sources`, so that other connections also receive them.
     pub(crate) async fn learn_user_variables(
         &mut self,
         sources: &[usize],
@@ -222,7 +233,7 @@ impl Session {
     }
 }
 
-/// The names behind each `@` that is none of `@@`, quoted. Too many do no harm.
+/// Returns the quoted name after each `@` that is not part of `@@`. False positives are harmless.
 fn user_variables(sql: &[u8]) -> Vec<Vec<u8>> {
     let mut names = Vec::new();
     for (at, byte) in sql.iter().enumerate() {
@@ -252,7 +263,7 @@ fn user_variables(sql: &[u8]) -> Vec<Vec<u8>> {
     names
 }
 
-/// A user variable's value as SQL that keeps its type and collation.
+/// Returns a user variable's value as an SQL literal that preserves its type and collation.
 async fn user_variable(backend: &mut Backend, name: &[u8]) -> Result<Vec<u8>, BackendError> {
     let sql = joined(&[
         b"SELECT @",

@@ -1,4 +1,4 @@
-//! What the proxy answers itself.
+//! `SHOW` statements that the proxy serves itself.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ fn text(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 impl Session {
-    /// Sessions that this one may see, and their users.
+    /// Returns the sessions that this user may see, each with its user name.
     fn seen(&self) -> Vec<(Arc<Visible>, String)> {
         let all = self.cluster.sessions.all().into_iter();
         let named = all.map(|session| {
@@ -31,7 +31,8 @@ impl Session {
         Ok(self.client.table(&[("Database", false)], &rows).await?)
     }
 
-    /// MariaDB's columns, and why a session has connections of its own.
+    /// Handles `SHOW PROCESSLIST` with MariaDB's columns. `State` shows why a session holds
+    /// connections.
     pub(super) async fn show_processes(&mut self) -> Result<(), CommandError> {
         let mut rows = Vec::new();
         for (session, user) in self.seen() {
@@ -49,7 +50,7 @@ impl Session {
                 activity
                     .pins
                     .iter()
-                    .map(|pin| format!("own connection since: {pin}")),
+                    .map(|pin| format!("connection pinned by: {pin}")),
             );
             rows.push(vec![
                 text(session.id.to_string()),
@@ -75,7 +76,8 @@ impl Session {
         Ok(self.client.table(&columns, &rows).await?)
     }
 
-    /// Sessions with their connections, and why they keep them.
+    /// Handles `SHOW SESSIONS`, which lists each session's connections and the reasons for holding
+    /// them.
     pub(super) async fn show_sessions(&mut self) -> Result<(), CommandError> {
         let sources = &self.cluster.settings.sources;
         let mut rows = Vec::new();
@@ -87,7 +89,7 @@ impl Session {
                 .collect();
             let mut reasons = activity.pins.clone();
             if activity.has_cursors {
-                reasons.push("open cursors, whose rows the proxy has".to_owned());
+                reasons.push("open cursors (rows buffered in the proxy)".to_owned());
             }
             if activity.is_in_transaction {
                 reasons.push("a transaction".to_owned());
@@ -124,7 +126,7 @@ impl Session {
         }
     }
 
-    /// SHOW WARNINGS and SHOW ERRORS
+    /// Handles `SHOW WARNINGS` and `SHOW ERRORS`.
     pub(super) async fn show_diagnostics(&mut self, sql: &[u8]) -> Result<(), CommandError> {
         let words = String::from_utf8_lossy(sql).to_ascii_uppercase();
         let only_errors = words.contains("ERRORS");

@@ -1,8 +1,8 @@
-//! Several statements in one command.
+//! Splitting of a multi-statement query into statements.
 
 use diwan_sharding::Context;
 
-/// Have statements inside them.
+/// Keywords of compound statements, whose bodies contain semicolons.
 const COMPOUND: [&str; 6] = [
     "PROCEDURE",
     "FUNCTION",
@@ -11,10 +11,10 @@ const COMPOUND: [&str; 6] = [
     "PACKAGE",
     "ATOMIC",
 ];
-/// That stands near the beginning.
+/// Number of leading bytes of a statement that are searched for a compound statement keyword.
 const HEAD_BYTES: usize = 200;
 
-/// The statements of a text, without those that are empty.
+/// Splits a query into its non-empty statements.
 pub(crate) fn split<'a>(sql: &'a [u8], context: &Context) -> Vec<&'a [u8]> {
     let mut statements = Vec::new();
     let (mut begin, mut at) = (0, 0);
@@ -46,7 +46,7 @@ pub(crate) fn split<'a>(sql: &'a [u8], context: &Context) -> Vec<&'a [u8]> {
     statements
 }
 
-/// To the end of a text or a quoted name.
+/// Returns the length of the string literal or quoted identifier at the start of `rest`.
 pub(super) fn text_bytes(rest: &[u8], quote: u8, context: &Context) -> usize {
     let has_escapes =
         quote != b'`' && !context.no_backslash_escapes && !(quote == b'"' && context.ansi_quotes);
@@ -54,7 +54,8 @@ pub(super) fn text_bytes(rest: &[u8], quote: u8, context: &Context) -> usize {
     while at < rest.len() {
         match rest[at] {
             b'\\' if has_escapes => at += 1,
-            // Two of them are one inside the text: the second begins a text that goes on.
+            // A doubled quote needs no special case: the second quote starts a new literal that
+            // continues the first.
             byte if byte == quote => return at + 1,
             _ => {}
         }
@@ -63,7 +64,7 @@ pub(super) fn text_bytes(rest: &[u8], quote: u8, context: &Context) -> usize {
     rest.len()
 }
 
-/// To the end of a line.
+/// Returns the number of bytes up to the end of the line.
 pub(super) fn line_bytes(rest: &[u8]) -> usize {
     let end = rest.iter().position(|byte| *byte == b'\n');
     end.unwrap_or(rest.len()).max(1)

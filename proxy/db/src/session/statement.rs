@@ -1,4 +1,4 @@
-//! A statement from its plan to its answer.
+//! Execution of a statement, from planning to the response.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,7 +14,7 @@ use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::cluster::ReadPreference;
 
-/// Sends a part to a server; with parameters, as a prepared statement.
+/// Sends one part of a statement to a server, as a prepared statement if there are parameters.
 pub(crate) async fn send(
     backend: &mut Backend,
     part: &Part,
@@ -37,7 +37,7 @@ pub(crate) async fn send(
     backend.send(&Execute::write(statement.id, &own)).await
 }
 
-/// Whether a statement consists of these words.
+/// Returns whether a statement consists of exactly these words, ignoring case.
 fn is_just(sql: &[u8], wanted: [&str; 2]) -> bool {
     let words = sql.split(|byte| b" \t\r\n;".contains(byte));
     let mut words = words.filter(|word| !word.is_empty());
@@ -48,11 +48,11 @@ fn is_just(sql: &[u8], wanted: [&str; 2]) -> bool {
     wanted.into_iter().all(is_same) && words.next().is_none()
 }
 
-/// Why an answer was not passed on to its end.
+/// Reason why a response was not relayed completely.
 pub(crate) enum Interruption {
     Client(std::io::Error),
     Backend(BackendError),
-    /// No server had said anything yet.
+    /// The request failed before any part of the response was relayed.
     Silence(BackendError),
 }
 
@@ -68,7 +68,8 @@ impl From<BackendError> for Interruption {
     }
 }
 
-/// Passes an answer on as it is, but for its end. A client that reads slowly makes the server wait.
+/// Relays a response unchanged, except for its final packet, which is returned. A slow client
+/// applies backpressure to the server.
 async fn relay(client: &mut Client, backend: &mut Backend) -> Result<(Ending, Done), Interruption> {
     let mut first = backend.answer().await.map_err(Interruption::Silence)?;
     loop {
@@ -109,14 +110,14 @@ async fn relay(client: &mut Client, backend: &mut Backend) -> Result<(Ending, Do
 }
 
 impl Session {
-    /// One statement: what the client gets is written, or it is in trouble.
+    /// Executes one statement and writes its response, or returns the error.
     pub(crate) async fn statement(
         &mut self,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(), CommandError> {
         self.cluster.counters.statements.fetch_add(1, Relaxed);
-        // No planner needs to know these.
+        // These statements bypass the planner.
         if is_just(sql, ["SHOW", "SESSIONS"]) {
             return self.show_sessions().await;
         }
@@ -127,7 +128,7 @@ impl Session {
         let meant = resolved(sql, self.cluster.dialect, &self.context);
         let sql = &*meant;
         let plan = match self.plan(sql, parameters.unwrap_or_default()) {
-            // Nothing but comments is done at once.
+            // A statement that contains only comments succeeds without running.
             Err(refusal) if refusal.number == 1065 && !is_empty => {
                 self.finish(Ending::Ok, Done::default());
                 return Ok(());
@@ -161,7 +162,7 @@ impl Session {
         self.cluster.planner.plan(sql, &values, &self.context)
     }
 
-    /// Writes an answer but for its end.
+    /// Executes a plan and writes its response, except for the final packet.
     pub(super) async fn run_plan(
         &mut self,
         plan: Plan,
@@ -171,7 +172,7 @@ impl Session {
         let Action::Run { parts, merge } = plan.action else {
             return Ok((Ending::Ok, Done::default()));
         };
-        // Temporary tables come and go within transactions.
+        // DDL commits implicitly, except for DDL on temporary tables.
         if plan.access == Access::Define && !plan.pins_connection {
             self.commit_or_tell().await?;
         } else if !self.commits_itself && self.transaction.is_none() {
@@ -179,9 +180,10 @@ impl Session {
         }
         let sources = self.sources(&parts, plan.access)?;
         self.refuse_torn_write(&sources, plan.access)?;
-        // All of a statement happens, or nothing.
+        // A write with several parts needs a transaction to be atomic.
         let is_divided = plan.access == Access::Write && parts.len() > 1;
-        // SET TRANSACTION is for the next transaction, also if that is one statement.
+        // `SET TRANSACTION` applies to the next transaction, even if that is a single autocommit
+        // statement.
         let is_special = plan.access != Access::Define && self.next_characteristics.is_some();
         let is_own = self.transaction.is_none() && (is_divided || is_special);
         if is_own {
@@ -205,7 +207,7 @@ impl Session {
             }
         };
         if done.warnings > 0 {
-            // Now: the next session on these connections has others.
+            // Read the warnings now, before another session reuses these connections.
             self.read_warnings(&sources).await;
         }
         if plan.access == Access::Write {
@@ -233,7 +235,7 @@ impl Session {
         Ok((ending, done))
     }
 
-    /// Writes the end of an answer.
+    /// Writes the final packet of a response.
     pub(crate) fn finish(&mut self, ending: Ending, mut done: Done) {
         done.warnings = done.warnings.saturating_add(self.own_warnings);
         self.client.end(ending, done);
@@ -251,10 +253,10 @@ impl Session {
         };
         let source = |part: &Part| {
             let Some(chosen) = self.cluster.source(&part.source, &wish) else {
-                let text = format!("there is no data source {}", part.source);
+                let text = format!("unknown data source {}", part.source);
                 return Err(ServerError::new(1105, b"HY000", text).into());
             };
-            // A transaction stays with its replica, and so sees one moment.
+            // A transaction keeps its replica so that it reads one consistent snapshot.
             let is_replica = |source: &usize| self.cluster.is_replica_of(&part.source, *source);
             let kept = self.held.keys().copied().find(is_replica);
             Ok(kept.filter(|_| is_replica(&chosen)).unwrap_or(chosen))
@@ -262,7 +264,8 @@ impl Session {
         parts.iter().map(source).collect()
     }
 
-    /// A transaction that is no XA transaction may write on one database only, unless the configuration says otherwise.
+    /// Rejects writes to several databases in a non-XA transaction, unless the transaction type is
+    /// LOCAL.
     fn refuse_torn_write(&self, sources: &[usize], access: Access) -> Result<(), CommandError> {
         let is_plain = self.transaction.as_ref().is_some_and(|open| {
             matches!(open.manner, TransactionMode::Plain(_)) && self.cluster.logs.is_some()
@@ -284,13 +287,13 @@ impl Session {
             _ => Err(ServerError::new(
                 1235,
                 b"42000",
-                "a transaction WITH CONSISTENT SNAPSHOT cannot write on several databases. BEGIN can",
+                "a transaction WITH CONSISTENT SNAPSHOT cannot write to several databases; use BEGIN instead",
             )
             .into()),
         }
     }
 
-    /// Runs the only part there is, and passes its answer on.
+    /// Runs a single-part statement and relays its response.
     async fn run_one(
         &mut self,
         part: &Part,
@@ -315,7 +318,8 @@ impl Session {
                     return Ok(answered);
                 }
                 Err(Interruption::Client(error)) => return Err(error.into()),
-                // The server had closed a connection that nobody used.
+                // The server probably closed the connection while it was idle, so retry the read
+                // once.
                 Err(Interruption::Silence(BackendError::Lost { .. })) if is_repeatable => {
                     is_repeatable = false;
                 }
@@ -327,11 +331,13 @@ impl Session {
         }
     }
 
-    /// What a failure of a database means for the session, and for its client.
+    /// Converts a database error into the client's error, and rolls back the transaction if it
+    /// cannot continue.
     pub(crate) async fn fail(&mut self, error: BackendError) -> CommandError {
         let was_in_transaction = self.transaction.is_some();
         let error = match error.number() {
-            // Interrupted, because no database sees a deadlock over several of them.
+            // The proxy interrupted the statement to break a deadlock across databases, so report a
+            // deadlock.
             Some(1317) if self.visible.activity().is_deadlocked => {
                 let text = "Deadlock found when trying to get lock; try restarting transaction";
                 ServerError::new(1213, b"40001", text).into()
@@ -341,7 +347,8 @@ impl Session {
         let is_over = match &error {
             BackendError::Lost { .. } => true,
             BackendError::Away { .. } => false,
-            // Deadlock, and what XA says of a branch that the server has undone: one database would have undone everything.
+            // After a deadlock or an XA rollback error, the server has rolled back its branch. Roll
+            // back the others, as a single database would.
             BackendError::Server(error) => matches!(error.number, 1213 | 1402 | 1613 | 1614),
         };
         if was_in_transaction && is_over {
@@ -360,7 +367,8 @@ impl Session {
         }
     }
 
-    /// There are locks where a hint has sent LOCK TABLES to one server. Backups say this without having any.
+    /// Handles `UNLOCK TABLES`. Locks exist only if a hint routed `LOCK TABLES` to one server, but
+    /// backup tools send this statement regardless.
     async fn unlock_tables(&mut self) -> Result<(), CommandError> {
         for held in self.held.values_mut() {
             if held.backend.has_locked_tables()
@@ -381,9 +389,9 @@ impl Session {
             let Ok(mut held) = self.take(source).await else {
                 continue;
             };
-            // If it fails, the next look at this database reads it.
+            // On failure, the monitoring task reads the schema later.
             if let Err(error) = self.cluster.read_schema(&mut held.backend).await {
-                tracing::warn!(%error, "the schema is read again later");
+                tracing::warn!(%error, "failed to read the database schema; will retry later");
             }
             self.keep(held);
         }

@@ -1,4 +1,4 @@
-//! Transactions of a session: a branch on each database that it touches.
+//! A session's transactions, with one branch on each database that they access.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,25 +9,26 @@ use super::{CommandError, Held, Session};
 use crate::backend::{Backend, BackendError, joined};
 use crate::xa::{self, Branch, Outcome, Part, Undecided};
 
-/// How a transaction runs on its databases.
+/// The way in which a transaction runs on its databases.
 pub(crate) enum TransactionMode {
-    /// Branches that can be prepared.
+    /// XA branches, which support two-phase commit.
     Xa(Undecided),
-    /// This begins one on each, which nothing holds together.
+    /// Independent local transactions, each started with this statement.
     Plain(Vec<u8>),
 }
 
 pub(crate) struct Transaction {
     pub(crate) manner: TransactionMode,
-    /// What SET TRANSACTION has said for it.
+    /// Characteristics specified by `SET TRANSACTION`.
     characteristics: Option<Vec<u8>>,
     pub(super) savepoints: Vec<Vec<u8>>,
     pub(crate) is_read_only: bool,
-    /// The data sources that have a part of it. A connection that is lost takes that part with it: then all of it is undone.
+    /// Data sources that have joined the transaction. If the connection to one of them is lost, the
+    /// whole transaction is rolled back.
     members: BTreeSet<usize>,
 }
 
-/// A name as SQL.
+/// Quotes a name as an SQL identifier.
 pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
     let mut out = vec![b'`'];
     for byte in name {
@@ -40,7 +41,7 @@ pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What has to be committed on a connection.
+/// Returns the XA branch to commit on a connection, if it has one.
 fn part(held: &mut Held) -> Option<Part<'_, Backend>> {
     Some(Part {
         branch: held.branch??,
@@ -50,7 +51,8 @@ fn part(held: &mut Held) -> Option<Part<'_, Backend>> {
     })
 }
 
-/// Undoes what a connection has of a transaction; false if it has to be closed for that.
+/// Rolls back a connection's branch. Returns false if the connection must be closed to complete the
+/// rollback.
 async fn undo(held: &mut Held) -> bool {
     let Some(branch) = held.branch.take() else {
         return true;
@@ -64,7 +66,7 @@ async fn undo(held: &mut Held) -> bool {
 }
 
 impl Session {
-    /// Begins a transaction; databases join it when they are needed.
+    /// Starts a transaction. Databases join it on first use.
     pub(crate) fn begin(&mut self, is_read_only: bool, is_snapshot: bool) {
         let characteristics = self.next_characteristics.take();
         let manner = match &self.cluster.logs {
@@ -92,7 +94,7 @@ impl Session {
         self.show_status();
     }
 
-    /// What clients are told of the session with each answer.
+    /// Updates the session status flags that are sent with each response.
     pub(crate) fn show_status(&mut self) {
         let mut status = self.client.status & Status::MORE_RESULTS;
         if self.commits_itself {
@@ -108,7 +110,7 @@ impl Session {
         self.visible.activity().is_in_transaction = self.transaction.is_some();
     }
 
-    /// Makes a connection part of the open transaction.
+    /// Joins a connection to the open transaction.
     pub(crate) async fn join(&mut self, held: &mut Held) -> Result<(), BackendError> {
         let Some(transaction) = &self.transaction else {
             return Ok(());
@@ -118,7 +120,8 @@ impl Session {
         }
         if transaction.members.contains(&held.backend.source) {
             let name = held.backend.name.clone();
-            let why = "the connection was lost, and what the transaction had done there".into();
+            let why =
+                "the connection was lost, together with the transaction's changes on it".into();
             return Err(BackendError::Lost { name, why });
         }
         let mut all = Vec::new();
@@ -157,7 +160,7 @@ impl Session {
         Ok(())
     }
 
-    /// Undoes the open transaction, if there is one.
+    /// Rolls back the open transaction, if there is one.
     pub(crate) async fn roll_back(&mut self) {
         let Some(transaction) = self.transaction.take() else {
             return;
@@ -187,7 +190,7 @@ impl Session {
         members.map(|(source, _)| *source)
     }
 
-    /// Ends the open transaction as the client wishes.
+    /// Commits the open transaction and returns the outcome.
     pub(crate) async fn commit(&mut self) -> Outcome {
         let Some(transaction) = &self.transaction else {
             return Outcome::Committed;
@@ -214,20 +217,21 @@ impl Session {
             }
             Outcome::Unknown(error) => {
                 counters.unknown.fetch_add(1, Relaxed);
-                tracing::error!(session = self.visible.id, %error, "nobody knows whether a transaction is committed");
+                tracing::error!(session = self.visible.id, %error, "transaction outcome is unknown");
             }
         }
         self.show_status();
         outcome
     }
 
-    /// The same, with what the client is told of it.
+    /// Commits the open transaction and converts the outcome into a warning or an error for the
+    /// client.
     pub(crate) async fn commit_or_tell(&mut self) -> Result<(), CommandError> {
         match self.commit().await {
             Outcome::Committed => Ok(()),
             Outcome::CommittedLate(sources) => {
                 let text = format!(
-                    "Committed; not reachable now, and told later: {}",
+                    "Committed; the commit will be retried on these databases: {}",
                     sources.join(", ")
                 );
                 self.note("Warning", &ServerError::new(1105, b"HY000", text));
@@ -268,10 +272,11 @@ impl Session {
                     let text = match (lost, committed.is_empty()) {
                         (false, true) => format!("rolled back: {error}"),
                         (true, true) => {
-                            format!("it is not known whether it was committed: {error}")
+                            format!("the outcome of the commit is unknown: {error}")
                         }
                         (_, false) => format!(
-                            "committed on {} and maybe nowhere else, because transactions are LOCAL: {error}",
+                            "committed on {} but possibly not on the other databases, because \
+                             transactions are LOCAL: {error}",
                             committed.join(", ")
                         ),
                     };
@@ -286,7 +291,8 @@ impl Session {
         outcome
     }
 
-    /// Branches that only read are ended first.
+    /// Commits an XA transaction. Read-only branches are rolled back first and take no part in the
+    /// commit.
     async fn commit_branches(&mut self, mut undecided: Undecided) -> Outcome {
         let members: Vec<usize> = self.members().collect();
         let mut writers = Vec::new();
@@ -299,7 +305,7 @@ impl Session {
             } else if undo(&mut held).await {
                 self.held.insert(source, held);
             }
-            // A connection that has only read and is lost takes nothing with it.
+            // Losing a read-only connection does not affect the transaction.
         }
         let mut parts: Vec<Part<'_, Backend>> = writers.iter_mut().filter_map(part).collect();
         let outcome = xa::commit(&mut parts, &mut undecided, &self.cluster.counters).await;
@@ -312,7 +318,8 @@ impl Session {
         }
         for mut held in writers {
             let source = held.backend.source;
-            // What is still a branch here is ended from another connection, which needs this one closed.
+            // Recovery can resolve an unfinished branch from another connection only after this one
+            // is closed.
             if held.branch.is_none() && held.backend.is_clean() {
                 held.has_changed = false;
                 self.held.insert(source, held);

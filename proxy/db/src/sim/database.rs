@@ -1,4 +1,4 @@
-//! A database that knows XA as MariaDB does, and accounts.
+//! A simulated database with account balances and MariaDB's XA semantics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,19 +12,20 @@ use super::simulation::{ACCOUNTS, BALANCE, Simulation};
 use crate::backend::BackendError;
 use crate::xa::{Branch, Server};
 
-/// A part of a transaction.
+/// A transaction branch on the simulated database.
 #[derive(Clone)]
 struct Part {
-    /// As statements name it.
+    /// XID as it appears in statements.
     name: String,
     is_ended: bool,
-    /// Transfer, account, amount.
+    /// Changes as (transfer, account, amount).
     changes: Vec<(u64, u64, i64)>,
 }
 
 struct Prepared {
     part: Part,
-    /// The connection that has prepared it, which alone may end it as long as it lives.
+    /// The connection that prepared the branch. While it is open, no other connection can resolve
+    /// the branch.
     owner: Option<u32>,
 }
 
@@ -32,14 +33,14 @@ struct Prepared {
 pub(super) struct Database {
     away_until: Option<Instant>,
     last_connection: u32,
-    /// Connections with the part that each has begun.
+    /// Open connections, each with its active branch.
     connections: BTreeMap<u32, Option<Part>>,
-    /// Those whose client has gone, and when that is noticed.
+    /// Connections whose client has disconnected, with the time at which the database detects it.
     closing: BTreeMap<u32, Instant>,
-    /// In the order in which they came: names are not the seed's.
+    /// Prepared branches in arrival order, because XIDs are not determined by the seed.
     prepared: Vec<Prepared>,
     changes: BTreeMap<u64, i64>,
-    /// Transfers of which something is committed here.
+    /// Transfers with a committed branch on this database.
     pub(super) transfers: BTreeSet<u64>,
 }
 
@@ -47,7 +48,7 @@ fn refused(number: u16) -> ServerError {
     ServerError::new(number, b"XAE00", "refused")
 }
 
-/// Reads a branch as statements have it: `'diwan-..','7',1146572337`.
+/// Parses an XID in statement syntax: `'diwan-..','7',1146572337`.
 fn branch(name: &str) -> Branch {
     let mut parts = name.split(',').map(|part| part.trim_matches('\''));
     let (first, second, format) = (parts.next().unwrap(), parts.next().unwrap(), parts.next());
@@ -66,7 +67,7 @@ impl Database {
         self.away_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Dies, and comes back later. What was prepared stays, with its locks.
+    /// Crashes the database for the given time. Prepared branches and their locks survive.
     pub(super) fn crash(&mut self, away: Duration) {
         self.away_until = Some(Instant::now() + away);
         self.connections.clear();
@@ -90,7 +91,7 @@ impl Database {
             .for_each(|it| it.owner = None);
     }
 
-    /// A client has gone, which the database notices after a while.
+    /// Records a client disconnect, which the database detects after a delay.
     pub(super) fn leave(&mut self, connection: u32, after: Duration) {
         let at = Instant::now() + after;
         let known = self.closing.entry(connection).or_insert(at);
@@ -126,7 +127,7 @@ impl Database {
             .any(|part| part.changes.iter().any(|change| change.1 == account))
     }
 
-    /// The place of a prepared branch that a connection may end.
+    /// Returns the index of a prepared branch if `connection` may resolve it.
     fn endable(&self, name: &str, connection: u32) -> Result<usize, ServerError> {
         let found = self.prepared.iter().position(|it| it.part.name == name);
         let at = found.ok_or_else(|| refused(1397))?;
@@ -203,7 +204,7 @@ impl Database {
         Ok(())
     }
 
-    /// What is still prepared.
+    /// Returns the XIDs of the prepared branches.
     pub(super) fn prepared(&self) -> Vec<String> {
         self.prepared
             .iter()
@@ -277,7 +278,7 @@ impl Server for SimConnection {
         self.answers = Some(answers);
         let (world, database, connection) = (self.world.clone(), self.database, self.connection);
         let all = all.to_vec();
-        // The database does it whether the proxy still lives or not.
+        // The database executes the statements even if the proxy has crashed.
         tokio::spawn(async move {
             sleep(world.delay()).await;
             let is_lost = world.loses();
@@ -306,7 +307,7 @@ impl Server for SimConnection {
         let answered = answers.await;
         self.world.not_paused(self.proxy).await;
         let answered = answered.map_err(|_| self.lost())?;
-        // The connection is gone: no server says anything then.
+        // A real server sends no error on a killed connection, so report it as lost.
         if answered.iter().any(|it| it == &Err(refused(1927))) {
             return Err(self.lost());
         }

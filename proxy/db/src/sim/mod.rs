@@ -1,7 +1,10 @@
-//! Simulated worlds of proxies, logs and databases: clients move money while proxies and databases die at any step, and what is said gets
-//! lost or comes late. Time is virtual, and everything follows from a seed.
+//! Deterministic simulation of proxies, decision logs and databases.
 //!
-//! What decides is what production runs: `xa/`, whole. `SEEDS=1..100000 cargo test -p diwan-db --lib sim::` lives through more worlds.
+//! Clients transfer money while proxies and databases crash at any step, and messages are lost or
+//! delayed. Time is virtual, and each run is determined by its seed.
+//!
+//! The simulation runs the production code of `xa/`. Use
+//! `SEEDS=1..100000 cargo test -p diwan-db --lib sim::` to run more seeds.
 
 mod database;
 mod simulation;
@@ -18,7 +21,7 @@ fn money_is_conserved_whatever_dies() {
         committed += report.committed;
         late += report.ended_late;
         if seed % 1000 == 0 {
-            println!("{seed}: {committed} transfers, {late} parts ended late");
+            println!("{seed}: {committed} transfers, {late} branches resolved by recovery");
         }
     }
     assert!(committed > 0 && late > 0, "{committed} {late}");
@@ -31,7 +34,7 @@ fn the_same_seed_is_the_same_world() {
     }
 }
 
-/// A world that notices nothing proves nothing.
+/// Verifies that the simulation detects a log that loses decisions.
 #[test]
 fn a_log_that_forgets_is_noticed() {
     assert!((1..50).any(|seed| Simulation::live(seed, true).is_err()));

@@ -1,4 +1,4 @@
-//! One world: who is there, what happens to them, and what must be true at the end.
+//! One simulation run: its actors, the injected faults and the final invariants.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,39 +16,41 @@ use crate::xa::{Decisions, Logs, Outcome, Part, SharedLogs, commit, say, sweep};
 const DATABASES: usize = 3;
 const PROXIES: usize = 3;
 const CLIENTS: usize = 3;
-/// On each database.
+/// Number of accounts on each database.
 pub(super) const ACCOUNTS: u64 = 4;
 pub(super) const BALANCE: i64 = 1_000;
 const FAULTS: Duration = Duration::from_secs(40);
-/// Then nothing fails any more, and everything that is open must end.
+/// Length of the final fault-free period, in which all open transactions must be resolved.
 const CALM: Duration = Duration::from_secs(60);
 
-/// What a client was told of a transfer.
+/// The outcome of a transfer as reported to its client.
 #[derive(Debug)]
 struct Transfer {
     databases: BTreeSet<usize>,
-    /// None: that it is not known, or nothing.
+    /// `None` if the client received no outcome or an unknown one.
     is_committed: Option<bool>,
 }
 
-/// What has come of a world.
+/// Result of a simulation run.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) committed: u64,
-    /// Parts of transactions that nobody's session has ended.
+    /// Number of branches that recovery resolved instead of their session.
     pub(super) ended_late: u64,
     digest: u64,
 }
 
 pub(super) struct Simulation {
     random: Mutex<Random>,
-    /// Some decisions are acknowledged and not kept, to see that this is noticed.
+    /// Whether to acknowledge some decisions without storing them, to verify that the checks detect
+    /// this.
     pub(super) forgets: bool,
     calm_from: Instant,
     databases: Vec<Mutex<Database>>,
     place: Mutex<Store>,
     disks: Mutex<Vec<Disk>>,
-    /// Proxies that stand still until then, and that do not reach the logs.
+    /// Time until which each proxy is paused. `cut_until` is the time until which it cannot reach
+    /// the logs.
     paused_until: Mutex<[Option<Instant>; PROXIES]>,
     cut_until: Mutex<[Option<Instant>; PROXIES]>,
     transfers: Mutex<Vec<Transfer>>,
@@ -56,7 +58,7 @@ pub(super) struct Simulation {
 }
 
 impl Simulation {
-    /// Lives through one world.
+    /// Runs one simulation.
     pub(super) fn live(seed: u64, forgets: bool) -> Result<Report, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -75,14 +77,14 @@ impl Simulation {
                 transfers: Mutex::default(),
                 ended_late: Mutex::default(),
             });
-            // In some worlds each proxy has a log on its own disk.
+            // In a quarter of the runs, each proxy has its log on a local disk.
             let is_shared = !seed.is_multiple_of(4);
             let mut proxies: Vec<JoinHandle<()>> = (0..PROXIES)
                 .map(|proxy| tokio::spawn(proxy_lives(world.clone(), proxy, is_shared)))
                 .collect();
             world.disturb(&mut proxies, is_shared).await;
             sleep_until(world.calm_from + CALM).await;
-            // Clients have ended; what is open has had its time.
+            // The clients have stopped, and recovery has had time to finish.
             let report = world.check();
             proxies.iter().for_each(JoinHandle::abort);
             report
@@ -113,25 +115,26 @@ impl Simulation {
         Instant::now() >= self.calm_from
     }
 
-    /// What a way takes.
+    /// Returns a random one-way network delay.
     pub(super) fn delay(&self) -> Duration {
         let is_slow = !self.is_calm() && self.draw(|random| random.permille(5));
         let most = if is_slow { 3_000_000 } else { 5_000 };
         Duration::from_micros(self.between(50, most))
     }
 
-    /// Whether what is on its way gets lost.
+    /// Returns whether to drop a message.
     pub(super) fn loses(&self) -> bool {
         !self.is_calm() && self.draw(|random| random.permille(8))
     }
 
-    /// After so long a database sees that a client has gone: at once, or when its machine is asked and does not answer.
+    /// Returns the delay until a database detects a disconnect: almost none, or a keepalive
+    /// timeout.
     pub(super) fn until_noticed(&self) -> Duration {
         let is_late = !self.is_calm() && self.draw(|random| random.chance(1, 5));
         Duration::from_millis(self.between(0, if is_late { 20_000 } else { 5 }))
     }
 
-    /// A proxy that stands still neither sends nor hears.
+    /// Waits while the proxy is paused, so that it neither sends nor receives.
     pub(super) async fn not_paused(&self, proxy: usize) {
         let until = self.paused_until.lock().unwrap()[proxy];
         if let Some(until) = until {
@@ -145,13 +148,13 @@ impl Simulation {
         self.not_paused(proxy).await;
     }
 
-    /// Whether a proxy does not reach the logs.
+    /// Returns whether a proxy is partitioned from the log store.
     pub(super) fn is_cut(&self, proxy: usize) -> bool {
         let until = self.cut_until.lock().unwrap()[proxy];
         until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// One misfortune after the other.
+    /// Injects random faults until the fault-free period starts.
     async fn disturb(self: &Arc<Self>, proxies: &mut [JoinHandle<()>], is_shared: bool) {
         loop {
             sleep(Duration::from_millis(self.between(50, 4_000))).await;
@@ -188,13 +191,13 @@ impl Simulation {
             let database = self.database(number);
             let left = database.prepared();
             if !left.is_empty() {
-                return Err(format!("ds_{number} has still prepared: {left:?}"));
+                return Err(format!("ds_{number} still has prepared branches: {left:?}"));
             }
             sum += database.sum();
         }
         let expected = DATABASES as i64 * ACCOUNTS as i64 * BALANCE;
         if sum != expected {
-            return Err(format!("{sum} is there, and {expected} should be"));
+            return Err(format!("the total balance is {sum}, expected {expected}"));
         }
         let mut report = Report {
             committed: 0,
@@ -223,7 +226,7 @@ impl Simulation {
     }
 }
 
-/// What a proxy does until it is killed.
+/// Runs a proxy until its task is aborted.
 async fn proxy_lives(world: Arc<Simulation>, proxy: usize, is_shared: bool) {
     let names = (0..DATABASES).map(|number| format!("ds_{number}"));
     let logs = if is_shared {
@@ -256,7 +259,7 @@ async fn proxy_lives(world: Arc<Simulation>, proxy: usize, is_shared: bool) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// Ends what sessions have left on a database.
+/// Periodically resolves the branches that sessions have left on a database.
 async fn finish(world: Arc<Simulation>, proxy: usize, database: usize, logs: Arc<Logs>) {
     let mut line = None;
     loop {
@@ -273,7 +276,7 @@ async fn finish(world: Arc<Simulation>, proxy: usize, database: usize, logs: Arc
     }
 }
 
-/// A client that makes transfers until nothing fails any more.
+/// Runs a client that makes transfers until the fault-free period starts.
 async fn move_money(world: Arc<Simulation>, proxy: usize, logs: Arc<Logs>) {
     let counters = Counters::default();
     while !world.is_calm() {
@@ -312,7 +315,7 @@ async fn move_money(world: Arc<Simulation>, proxy: usize, logs: Arc<Logs>) {
             }
             lines.push((line, branch));
         }
-        // Otherwise it is left half done, and must leave nothing.
+        // Abandon a partly started transfer. It must leave no changes behind.
         if lines.len() < world.transfers.lock().unwrap()[transfer].databases.len() {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Where proxies keep their logs: a place that they share, or a disk of each.
+//! Simulated storage for decision logs: a shared store, or a local disk per proxy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::simulation::Simulation;
 use crate::xa::{LogFuture, LogStore, Opened, Request as DiskRequest, TransactionId, Writer};
 
-/// etcd, say: does what it is asked, or loses it, or does it late.
+/// A shared store such as etcd. Requests to it may be executed, lost or delayed.
 #[derive(Default)]
 pub(super) struct Store {
     logs: BTreeMap<String, Model>,
@@ -33,7 +33,7 @@ impl Store {
     }
 }
 
-/// A proxy's way there.
+/// A proxy's unreliable connection to the shared store.
 pub(super) struct Way {
     pub(super) world: Arc<Simulation>,
     pub(super) proxy: usize,
@@ -76,7 +76,7 @@ impl LogStore for Way {
                 return Err(lost());
             }
             if world.loses() {
-                // It is carried out when nobody expects it any more.
+                // Report a failure, but execute the request later anyway.
                 let (world, log) = (world.clone(), log.to_owned());
                 let late = world.between(10, 8_000);
                 tokio::spawn(async move {
@@ -97,14 +97,14 @@ impl LogStore for Way {
     }
 }
 
-/// What a proxy without others has on its disk.
+/// The local disk of a proxy that does not share its log.
 #[derive(Clone, Default)]
 pub(super) struct Disk {
     epoch: u64,
     decisions: BTreeMap<TransactionId, Bytes>,
 }
 
-/// Opens a proxy's disk.
+/// Opens the decision log on a proxy's simulated disk.
 pub(super) fn open(world: &Arc<Simulation>, proxy: usize) -> Opened {
     let disk = {
         let mut disks = world.disks();

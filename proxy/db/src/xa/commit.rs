@@ -1,4 +1,4 @@
-//! The end of a transaction on the databases where it has changed something.
+//! One-phase and two-phase commit of a transaction on the databases that it modified.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,30 +9,32 @@ use super::{Branch, LogError, Participant, Undecided};
 use crate::backend::BackendError;
 use crate::cluster::Counters;
 
-/// The server has undone a branch, or nothing was changed in it.
+/// `XA_RBROLLBACK`: the server rolled back the branch, or the branch changed nothing.
 const ROLLED_BACK: u16 = 1402;
-/// The server takes no changes. It refuses a rollback, too, which the end of the connection brings.
-/// Source: MariaDB/server:sql/xa.cc, trans_xa_commit and trans_xa_rollback
+/// Error number of a read-only server. Such a server also rejects `XA ROLLBACK`, but rolls back
+/// when the connection closes. Source: MariaDB/server:sql/xa.cc, trans_xa_commit and
+/// trans_xa_rollback
 const READ_ONLY: u16 = 1290;
 
-/// What has become of a transaction that was to be committed.
+/// Outcome of an attempt to commit a transaction.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Committed,
-    /// That is certain, and these databases will be told when they answer again.
+    /// The commit is decided, and recovery will complete it on these databases.
     CommittedLate(Vec<String>),
     RolledBack(ServerError),
-    /// Nobody knows yet.
+    /// The transaction may or may not have been committed.
     Unknown(ServerError),
 }
 
-/// A transaction's part on a database, with the connection that has begun it.
+/// A transaction branch and the connection that started it.
 pub(crate) struct Part<'a, S> {
     pub(crate) server: &'a mut S,
     pub(crate) branch: Branch,
-    /// Rows are changed in it, and not only locked.
+    /// Whether the branch modified rows, as opposed to only locking them.
     pub(crate) has_changed: bool,
-    /// Nothing of it is left on the connection. Otherwise that has to be closed: others cannot end the branch before.
+    /// Whether the branch has finished on this connection. If not, the connection must be closed
+    /// before another one can resolve the branch.
     pub(crate) is_over: bool,
 }
 
@@ -45,9 +47,9 @@ fn unknown(text: String) -> Outcome {
     Outcome::Unknown(ServerError::new(1180, b"08007", text))
 }
 
-/// Undoes a branch, prepared or not, on its own connection.
+/// Rolls back a branch, prepared or not, on the connection that started it.
 pub(crate) async fn undo(server: &mut impl Server, branch: &Branch) -> Result<(), BackendError> {
-    // One of them fails where the server has ended the branch already.
+    // One of these statements fails if the branch has already been ended.
     let all = [format!("XA END {branch}"), format!("XA ROLLBACK {branch}")];
     say(server, &all).await
 }
@@ -59,7 +61,8 @@ async fn undo_all<S: Server>(parts: &mut [Part<'_, S>]) {
     }
 }
 
-/// Commits a transaction. A single part commits by itself; several are prepared, then it is decided, then they commit.
+/// Commits a transaction. A single branch commits in one phase. Several branches are prepared, then
+/// the decision is logged, and then they commit.
 pub(crate) async fn commit<S: Server>(
     parts: &mut [Part<'_, S>],
     undecided: &mut Undecided,
@@ -78,7 +81,8 @@ pub(crate) async fn commit<S: Server>(
     }
 }
 
-/// Whether a server that has not committed says that it never will: SQL states 40 and XA1 are for what is rolled back.
+/// Returns whether a commit error guarantees a rollback. SQLSTATE classes 40 and XA1 denote a
+/// rollback.
 fn says_rolled_back(error: &ServerError) -> bool {
     error.number == READ_ONLY || error.state.starts_with(b"40") || error.state.starts_with(b"XA1")
 }
@@ -95,6 +99,8 @@ async fn commit_alone<S: Server>(part: &mut Part<'_, S>) -> Outcome {
             Outcome::Committed
         }
         Err(BackendError::Server(error)) => {
+            // An error from a one-phase commit does not prove that nothing was committed. Report a
+            // rollback only if this statement or the error itself confirms it.
             let undone = say(part.server, &[format!("XA ROLLBACK {branch}")]).await;
             part.is_over = true;
             let is_undone = match undone {
@@ -104,10 +110,10 @@ async fn commit_alone<S: Server>(part: &mut Part<'_, S>) -> Outcome {
             if is_undone || says_rolled_back(&error) {
                 rolled_back(error.number, &error)
             } else {
-                unknown(format!("it is not known whether it was committed: {error}"))
+                unknown(format!("the outcome of the commit is unknown: {error}"))
             }
         }
-        Err(error) => unknown(format!("it is not known whether it was committed: {error}")),
+        Err(error) => unknown(format!("the outcome of the commit is unknown: {error}")),
     }
 }
 
@@ -120,9 +126,11 @@ async fn commit_together<S: Server>(
     let prepare =
         |branch: &Branch| vec![format!("XA END {branch}"), format!("XA PREPARE {branch}")];
     let prepared = on_all(parts, prepare).await;
+    // No decision exists yet, so rolling back is safe. Recovery rolls back any prepared branch that
+    // cannot be reached now.
     if let Some(error) = prepared.into_iter().find_map(Result::err) {
         undo_all(parts).await;
-        tracing::info!(transaction = %id, %error, "rolled back: a database could not prepare it");
+        tracing::info!(transaction = %id, %error, "rolled back the transaction because a database could not prepare it");
         return rolled_back(error.number().unwrap_or(1180), &error);
     }
     let participant = |part: &Part<'_, S>| Participant {
@@ -134,17 +142,21 @@ async fn commit_together<S: Server>(
         .await
     {
         Ok(()) => {}
+        // The decision is definitely not in the log, so the branches can be rolled back.
         Err(error @ LogError::Refused(_)) => {
             undo_all(parts).await;
             return rolled_back(1180, &error);
         }
+        // The decision may be in the log. Either action could contradict it, so the branches stay
+        // prepared for the next owner of the log.
         Err(error @ LogError::Failed(_)) => {
             return unknown(format!(
-                "it is not known whether {id} was committed: {error}"
+                "the outcome of transaction {id} is unknown: {error}"
             ));
         }
     }
-    // From here on it is committed, whatever happens.
+    // The decision is durable, so the transaction is committed. Recovery completes any branch that
+    // fails to commit below.
     let committed = on_all(parts, |branch| vec![format!("XA COMMIT {branch}")]).await;
     let mut late = Vec::new();
     let mut undone = Vec::new();
@@ -153,14 +165,15 @@ async fn commit_together<S: Server>(
         match committed {
             Ok(()) => {}
             Err(error) if error.number() == Some(ROLLED_BACK) => {
+                // A branch that only locked rows also reports this error, and nothing is lost then.
                 if part.has_changed {
-                    tracing::error!(transaction = %id, database = %name, %error, "was to be committed, and the server has rolled it back");
+                    tracing::error!(transaction = %id, database = %name, %error, "the server rolled back a branch that was decided to commit");
                     counters.lost.fetch_add(1, Relaxed);
                     undone.push(name.to_string());
                 }
             }
             Err(error) => {
-                tracing::warn!(transaction = %id, database = %name, %error, "is committed there later");
+                tracing::warn!(transaction = %id, database = %name, %error, "failed to commit a branch; recovery will retry");
                 late.push(name.to_string());
                 continue;
             }
@@ -171,7 +184,7 @@ async fn commit_together<S: Server>(
     counters.two_phase.fetch_add(1, Relaxed);
     if !undone.is_empty() {
         let text = format!(
-            "{id} is committed, but {} has rolled its part back",
+            "transaction {id} is committed, but {} rolled back its branch",
             undone.join(", ")
         );
         return Outcome::Unknown(ServerError::new(ROLLED_BACK, b"08007", text));
@@ -183,7 +196,8 @@ async fn commit_together<S: Server>(
     }
 }
 
-/// Says the same to all, and then waits for all.
+/// Sends statements to all branches before waiting for any response, so that the databases work in
+/// parallel.
 async fn on_all<S: Server>(
     parts: &mut [Part<'_, S>],
     statements: impl Fn(&Branch) -> Vec<String>,

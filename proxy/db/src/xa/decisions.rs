@@ -1,4 +1,4 @@
-//! Which transactions over several databases are to be committed, as one log has it.
+//! Commit decisions of transactions across databases, as recorded in one decision log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,36 +14,37 @@ use super::disk::{self, OpenError};
 use super::resolution::{Ledger, Participant, Resolution};
 use super::{Branch, TransactionId};
 
-/// Why a decision is not certain.
+/// Error from writing to the decision log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum LogError {
-    /// It is not in the log, and never will be.
-    #[error("the log of decisions refuses it: {0}")]
+    /// The record was not written and never will be.
+    #[error("the decision log rejected the write: {0}")]
     Refused(String),
-    /// It may be in the log. Whoever opens that next knows.
-    #[error("the log of decisions has failed: {0}")]
+    /// The record may have been written. The next owner of the log finds out when it opens the log.
+    #[error("the decision log failed: {0}")]
     Failed(String),
 }
 
 pub(crate) type LogReply = oneshot::Sender<Result<(), LogError>>;
 
-/// What a log is asked.
+/// A request to the writer of a decision log.
 pub(crate) enum Request {
-    /// Remember this, and say when it is safe.
+    /// Stores a commit decision and replies once it is durable.
     Decide(TransactionId, Bytes, LogReply),
-    /// It is over.
+    /// Removes the decision of a finished transaction.
     Forget(TransactionId),
-    /// Keys are made up to this millisecond: whoever has the log next begins behind it. Only of logs that proxies share.
+    /// Reserves SNOWFLAKE timestamps up to this millisecond. The next owner of the log starts after
+    /// it. Supported by shared logs only.
     Reserve(u64, LogReply),
-    /// Leave the log to others. The sender is dropped when that is done.
+    /// Releases the log to other proxies. The sender is dropped on completion.
     Leave(oneshot::Sender<()>),
 }
 
-/// Whoever writes a log.
+/// Handle to the thread or task that writes a decision log.
 pub(crate) enum Writer {
-    /// A thread, which ends when nobody can ask it any more.
+    /// A thread that exits when the sender is dropped.
     Thread(std::sync::mpsc::Sender<Request>),
-    /// A task, which is ended then.
+    /// A task that is aborted when the handle is dropped.
     Task(mpsc::UnboundedSender<Request>, JoinHandle<()>),
 }
 
@@ -56,7 +57,7 @@ impl Writer {
         if is_sent {
             Ok(())
         } else {
-            Err(LogError::Refused("it has ended".into()))
+            Err(LogError::Refused("the log writer has stopped".into()))
         }
     }
 }
@@ -69,30 +70,32 @@ impl Drop for Writer {
     }
 }
 
-/// The number that a proxy has among those that share a log.
+/// A proxy's worker ID among the proxies that share a log store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Number {
     pub(crate) worker: u16,
-    /// Others may have made keys with it up to this millisecond.
+    /// Time up to which previous owners may have generated keys with this ID, in milliseconds since
+    /// the Unix epoch.
     pub(crate) used_until_ms: u64,
 }
 
-/// An opened log.
+/// The recovered state and the writer of a newly opened decision log.
 pub(crate) struct Opened {
-    /// Its name, which no other log has.
+    /// Unique ID of the log.
     pub(crate) name: u64,
-    /// How often it has been opened.
+    /// Epoch, which increases each time the log is opened.
     pub(crate) epoch: u64,
-    /// It may lack decisions of earlier epochs, for it comes from a backup.
+    /// First epoch for which the log is complete. Earlier decisions may be missing if it was
+    /// restored from a backup.
     pub(crate) whole_since: u64,
     pub(crate) decisions: BTreeMap<TransactionId, Bytes>,
     pub(crate) number: Option<Number>,
     pub(crate) writer: Writer,
-    /// Says why, once nothing can be decided any more.
+    /// Receives the reason when the log can no longer record decisions.
     pub(crate) failure: watch::Sender<Option<String>>,
 }
 
-/// A log of decisions and what follows from it.
+/// An open decision log and the in-memory state of its transactions.
 pub(crate) struct Decisions {
     pub(crate) name: u64,
     epoch: u64,
@@ -103,7 +106,8 @@ pub(crate) struct Decisions {
     failure: watch::Sender<Option<String>>,
 }
 
-/// Participants as the log has them: `w` or `r`, a name, a zero.
+/// Encodes participants for the log. Each is `w` (modified rows) or `r`, the data source name and a
+/// zero byte.
 fn encode(participants: &[Participant]) -> Bytes {
     let mut data = Vec::new();
     for participant in participants {
@@ -127,7 +131,7 @@ fn decode(data: &[u8]) -> Vec<Participant> {
 }
 
 impl Decisions {
-    /// Those in a directory, which no other proxy has.
+    /// Opens a decision log in a directory that no other proxy uses.
     pub(crate) fn on_disk(path: &Path) -> Result<Self, OpenError> {
         Ok(Self::new(disk::open(path)?))
     }
@@ -152,7 +156,7 @@ impl Decisions {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new transaction. As long as it is held, its branches are its holder's.
+    /// Starts a transaction. Recovery leaves its branches alone while the returned handle exists.
     pub(crate) fn begin(self: &Arc<Self>) -> Undecided {
         let id = TransactionId::new(self.epoch, self.next.fetch_add(1, Relaxed));
         self.ledger().begin(id);
@@ -163,17 +167,17 @@ impl Decisions {
         }
     }
 
-    /// A database has committed its branch.
+    /// Records that a database has committed its branch.
     pub(crate) fn finish(&self, id: TransactionId, source: &str) {
         self.ledger().finish(id, source, Instant::now());
     }
 
-    /// What becomes of a prepared branch of this log.
+    /// Returns how to resolve a prepared branch that belongs to this log.
     pub(crate) fn fate(&self, id: TransactionId) -> Resolution {
         self.ledger().fate(id, self.epoch)
     }
 
-    /// Returns true if a transaction began before this process opened the log.
+    /// Returns true if a transaction started before this process opened the log.
     pub(crate) fn is_inherited(&self, id: TransactionId) -> bool {
         id.epoch() < self.epoch
     }
@@ -186,21 +190,22 @@ impl Decisions {
         self.ledger().unfinished(source)
     }
 
-    /// Transactions that are not over, with the databases that have still to commit them: none if there is no decision.
+    /// Returns the unfinished transactions, each with the databases that have yet to commit. That
+    /// list is empty if there is no decision.
     pub(crate) fn open_transactions(&self) -> Vec<(TransactionId, Vec<String>)> {
         self.ledger().open()
     }
 
-    /// Makes room for new decisions.
+    /// Removes decisions that are no longer needed.
     pub(crate) fn tidy(&self) {
         let forgotten = self.ledger().forget(Instant::now());
         for id in forgotten {
-            // If the log has failed, whoever has it next finds them finished.
+            // A failure is harmless: the next owner of the log finds these transactions finished.
             let _ = self.writer.send(Request::Forget(id));
         }
     }
 
-    /// Comes back when nothing can be decided any more.
+    /// Waits until the log can no longer record decisions, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
@@ -211,15 +216,15 @@ impl Decisions {
         self.failure.borrow().is_some()
     }
 
-    /// Reserves this proxy's number for keys up to a millisecond.
+    /// Reserves this proxy's worker ID for keys with timestamps up to `until_ms`.
     pub(crate) async fn reserve(&self, until_ms: u64) -> Result<(), LogError> {
         let (reply, answer) = oneshot::channel();
         self.writer.send(Request::Reserve(until_ms, reply))?;
-        let ended = || LogError::Failed("it has ended".into());
+        let ended = || LogError::Failed("the log writer has stopped".into());
         answer.await.map_err(|_| ended())?
     }
 
-    /// Leaves the log to others.
+    /// Releases the log to other proxies.
     pub(crate) async fn leave(&self) {
         let (left, leaving) = oneshot::channel();
         if self.writer.send(Request::Leave(left)).is_ok() {
@@ -228,16 +233,17 @@ impl Decisions {
     }
 }
 
-/// A transaction that its session has to end.
+/// Handle of a transaction that a session still has to commit or roll back.
 pub(crate) struct Undecided {
     decisions: Arc<Decisions>,
     pub(crate) id: TransactionId,
-    /// The log has been asked and has not answered: only whoever opens it next may touch the branches.
+    /// Whether a decision was submitted without a definite result. If so, only the next owner of
+    /// the log may resolve the branches.
     is_in_doubt: bool,
 }
 
 impl Undecided {
-    /// The name of this transaction's branch on a connection.
+    /// Returns the XID of this transaction's branch on a connection.
     pub(crate) fn branch(&self, connection: u32) -> Branch {
         Branch {
             log: self.decisions.name,
@@ -246,16 +252,19 @@ impl Undecided {
         }
     }
 
-    /// Decides to commit. When this comes back without an error, all branches will be committed whatever happens.
+    /// Logs the decision to commit. After this succeeds, all branches will be committed despite any
+    /// failure.
     pub(crate) async fn decide(&mut self, participants: Vec<Participant>) -> Result<(), LogError> {
         let (reply, answer) = oneshot::channel();
         let request = Request::Decide(self.id, encode(&participants), reply);
         self.decisions.writer.send(request)?;
+        // Set the flag before waiting, so that recovery cannot roll back the branches if this
+        // future is dropped while the decision is being written.
         self.is_in_doubt = true;
-        // If the writer ends without an answer, it may have written.
+        // A writer that stops without replying may still have written the decision.
         let outcome = answer
             .await
-            .unwrap_or_else(|_| Err(LogError::Failed("it has ended".into())));
+            .unwrap_or_else(|_| Err(LogError::Failed("the log writer has stopped".into())));
         match &outcome {
             Ok(()) => {
                 self.decisions.ledger().decide(self.id, participants);
@@ -269,7 +278,7 @@ impl Undecided {
         outcome
     }
 
-    /// A database has committed its branch.
+    /// Records that a database has committed its branch.
     pub(crate) fn finish(&self, source: &str) {
         self.decisions.finish(self.id, source);
     }
@@ -277,6 +286,8 @@ impl Undecided {
 
 impl Drop for Undecided {
     fn drop(&mut self) {
+        // An in-doubt transaction stays live. Otherwise recovery would find no decision in memory
+        // and roll it back, although the log may contain one.
         if !self.is_in_doubt {
             self.decisions.ledger().leave(self.id);
         }

@@ -1,4 +1,4 @@
-//! Decisions on disk: a thread that syncs once for all that gathered meanwhile.
+//! Decision log on a local disk, written by a dedicated thread with group commit.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,37 +14,39 @@ use tokio::sync::watch;
 use super::TransactionId;
 use super::decisions::{LogError, Opened, Request, Writer};
 
-/// A decision has some hundred bytes: four segments last for minutes of full load.
+/// Size of a log segment, in bytes. A decision takes a few hundred bytes, so four segments last for
+/// minutes at full load.
 const SEGMENT_BYTES: u32 = 4 << 20;
-/// What one write takes at most.
+/// Size at which a write batch is closed, in bytes.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
-/// How often an idle log looks for upkeep.
+/// Interval between maintenance checks while the log is idle.
 const IDLE: Duration = Duration::from_secs(1);
-/// Has the log's own name. Transactions have their number, which is never 0.
+/// WAL group that stores the log's ID. Each transaction uses its own ID, which is never 0, as its
+/// group.
 const SELF: GroupId = GroupId(0);
 
-/// The log could not be opened.
+/// Error from opening the decision log.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory cannot be used.
     #[error("{path}: {source}")]
     Directory {
-        /// Which.
+        /// Path of the directory.
         path: String,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// What is in it cannot be used.
+    /// The log in the directory cannot be read or written.
     #[error("{path}: {source}")]
     Log {
-        /// Which directory.
+        /// Path of the directory.
         path: String,
-        /// Why.
+        /// The underlying log error.
         source: Error,
     },
 }
 
-/// Opens the log in a directory, or makes one.
+/// Opens the log in a directory, creating it if necessary.
 pub(super) fn open(path: &Path) -> Result<Opened, OpenError> {
     let text = path.display().to_string();
     let directory = OsDirectory::open(path).map_err(|source| OpenError::Directory {
@@ -57,7 +59,7 @@ pub(super) fn open(path: &Path) -> Result<Opened, OpenError> {
     };
     let mut salt = [0; 8];
     if SystemRandom::new().fill(&mut salt).is_err() {
-        let source = io::Error::other("the system gives no random numbers");
+        let source = io::Error::other("the system random number generator is unavailable");
         return Err(OpenError::Directory { path: text, source });
     }
     let options = Options {
@@ -100,7 +102,7 @@ pub(super) fn open(path: &Path) -> Result<Opened, OpenError> {
     })
 }
 
-/// Serves requests until nobody can send any, or the disk fails.
+/// Serves requests until all senders are dropped or the disk fails.
 fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
     let mut decided = Batch::new();
     let mut forgotten = Batch::new();
@@ -125,10 +127,10 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
                 }
                 Request::Forget(id) => forgotten.remove(GroupId(id.bits())),
                 Request::Reserve(_, reply) => {
-                    let why = "nobody shares it".to_owned();
+                    let why = "key reservations require a shared log".to_owned();
                     let _ = reply.send(Err(LogError::Refused(why)));
                 }
-                // It is left when nobody can ask any more.
+                // A local log is released when all senders are dropped.
                 Request::Leave(_) => {}
             }
             let is_full = decided.bytes() + forgotten.bytes() >= BATCH_BYTES_MAX;
@@ -143,6 +145,8 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
         } else {
             decided.bytes() + forgotten.bytes()
         };
+        // One sync covers the whole batch. It must complete before any session starts to commit
+        // its branches.
         let outcome = match wal.write(&mut decided) {
             Ok(_) if waiting.is_empty() => Ok(()),
             Ok(_) => wal.sync().map(|_| ()),
@@ -154,17 +158,17 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
         });
         decided.clear();
         for reply in waiting.drain(..) {
-            // A session that has ended leaves its transaction to the next sweep.
+            // If the session is gone, the next recovery sweep resolves its transaction.
             let _ = reply.send(outcome.clone());
         }
-        // What is forgotten need not be synced: it would be found finished again.
+        // Removals need no sync: after a crash, recovery finds those transactions finished again.
         let kept = wal
             .write(&mut forgotten)
             .and_then(|_| upkeep(&mut wal, bytes));
         forgotten.clear();
         match kept {
             Ok(()) | Err(Error::Full) => {}
-            Err(error) => tracing::error!(%error, "the log of decisions"),
+            Err(error) => tracing::error!(%error, "maintenance of the decision log failed"),
         }
         if matches!(outcome, Err(LogError::Failed(_))) {
             return;
@@ -174,7 +178,7 @@ fn write(mut wal: Wal<OsDirectory>, requests: &Receiver<Request>) {
 
 fn upkeep(wal: &mut Wal<OsDirectory>, written_bytes: u64) -> Result<(), Error> {
     let Maintenance { awaits_sync, .. } = wal.maintain(2 * written_bytes.max(1 << 12))?;
-    // Otherwise the next decision syncs.
+    // Sync only when idle. Under load, the next decision syncs anyway.
     if awaits_sync && written_bytes == 0 {
         wal.sync()?;
     }
@@ -207,7 +211,8 @@ mod tests {
             answer.await.unwrap().unwrap();
         };
         let reopen = || {
-            // The thread that has the directory ends when nobody can ask it any more.
+            // The writer thread holds the directory lock until it notices that its sender was
+            // dropped.
             loop {
                 match open(folder.path()) {
                     Err(OpenError::Directory { source, .. })

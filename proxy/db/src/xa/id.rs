@@ -1,12 +1,12 @@
-//! Names of transactions and of their branches on databases.
+//! Identifiers of transactions and of their XA branches.
 
 use std::fmt;
 
-/// `XA START 'gtrid','bqual',FORMAT`: "DWN1".
+/// XA format ID, as in `XA START 'gtrid','bqual',FORMAT`. The bytes spell "DWN1".
 const FORMAT: u32 = 0x4457_4e31;
 const NUMBER_BITS: u32 = 40;
 
-/// A transaction: which opening of the proxy's log it belongs to, and the how manieth it is since then.
+/// A transaction ID: the epoch of the proxy's decision log and a sequence number within that epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId(u64);
 
@@ -14,7 +14,7 @@ impl TransactionId {
     pub(crate) fn new(epoch: u64, number: u64) -> Self {
         assert!(
             number >> NUMBER_BITS == 0 && epoch >> (u64::BITS - NUMBER_BITS) == 0,
-            "no proxy opens its log 16 million times, or has 10^12 transactions at a stretch"
+            "transaction ID overflow: the limits are 2^24 epochs and 2^40 transactions per epoch"
         );
         Self(epoch << NUMBER_BITS | number)
     }
@@ -27,12 +27,12 @@ impl TransactionId {
         self.0
     }
 
-    /// How often the log had been opened when it began.
+    /// Returns the log epoch in which the transaction started.
     pub(crate) fn epoch(self) -> u64 {
         self.0 >> NUMBER_BITS
     }
 
-    /// Reads what [`fmt::Display`] writes.
+    /// Parses the format that [`fmt::Display`] writes.
     pub fn parse(text: &str) -> Option<Self> {
         let (epoch, number) = text.split_once('-')?;
         let epoch = u64::from_str_radix(epoch, 16).ok()?;
@@ -49,18 +49,20 @@ impl fmt::Display for TransactionId {
     }
 }
 
-/// A transaction's part on one database.
+/// The XID of a transaction's branch on one database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Branch {
-    /// Which log decides on it: proxies with other logs leave it alone.
+    /// ID of the decision log that decides the branch. Proxies without this log must not resolve
+    /// it.
     pub(crate) log: u64,
     pub(crate) id: TransactionId,
-    /// The server's number of the connection that has begun it, which alone can end it as long as it lives.
+    /// Server ID of the connection that started the branch. While it is open, no other connection
+    /// can resolve the branch.
     pub(crate) connection: u32,
 }
 
 impl fmt::Display for Branch {
-    /// As XA statements have it.
+    /// Formats the XID in the syntax of XA statements.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             log,
@@ -72,7 +74,8 @@ impl fmt::Display for Branch {
 }
 
 impl Branch {
-    /// Reads a row of XA RECOVER: the format, how long the first part is, and both parts. None: it is somebody else's.
+    /// Parses the format ID, gtrid length and data columns of an `XA RECOVER` row. Returns `None`
+    /// for a branch of another transaction manager.
     pub(crate) fn read(format: &[u8], first_bytes: &[u8], data: &[u8]) -> Option<Self> {
         let text = |bytes| std::str::from_utf8(bytes).ok();
         if text(format)?.parse() != Ok(FORMAT) {

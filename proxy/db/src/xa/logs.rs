@@ -1,4 +1,5 @@
-//! The logs that a proxy has: its own, and those of proxies that are gone, until nothing of theirs is left.
+//! The decision logs that a proxy holds: its own, and those adopted from failed proxies until their
+//! transactions are resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,52 +17,53 @@ use super::disk::OpenError;
 use super::shared::{SharedLogs, WORKER_MASK, log_name, open};
 use super::{Branch, Resolution, TransactionId};
 
-/// An owner that shows no sign of life for so long is suspected. Whoever wants its log waits for the whole lease then.
+/// Time without a heartbeat after which a log's owner is suspected to have failed. The takeover
+/// still waits for the full lease.
 const SUSPICIOUS: Duration = Duration::from_millis(1_500);
-/// Between two tries to get a log.
+/// Delay between attempts to acquire a log.
 const PAUSE: Duration = Duration::from_millis(500);
-/// What nobody else wants is taken within this.
+/// Timeout for acquiring a log, sufficient if no other proxy competes for it.
 const TAKE_WITHIN: Duration = Duration::from_secs(6);
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
-/// All logs of one proxy.
+/// All decision logs that one proxy holds.
 pub(crate) struct Logs {
     own: Mutex<Arc<Decisions>>,
-    /// The proxy ends, and wants no other log.
+    /// Whether the proxy is shutting down and must not acquire another log.
     is_left: AtomicBool,
-    /// Wakes whoever looks after databases: there is more to be finished there.
+    /// Wakes the database monitoring tasks after a log has been adopted.
     pub(crate) adopts: Notify,
     shared: Option<Shared>,
 }
 
-/// What a proxy knows of others.
+/// State of a proxy that shares a log store with other proxies.
 struct Shared {
     logs: SharedLogs,
-    /// The databases where transactions may have parts.
+    /// Names of the databases on which transactions may have branches.
     databases: Mutex<BTreeSet<String>>,
     adopted: Mutex<Vec<Adopted>>,
     neighbours: Mutex<BTreeMap<u16, Neighbour>>,
-    /// Names of logs whose branches were found, and that nobody has.
+    /// IDs of unowned logs for which prepared branches were found.
     wanted: Mutex<BTreeSet<u64>>,
-    /// Names of logs that are kept elsewhere.
+    /// IDs of logs that turned out to be in a different log store.
     strange: Mutex<BTreeSet<u64>>,
 }
 
-/// The log of a proxy that is gone.
+/// A decision log taken over from a failed proxy.
 struct Adopted {
     decisions: Arc<Decisions>,
-    /// Databases where something of it may be left.
+    /// Databases that may still have branches of this log.
     open: BTreeSet<String>,
 }
 
-/// Another proxy's log, as it was last seen.
+/// Last observed state of another proxy's log.
 struct Neighbour {
     seen: Seen,
     since: Instant,
     owner: Option<String>,
 }
 
-/// The number of the proxy whose log has this name.
+/// Returns the worker ID that is encoded in a log ID.
 fn worker_of(log: u64) -> u16 {
     (log & u64::from(WORKER_MASK)) as u16
 }
@@ -71,12 +73,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Logs {
-    /// A log in a directory.
+    /// Opens a local decision log in a directory.
     pub(crate) fn on_disk(path: &Path) -> Result<Self, OpenError> {
         Ok(Self::alone(Decisions::on_disk(path)?))
     }
 
-    /// A log of which other proxies know nothing.
+    /// Wraps a log that is not shared with other proxies.
     pub(crate) fn alone(own: Decisions) -> Self {
         Self {
             own: Mutex::new(Arc::new(own)),
@@ -86,7 +88,7 @@ impl Logs {
         }
     }
 
-    /// One of those that several proxies share. Waits until it has one.
+    /// Acquires a log in a shared store, waiting until one is available.
     pub(crate) async fn shared(logs: SharedLogs, databases: BTreeSet<String>) -> Self {
         let own = join(&logs).await;
         Self {
@@ -104,24 +106,24 @@ impl Logs {
         }
     }
 
-    /// From now on transactions may have parts on these databases, too.
+    /// Adds databases on which transactions may have branches.
     pub(crate) fn add_databases(&self, names: &BTreeSet<String>) {
         if let Some(shared) = &self.shared {
             lock(&shared.databases).extend(names.iter().cloned());
         }
     }
 
-    /// The proxy's own.
+    /// Returns the proxy's own log.
     pub(crate) fn own(&self) -> Arc<Decisions> {
         lock(&self.own).clone()
     }
 
-    /// A new transaction.
+    /// Starts a transaction in the proxy's own log.
     pub(crate) fn begin(&self) -> Undecided {
         self.own().begin()
     }
 
-    /// All that this proxy finishes transactions of.
+    /// Returns the proxy's own log and all adopted logs.
     pub(crate) fn all(&self) -> Vec<Arc<Decisions>> {
         let mut all = vec![self.own()];
         if let Some(shared) = &self.shared {
@@ -131,7 +133,8 @@ impl Logs {
         all
     }
 
-    /// What becomes of a prepared branch. None: another proxy's log decides on it.
+    /// Returns how to resolve a prepared branch, or `None` if it belongs to a log that this proxy
+    /// does not hold.
     pub(crate) fn fate(&self, branch: &Branch) -> Option<Resolution> {
         let all = self.all();
         let log = all.iter().find(|log| log.name == branch.log)?;
@@ -145,13 +148,15 @@ impl Logs {
         }
     }
 
-    /// Transactions that are not over, with the databases that have still to commit them.
+    /// Returns the unfinished transactions of all logs, each with the databases that have yet to
+    /// commit.
     pub(crate) fn open_transactions(&self) -> Vec<(TransactionId, Vec<String>)> {
         let all = self.all();
         all.iter().flat_map(|log| log.open_transactions()).collect()
     }
 
-    /// Whether a branch of another log belongs to a proxy that shares these logs: it ends it, or whoever takes its place.
+    /// Returns whether a branch belongs to another log in the shared store, whose current or next
+    /// owner will resolve it. If that log has no owner, schedules it for adoption.
     pub(crate) fn is_of_neighbour(&self, branch: &Branch) -> bool {
         let Some(shared) = &self.shared else {
             return false;
@@ -170,7 +175,8 @@ impl Logs {
         true
     }
 
-    /// A database has been looked at, and nothing is left there of this log but what is under way.
+    /// Records that recovery has swept `database` for `log`. An adopted log is released once no
+    /// database has unfinished branches of it.
     pub(super) fn swept(&self, log: &Arc<Decisions>, database: &str) {
         let Some(shared) = &self.shared else {
             return;
@@ -183,12 +189,13 @@ impl Logs {
         }
     }
 
-    /// Makes room in all logs.
+    /// Removes decisions that are no longer needed from all logs.
     pub(crate) fn tidy(&self) {
         self.all().iter().for_each(|log| log.tidy());
     }
 
-    /// Comes back when the proxy has to end, because only the next one can know what is decided. Shared logs are no such case.
+    /// Waits until a local log fails, after which only a restart can determine its decisions. Never
+    /// returns for shared logs.
     pub(crate) async fn failed(&self) -> String {
         match self.shared {
             None => self.own().failed().await,
@@ -196,7 +203,7 @@ impl Logs {
         }
     }
 
-    /// Gets another log whenever the proxy's own is lost, until all are left.
+    /// Acquires a new log whenever the proxy loses its own, until shutdown.
     pub(crate) async fn keep_own(&self) {
         let Some(shared) = &self.shared else {
             return;
@@ -210,14 +217,15 @@ impl Logs {
             }
             tracing::warn!(
                 why,
-                "this proxy has lost its log of decisions, and gets another one"
+                "this proxy lost its decision log and is acquiring another one"
             );
             let new = join(&shared.logs).await;
             *lock(&self.own) = new;
         }
     }
 
-    /// Looks after the logs of others once: takes those of dead proxies, and leaves those of which nothing is open.
+    /// Checks the other proxies' logs once. Adopts the logs of failed proxies and releases adopted
+    /// logs that have no unfinished transactions.
     pub(crate) async fn look_around(&self) -> Result<(), Failure> {
         let Some(shared) = &self.shared else {
             return Ok(());
@@ -229,6 +237,7 @@ impl Logs {
                 continue;
             }
             let name = log_name(worker);
+            // Logs are created in worker ID order, so there are none after the first gap.
             if !shared.logs.has(&name).await? {
                 break;
             }
@@ -245,7 +254,7 @@ impl Logs {
             if let Ok((worker, Some(opened))) = opened {
                 tracing::info!(
                     worker,
-                    "a proxy is gone: its transactions are finished here"
+                    "adopted the decision log of a stopped proxy to recover its transactions"
                 );
                 shared.adopt(worker, Arc::new(Decisions::new(opened)));
                 self.adopts.notify_waiters();
@@ -254,7 +263,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Leaves all logs to others.
+    /// Releases all logs to other proxies.
     pub(crate) async fn leave(&self) {
         self.is_left.store(true, Relaxed);
         if self.shared.is_some() {
@@ -277,7 +286,8 @@ impl Shared {
         numbers.any(|number| number.worker == worker)
     }
 
-    /// Whether a log is one of a dead proxy, or one that nobody has although something of it is open. With the owner that is to be replaced.
+    /// Returns `Some` if a log should be adopted, because its owner is unresponsive or because it
+    /// has prepared branches and no owner. The inner value is the owner to replace.
     async fn to_be_taken(
         &self,
         worker: u16,
@@ -294,6 +304,8 @@ impl Shared {
             since: Instant::now(),
             owner: None,
         });
+        // Measure the time since the last observed change on the local clock, so that clock skew
+        // between proxies does not matter.
         if neighbour.seen != head.seen {
             neighbour.seen = head.seen;
             neighbour.since = Instant::now();
@@ -303,7 +315,7 @@ impl Shared {
         drop(neighbours);
         let mut wanted = lock(&self.wanted);
         let is_taken = match &owner {
-            // Its owner finishes what is open.
+            // The current owner resolves the log's open branches.
             Some(_) => {
                 wanted.retain(|name| worker_of(*name) != worker);
                 is_silent
@@ -318,19 +330,23 @@ impl Shared {
         let own: Vec<u64> = wanted.iter().copied().collect();
         for name in own.into_iter().filter(|name| worker_of(*name) == worker) {
             wanted.remove(&name);
-            // It has the same number, and is kept elsewhere.
+            // The branch's log has the same worker ID but a different log ID, so it is in another
+            // store.
             if name != decisions.name {
                 lock(&self.strange).insert(name);
             }
         }
         lock(&self.neighbours).remove(&worker);
+        // An undecided transaction has no record in the log, so every database must be swept for
+        // its branches.
         lock(&self.adopted).push(Adopted {
             decisions,
             open: lock(&self.databases).clone(),
         });
     }
 
-    /// Leaves logs of which nothing is open, and forgets those that others have taken meanwhile.
+    /// Releases adopted logs that are fully recovered, and drops those that were lost to another
+    /// proxy.
     async fn leave_finished(&self) {
         let mut finished = Vec::new();
         lock(&self.adopted).retain(|one| {
@@ -346,7 +362,7 @@ impl Shared {
     }
 }
 
-/// Gets a log that nobody has: the first one, or a new one.
+/// Acquires the first unowned log, creating one if necessary. Retries until it succeeds.
 async fn join(logs: &SharedLogs) -> Arc<Decisions> {
     let mut last = String::new();
     loop {
@@ -354,14 +370,14 @@ async fn join(logs: &SharedLogs) -> Arc<Decisions> {
             Ok(Some(own)) => return Arc::new(own),
             Ok(None) => {
                 tracing::warn!(
-                    "{} proxies share these logs, and there are no more",
+                    "no decision log is available: the limit of {} proxies has been reached",
                     WORKER_MASK + 1
                 );
             }
             Err(failure) => {
                 let why = failure.to_string();
                 if why != last {
-                    tracing::warn!(why, "no log of decisions can be had yet");
+                    tracing::warn!(why, "failed to acquire a decision log; will retry");
                     last = why;
                 }
             }

@@ -1,12 +1,14 @@
-//! Transactions over several databases: all of them commit, or none.
+//! Atomic commit of transactions across databases, using XA two-phase commit.
 //!
-//! # Why it is so
-//! - A database that has prepared its branch waits for a decision, also when it is killed. The decision to commit is in a log before the
-//!   first database hears of it; what has no decision is rolled back. So whoever opens the log next can finish everything.
-//! - A branch's name says which log decides on it and since which opening: proxies do not touch each other's branches, and what an
-//!   earlier run has left is known to be left.
-//! - A log has one proxy at a time. Where several proxies share the place of their logs (`shared/`), each finishes what dead ones have left
-//!   by taking their logs (`logs.rs`).
+//! # Design
+//!
+//! - A prepared branch waits for a decision, even across a database crash. The decision to commit
+//!   is logged before any database receives it, and a branch without a decision is rolled back
+//!   (presumed abort). The next owner of the log can therefore resolve every branch.
+//! - A branch's XID contains the ID and epoch of its decision log. Proxies thus leave each other's
+//!   branches alone and recognise those of an earlier run.
+//! - A log has one owner at a time. When proxies share a log store (`shared/`), they recover the
+//!   transactions of a failed proxy by adopting its log (`logs.rs`).
 
 mod commit;
 mod decisions;

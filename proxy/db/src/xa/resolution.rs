@@ -1,4 +1,4 @@
-//! What becomes of a branch that is found on a database: a plain function of what the proxy knows.
+//! Rules for resolving a prepared branch, as a pure function of the proxy's transaction state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -7,18 +7,19 @@ use tokio::time::Instant;
 
 use super::TransactionId;
 
-/// A decision outlives its transaction for so long: a database that loses its last second with the power shows branches again that it
-/// had committed (`innodb_flush_log_at_trx_commit` = 0 or 2).
+/// Retention time of a decision after its transaction has finished. With
+/// `innodb_flush_log_at_trx_commit` = 0 or 2, a power failure can lose the last second, so
+/// committed branches reappear as prepared.
 const REMEMBERED: Duration = Duration::from_secs(10);
 
-/// What to do with a prepared branch.
+/// Action that recovery takes for a prepared branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
     Commit,
     Rollback,
-    /// A session ends it.
+    /// A session still owns the transaction and will finish it.
     Live,
-    /// This log is an old copy, and cannot know: an operator ends it.
+    /// The log is an older copy that may lack the decision. An operator must resolve the branch.
     Unknown,
 }
 
@@ -26,20 +27,20 @@ pub(crate) enum Resolution {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Participant {
     pub(crate) source: String,
-    /// It has changed rows, and not only locked them.
+    /// Whether the branch modified rows, as opposed to only locking them.
     pub(crate) has_written: bool,
 }
 
-/// All transactions whose end is not certain to be known everywhere.
+/// In-memory state of all transactions that may not have finished on every database.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Sessions have them.
+    /// Transactions that a session owns.
     live: BTreeSet<TransactionId>,
-    /// To be committed, with those that have not said that they have.
+    /// Transactions decided to commit, each with the participants that have not confirmed yet.
     decided: BTreeMap<TransactionId, Vec<Participant>>,
-    /// Committed everywhere.
+    /// Transactions committed on all databases, with the time of completion.
     over: VecDeque<(Instant, TransactionId)>,
-    /// Of earlier epochs decisions may be missing.
+    /// First epoch for which no decision can be missing.
     whole_since: u64,
 }
 
@@ -55,29 +56,30 @@ impl Ledger {
         self.live.insert(id);
     }
 
-    /// The session has done what it could.
+    /// Hands a transaction over from its session to recovery.
     pub(crate) fn leave(&mut self, id: TransactionId) {
         self.live.remove(&id);
     }
 
-    /// The decision is durable.
+    /// Records a commit decision that is already durable.
     pub(crate) fn decide(&mut self, id: TransactionId, participants: Vec<Participant>) {
         self.decided.insert(id, participants);
     }
 
-    /// A database has committed its branch.
+    /// Records that a database has committed its branch.
     pub(crate) fn finish(&mut self, id: TransactionId, source: &str, now: Instant) {
         let Some(participants) = self.decided.get_mut(&id) else {
             return;
         };
         let before = participants.len();
         participants.retain(|participant| participant.source != source);
+        // Start the retention time only once, even if a branch is confirmed repeatedly.
         if participants.is_empty() && before > 0 {
             self.over.push_back((now, id));
         }
     }
 
-    /// Decisions that nobody needs any more.
+    /// Removes the decisions whose retention time has passed and returns their IDs.
     pub(crate) fn forget(&mut self, now: Instant) -> Vec<TransactionId> {
         let mut forgotten = Vec::new();
         while let Some((since, id)) = self.over.front().copied()
@@ -90,8 +92,11 @@ impl Ledger {
         forgotten
     }
 
-    /// What becomes of a branch in this epoch.
+    /// Returns how to resolve a branch of transaction `id`, given the log's current `epoch`.
     pub(crate) fn fate(&self, id: TransactionId, epoch: u64) -> Resolution {
+        // A later epoch means that this log is a stale copy. `live` takes precedence over
+        // `decided`, because the session commits its own branches. A missing decision implies a
+        // rollback only in epochs for which the log is complete.
         if id.epoch() > epoch {
             Resolution::Unknown
         } else if self.live.contains(&id) {
@@ -105,7 +110,7 @@ impl Ledger {
         }
     }
 
-    /// Whether a database's branch had changed rows, as far as is known.
+    /// Returns whether `source` has an unconfirmed branch of the transaction that modified rows.
     pub(crate) fn has_written(&self, id: TransactionId, source: &str) -> bool {
         let participants = self.decided.get(&id).into_iter().flatten();
         participants
@@ -113,7 +118,7 @@ impl Ledger {
             .any(|participant| participant.has_written)
     }
 
-    /// Decided transactions that nobody handles and that a database has not committed, as far as is known.
+    /// Returns the decided transactions that no session owns and that `source` has not confirmed.
     pub(crate) fn unfinished(&self, source: &str) -> Vec<TransactionId> {
         let is_open = |(id, participants): &(&TransactionId, &Vec<Participant>)| {
             !self.live.contains(id) && participants.iter().any(|it| it.source == source)
@@ -122,7 +127,8 @@ impl Ledger {
         open.map(|(id, _)| *id).collect()
     }
 
-    /// Transactions that are not over, with the databases that have still to commit them: none if there is no decision.
+    /// Returns the unfinished transactions, each with the databases that have yet to commit. That
+    /// list is empty if there is no decision.
     pub(crate) fn open(&self) -> Vec<(TransactionId, Vec<String>)> {
         let decided = self.decided.iter().filter(|(_, open)| !open.is_empty());
         let decided = decided.map(|(id, open)| {
@@ -171,7 +177,7 @@ mod tests {
         assert_eq!(ledger.unfinished("a"), [old, own]);
         assert!(ledger.has_written(own, "a") && !ledger.has_written(own, "b"));
 
-        // What one database has committed is remembered until all have, and some time longer.
+        // A decision is kept until all databases have committed, plus the retention time.
         ledger.finish(old, "a", now);
         ledger.finish(old, "a", now);
         assert_eq!(

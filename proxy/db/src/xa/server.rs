@@ -1,4 +1,4 @@
-//! What deciding about transactions needs of a database.
+//! The database operations that XA commit and recovery require.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use crate::backend::{Backend, BackendError};
 
 /// A connection to a database.
 pub(crate) trait Server: Send {
-    /// What the configuration calls the database.
+    /// Returns the name of the data source in the configuration.
     fn name(&self) -> &Arc<str>;
 
-    /// Sends statements, whose answers [`Self::hear`] waits for.
+    /// Sends statements. Call [`Self::hear`] to read their responses.
     fn tell(&mut self, all: &[String]) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// Waits for the answers to so many statements; the first error of them.
+    /// Reads the responses to `count` statements and returns the first error.
     fn hear(&mut self, count: usize) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// All prepared branches of Diwan's proxies.
+    /// Returns all prepared branches that were created by Diwan proxies.
     fn branches(&mut self) -> impl Future<Output = Result<Vec<Branch>, BackendError>> + Send;
 }
 
@@ -45,7 +45,7 @@ impl Server for Backend {
     }
 }
 
-/// Says one thing after the other, and waits for all answers.
+/// Sends statements in one batch and waits for all responses.
 pub(crate) async fn say(server: &mut impl Server, all: &[String]) -> Result<(), BackendError> {
     server.tell(all).await?;
     server.hear(all.len()).await

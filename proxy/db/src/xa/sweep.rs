@@ -1,4 +1,5 @@
-//! Finishes what sessions, earlier runs of the proxy and proxies that are gone have left on a database.
+//! XA recovery: resolves the prepared branches that sessions, earlier runs and failed proxies have
+//! left on a database.
 
 use std::time::Duration;
 
@@ -9,20 +10,20 @@ use super::server::{Server, say};
 use super::{Branch, Logs, Resolution, TransactionId};
 use crate::backend::BackendError;
 
-/// No such branch, or its owner is still connected.
+/// `XAER_NOTA`: the branch does not exist, or the connection that owns it is still open.
 const NOT_A_BRANCH: u16 = 1397;
-/// Nothing was changed in it, or the server has undone it.
+/// `XA_RBROLLBACK`: the server rolled back the branch, or the branch changed nothing.
 const ROLLED_BACK: u16 = 1402;
-/// How often a branch is tried whose owner has just been ended.
+/// Maximum number of attempts to resolve a branch while its owning connection is being killed.
 const TRIES: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What one look at a database has come to.
+/// Branch counts from one recovery sweep of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sweep {
     pub(crate) committed: u64,
     pub(crate) rolled_back: u64,
-    /// Branches of a transaction that was to be committed, and that the server has undone.
+    /// Branches that were decided to commit but were rolled back by the server.
     pub(crate) lost: u64,
     /// Branches that this process decided to commit and that disappeared without a confirmation.
     /// Either the confirmation was lost, or the database has lost the branch.
@@ -30,7 +31,8 @@ pub(crate) struct Sweep {
     /// Absent branches that an earlier owner of the log decided to commit. Confirmations are not
     /// logged, so this includes the transactions that completed in that owner's last seconds.
     pub(crate) inherited: u64,
-    /// Branches of proxies with other logs, or of a later state of this one: an operator's affair.
+    /// Branches of an unknown log, or of a state that this log lacks. An operator must resolve
+    /// them.
     pub(crate) foreign: u64,
 }
 
@@ -55,17 +57,18 @@ impl Sweep {
     }
 }
 
-/// How a branch has ended.
+/// Result of committing or rolling back a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     AsWanted,
-    /// The server had undone it.
+    /// The server had already rolled back the branch.
     Undone,
     /// The branch no longer exists, and its outcome is unknown.
     Gone,
 }
 
-/// Ends a branch. Its owner, who alone could do so while connected, is disconnected.
+/// Commits or rolls back a branch. Kills the owning connection if it is still open, because it
+/// blocks all others from resolving the branch.
 pub(crate) async fn end(
     server: &mut impl Server,
     branch: &Branch,
@@ -78,11 +81,12 @@ pub(crate) async fn end(
             Ok(()) => return Ok(End::AsWanted),
             Err(error) if error.number() == Some(ROLLED_BACK) => return Ok(End::Undone),
             Err(error) if error.number() == Some(NOT_A_BRANCH) => {
-                // The same answer means that it is over, and that its owner lives.
+                // The server returns this error both for a finished branch and for one whose owner
+                // is still connected. `XA RECOVER` distinguishes the two.
                 if !server.branches().await?.contains(branch) {
                     return Ok(End::Gone);
                 }
-                // It may have left by itself.
+                // Ignore errors, because the connection may have closed in the meantime.
                 let _ = say(server, &[format!("KILL {}", branch.connection)]).await;
                 sleep(PAUSE).await;
             }
@@ -92,21 +96,23 @@ pub(crate) async fn end(
     Err(BackendError::Lost {
         name: server.name().clone(),
         why: format!(
-            "branch {branch} cannot be ended while connection {} lives",
+            "cannot resolve branch {branch} while connection {} is open",
             branch.connection
         ),
     })
 }
 
-/// Looks at all prepared branches of a database, and ends those whose fate is known.
+/// Lists the prepared branches of a database and resolves those whose outcome is known.
 pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep, BackendError> {
     let name = server.name().clone();
     let mut sweep = Sweep::default();
     let logs_now = logs.all();
-    // In this order: what is decided later may not be prepared here yet.
+    // Collect the unfinished transactions before listing the branches. One decided later could be
+    // missing from the list and be mistaken for committed.
     let unfinished: Vec<_> = logs_now.iter().map(|log| log.unfinished(&name)).collect();
     let branches = server.branches().await?;
     for branch in &branches {
+        // Only the holder of a branch's log can tell whether a commit was decided.
         let Some(log) = logs_now.iter().find(|log| log.name == branch.log) else {
             sweep.foreign += u64::from(!logs.is_of_neighbour(branch));
             continue;
@@ -119,22 +125,24 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
                 let outcome = end(server, branch, true).await?;
                 if outcome == End::Undone && log.has_written(id, &name) {
                     sweep.lost += 1;
-                    tracing::error!(transaction = %id, database = %name, "was to be committed, and the server has rolled it back");
+                    tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
                 } else if outcome == End::Gone {
                     sweep.count_absent(log, id, &name);
                 } else {
                     sweep.committed += 1;
-                    tracing::info!(transaction = %id, database = %name, "committed late");
+                    tracing::info!(transaction = %id, database = %name, "recovery committed a branch");
                 }
                 log.finish(id, &name);
             }
             Resolution::Rollback => {
                 end(server, branch, false).await?;
                 sweep.rolled_back += 1;
-                tracing::info!(transaction = %id, database = %name, "rolled back: there was no decision");
+                tracing::info!(transaction = %id, database = %name, "recovery rolled back a branch that has no commit decision");
             }
         }
     }
+    // Every branch is prepared before the decision is logged. A decided branch that is no longer
+    // listed has therefore been committed, unless the database lost it.
     for (log, unfinished) in logs_now.iter().zip(unfinished) {
         for id in unfinished {
             let is_it = |branch: &Branch| (branch.log, branch.id) == (log.name, id);
@@ -143,7 +151,8 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
                 log.finish(id, &name);
             }
         }
-        // An operator can end a branch only where its log is.
+        // Keep an adopted log while one of its branches awaits an operator, who can resolve it only
+        // on the proxy that holds the log.
         let waits = |it: &Branch| it.log == log.name && log.fate(it.id) == Resolution::Unknown;
         if !branches.iter().any(waits) {
             logs.swept(log, &name);

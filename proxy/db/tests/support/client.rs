@@ -1,4 +1,4 @@
-//! A client that shows what it is told, packet by packet.
+//! A minimal MySQL client that exposes each packet it receives.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -12,16 +12,16 @@ use diwan_mysql::{
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a statement is answered.
+/// The response to a statement.
 #[derive(Clone, Debug, Default)]
 pub struct QueryResult {
-    /// With `NULL` for NULL.
+    /// Row values, with the string `NULL` for NULL.
     pub rows: Vec<Vec<String>>,
     pub done: Done,
 }
 
 impl QueryResult {
-    /// Rows as text: values with spaces between them, rows with commas.
+    /// Formats the rows, with spaces between values and commas between rows.
     pub fn text(&self) -> String {
         let rows: Vec<String> = self.rows.iter().map(|row| row.join(" ")).collect();
         rows.join(", ")
@@ -44,7 +44,8 @@ impl Client {
         Self::connect_by(None, address, user, password, database)
     }
 
-    /// One that has a way of its own to prove a password. It proves nothing at first if the server names another one, as MySQL's own do.
+    /// Connects with a specific authentication plugin. Like MySQL's clients, sends no initial proof
+    /// if the server names another plugin.
     pub fn connect_by(
         own_plugin: Option<&str>,
         address: SocketAddr,
@@ -89,7 +90,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Proves a password as the server wants it, until that says yes or no.
+    /// Responds to authentication requests until the server accepts or rejects the login.
     fn prove(&mut self, password: &str) -> io::Result<()> {
         loop {
             let reply = self.read()?;
@@ -108,7 +109,7 @@ impl Client {
         }
     }
 
-    /// Becomes another user.
+    /// Sends `COM_CHANGE_USER` and authenticates.
     pub fn change_user(
         &mut self,
         plugin: &str,
@@ -141,23 +142,23 @@ impl Client {
         self.stream.write_all(&packet)
     }
 
-    /// The connection itself.
+    /// Returns a clone of the TCP stream.
     pub fn stream(&mut self) -> TcpStream {
         self.stream.try_clone().unwrap()
     }
 
-    /// Waits for the end of the connection, before which nothing is to come.
+    /// Returns true if the connection closes without delivering another packet.
     pub fn is_ended(&mut self) -> bool {
         self.read().is_err()
     }
 
-    /// A command that has no answer.
+    /// Sends a command without reading a response.
     pub fn write_only(&mut self, payload: &[u8]) {
-        // The other side may have ended the session.
+        // The proxy may have closed the session.
         let _ = self.write(payload, 0);
     }
 
-    /// Any command, and its first answer.
+    /// Sends a command and returns the first response packet.
     pub fn command(&mut self, payload: &[u8]) -> io::Result<Vec<u8>> {
         self.write(payload, 0)?;
         self.read()
@@ -195,7 +196,7 @@ impl Client {
                 Some(value) => String::from_utf8_lossy(value).into_owned(),
                 None => "NULL".to_owned(),
             };
-            // Binary rows begin with a zero: tests look at them as they are.
+            // Binary rows start with a zero byte. Tests compare them without decoding.
             let row = match payload.first() {
                 Some(0) => vec![format!("{payload:?}")],
                 _ => read_text_row(&payload)
@@ -208,13 +209,13 @@ impl Client {
         }
     }
 
-    /// A statement; the outer error is a lost connection.
+    /// Runs a statement. The outer error means that the connection was lost.
     pub fn try_query(&mut self, sql: &str) -> io::Result<Result<QueryResult, ServerError>> {
         self.write(&[&[Command::QUERY][..], sql.as_bytes()].concat(), 0)?;
         self.answer()
     }
 
-    /// The next answer to several statements.
+    /// Reads the next result of a multi-statement query.
     pub fn next(&mut self) -> Result<QueryResult, ServerError> {
         self.answer().unwrap()
     }
@@ -224,18 +225,18 @@ impl Client {
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    /// A statement that succeeds.
+    /// Runs a statement that must succeed.
     pub fn ok(&mut self, sql: &str) -> QueryResult {
         self.query(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    /// Its rows as text.
+    /// Runs a statement and returns its formatted rows.
     pub fn text(&mut self, sql: &str) -> String {
         self.ok(sql).text()
     }
 
-    /// The number of the error that it fails with.
+    /// Runs a statement that must fail and returns its error number.
     pub fn error(&mut self, sql: &str) -> u16 {
         match self.query(sql) {
             Ok(answer) => panic!("{sql}: {answer:?}"),
@@ -243,7 +244,7 @@ impl Client {
         }
     }
 
-    /// Prepares a statement: its number and how many parameters it has.
+    /// Prepares a statement and returns its ID and parameter count.
     pub fn prepare(&mut self, sql: &str) -> Result<Prepared, ServerError> {
         let payload = [&[Command::STMT_PREPARE][..], sql.as_bytes()].concat();
         let reply = self.command(&payload).unwrap();

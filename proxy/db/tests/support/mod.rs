@@ -1,4 +1,4 @@
-//! Real databases, real proxies, and what stands between them.
+//! Test fixtures: real databases, proxies and the relays between them.
 
 mod client;
 mod relay;
@@ -17,7 +17,8 @@ pub use client::Client;
 pub use relay::{Relay, Watch};
 pub use servers::{Server, servers};
 
-/// ShardingSphere's configuration: `account`, `transfer` and `item` lie on all databases by their ids, `rate` is on each, others are on one.
+/// Returns a ShardingSphere configuration. `account`, `transfer` and `item` are sharded by ID,
+/// `rate` is a broadcast table, and other tables are on a single database.
 pub fn configuration(addresses: &[SocketAddr], database: &str) -> String {
     let mut text = "databaseName: bank\ndataSources:\n".to_owned();
     for (at, address) in addresses.iter().enumerate() {
@@ -42,21 +43,21 @@ pub fn configuration(addresses: &[SocketAddr], database: &str) -> String {
     text
 }
 
-/// The same without rules, for the first of its databases alone.
+/// Removes the rules from a configuration, for use with a single database.
 pub fn alone(text: String) -> String {
     let (sources, _) = text.split_once("rules:").unwrap();
     let (_, users) = text.split_once("authority:").unwrap();
     format!("{sources}authority:{users}")
 }
 
-/// Writes a configuration into a folder.
+/// Writes a configuration file into a directory.
 pub fn write(folder: &Path, text: &str) -> PathBuf {
     let path = folder.join("database-bank.yaml");
     std::fs::write(&path, text).unwrap();
     path
 }
 
-/// A proxy in this process.
+/// A proxy that runs in the test process.
 pub struct Running {
     pub address: SocketAddr,
     pub proxy: Proxy,
@@ -65,7 +66,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// In front of databases with a new database called `name` on each.
+    /// Creates the database `name` on each shared server and starts a proxy for them.
     pub fn start(name: &str) -> Self {
         Self::in_front_of(&servers().map(Server::address), name)
     }
@@ -80,7 +81,7 @@ impl Running {
         Self::with(addresses, name, |text| text, None)
     }
 
-    /// With another configuration than [`configuration`], in front of databases that are there.
+    /// Starts a proxy for existing databases, with a modified [`configuration`].
     pub fn with(
         addresses: &[SocketAddr],
         name: &str,
@@ -114,7 +115,7 @@ impl Running {
     }
 }
 
-/// In front of one database, and of three.
+/// Starts one proxy for a single database and one for three databases.
 pub fn both(name: &str) -> [Running; 2] {
     let several = Running::start(name);
     let first = [servers()[0].address()];

@@ -1,4 +1,5 @@
-//! Stands between a proxy and a database: sees what is said, and can cut the line at a word.
+//! A TCP relay between a proxy and a database that can cut the connections when it sees a given
+//! string.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -6,11 +7,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// What a relay waits for.
+/// A trigger that a relay waits for.
 pub struct Watch {
-    /// Text in what the proxy sends.
+    /// String to find in the data that the proxy sends.
     pub word: String,
-    /// Whether connections end there, before the database has heard it, and no new ones are taken.
+    /// Whether to close all connections before forwarding the string, and to reject new ones.
     pub cuts: bool,
 }
 
@@ -55,21 +56,21 @@ impl Relay {
         Self { address, state }
     }
 
-    /// The receiver hears when it happens, once.
+    /// Sets a trigger. The receiver is notified once when it fires.
     pub fn watch(&self, watch: Watch) -> Receiver<()> {
         let (sender, receiver) = channel();
         self.state.lock().unwrap().watch = Some((watch, sender));
         receiver
     }
 
-    /// Ends all connections; new ones are taken.
+    /// Closes all connections, but keeps accepting new ones.
     pub fn shake(&self) {
         for connection in self.state.lock().unwrap().connections.drain(..) {
             let _ = connection.shutdown(Shutdown::Both);
         }
     }
 
-    /// The database can be reached again.
+    /// Makes the database reachable again.
     pub fn mend(&self) {
         self.state.lock().unwrap().is_cut = false;
     }

@@ -1,4 +1,5 @@
-//! MariaDB servers with private data directories, which end with the test program, however that ends.
+//! MariaDB servers with private data directories. They stop when the test process exits, even if it
+//! is killed.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -18,7 +19,7 @@ pub struct Server {
     folder: TempDir,
     port: u16,
     options: String,
-    /// Ends the server when nobody holds its standard input any more.
+    /// Guard process that stops the server when its standard input is closed.
     guard: Option<Child>,
 }
 
@@ -37,7 +38,7 @@ fn install(folder: &Path) {
 }
 
 impl Server {
-    /// One of a test's own, with these options beside the usual ones.
+    /// Starts a server for one test, with these additional options.
     pub fn with(options: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let copied = Command::new("cp")
@@ -61,12 +62,12 @@ impl Server {
         server
     }
 
-    /// Starts it, or starts it again on the same data.
+    /// Starts the server, or restarts it on the same data.
     pub fn run(&mut self) {
         let folder = self.folder.path().display();
         let user =
             String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
-        // The server does not see that its parent ends; `cat` does.
+        // The server does not notice that its parent exits, but `cat` does.
         let script = format!(
             "mariadbd --no-defaults --datadir={folder}/data --tmpdir={folder} --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
              --pid-file={folder}/pid --innodb-buffer-pool-size=32M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
@@ -90,7 +91,7 @@ impl Server {
         }
     }
 
-    /// As a loss of power would end it.
+    /// Kills the server without a clean shutdown.
     pub fn kill(&mut self) {
         if let Some(mut guard) = self.guard.take() {
             guard.stdin.take().unwrap().write_all(b"keep\n").unwrap();
@@ -113,13 +114,13 @@ impl Drop for Server {
     }
 }
 
-/// An empty data directory, made once.
+/// Returns an empty data directory, which is initialised once.
 fn template() -> PathBuf {
     static TEMPLATE: OnceLock<(PathBuf, Child)> = OnceLock::new();
     let (template, _) = TEMPLATE.get_or_init(|| {
         let folder = tempfile::tempdir().unwrap().keep();
         install(&folder);
-        // What is static is never dropped.
+        // Statics are never dropped, so a guard process removes the directory.
         let script = format!("cat >/dev/null; rm -rf '{}'", folder.display());
         let guard = Command::new("sh")
             .args(["-c", &script])
@@ -130,11 +131,11 @@ fn template() -> PathBuf {
     template.join("data")
 }
 
-/// Three servers that all tests share: each test has databases of its own there.
+/// Returns three servers that all tests share. Each test uses its own databases on them.
 pub fn servers() -> [&'static Server; 3] {
     static SERVERS: OnceLock<[Server; 3]> = OnceLock::new();
     let servers = SERVERS.get_or_init(|| {
-        // With a binary log, a server prepares and commits in another way.
+        // A server with a binary log uses a different code path to prepare and commit.
         ["", "--log-bin --server-id=7 --sync-binlog=1", ""].map(Server::with)
     });
     servers.each_ref()

@@ -1,4 +1,4 @@
-//! What one proxy's log says: a plain function of its commands.
+//! State machine of a shared decision log: its commands, state and snapshots.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +12,29 @@ const DECIDE: u8 = 2;
 const FORGET: u8 = 3;
 const RESERVE: u8 = 4;
 const RESTORED: u8 = 5;
-/// Of snapshots, and of those of a log that was restored.
+/// Snapshot format version. A log that was restored from a backup uses `VERSION_RESTORED`.
 const VERSION: u8 = 1;
 const VERSION_RESTORED: u8 = 2;
 
-/// A command: its kind, a number, and what else there is.
+/// A log command, encoded as a kind byte, a 64-bit number and an optional payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Command {
-    /// A proxy has taken the log. The first one's name stays.
+    /// A proxy has acquired the log. Only the first `Open` sets the log ID.
     Open { name: u64 },
-    /// A transaction is to be committed; the bytes are its participants.
+    /// A decision to commit a transaction, with its encoded participants.
     Decide(TransactionId, Bytes),
-    /// It is committed everywhere.
+    /// The transaction has committed on all databases.
     Forget(TransactionId),
-    /// Keys are made up to this millisecond.
+    /// Reserves SNOWFLAKE timestamps up to this millisecond.
     Reserve { until_ms: u64 },
-    /// It comes from a backup, for the `count`th time, and lacks what was decided after that, in at most so many epochs.
+    /// The log was restored from a backup for the `count`th time. Skips `epochs` epochs, whose
+    /// decisions may have been lost.
     Restored { count: u32, epochs: u32 },
 }
 
-/// The log holds what this program does not know.
+/// Error for log contents that this version cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}: the version of Diwan that wrote it can read it")]
+#[error("cannot read the decision log: {0}; use the version of Diwan that wrote it")]
 pub(super) struct Unreadable(&'static str);
 
 impl Command {
@@ -57,7 +58,7 @@ impl Command {
     }
 
     pub(super) fn read(mut bytes: Bytes) -> Result<Self, Unreadable> {
-        let wrong = |_| Unreadable("a decision that is cut off");
+        let wrong = |_| Unreadable("truncated command");
         let kind = bytes.try_get_u8().map_err(wrong)?;
         let number = bytes.try_get_u64().map_err(wrong)?;
         match kind {
@@ -69,19 +70,19 @@ impl Command {
                 count: (number >> 32) as u32,
                 epochs: number as u32,
             }),
-            _ => Err(Unreadable("a command that this program does not know")),
+            _ => Err(Unreadable("unknown command")),
         }
     }
 }
 
-/// The log's state.
+/// State of a shared decision log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DecisionLog {
     pub(super) name: u64,
-    /// How often it has been opened.
+    /// Epoch, which increases each time the log is opened.
     pub(super) epoch: u64,
     pub(super) reserved_until_ms: u64,
-    /// How often it has been restored, and the first epoch of which it has had all decisions since.
+    /// Number of restores from a backup. `whole_since` is the first epoch after the latest restore.
     pub(super) restored: u32,
     pub(super) whole_since: u64,
     pub(super) decisions: BTreeMap<TransactionId, Bytes>,
@@ -97,7 +98,7 @@ impl DecisionLog {
                 self.epoch += 1;
             }
             Command::Decide(id, data) => {
-                // A copy: a block would stay as long as one of its commands.
+                // Copy the data, so that one command does not keep its whole block in memory.
                 self.decisions.insert(id, Bytes::copy_from_slice(&data));
             }
             Command::Forget(id) => drop(self.decisions.remove(&id)),
@@ -111,7 +112,7 @@ impl DecisionLog {
         }
     }
 
-    /// The state in pieces that a store takes.
+    /// Encodes a snapshot as chunks that fit the store's value size limit.
     pub(super) fn write(&self) -> Vec<Bytes> {
         let mut out = BytesMut::new();
         if self.whole_since == 0 {
@@ -134,14 +135,14 @@ impl DecisionLog {
     }
 
     pub(super) fn read(pieces: &[Bytes]) -> Result<Self, Unreadable> {
-        let wrong = |_| Unreadable("a snapshot that is cut off");
+        let wrong = |_| Unreadable("truncated snapshot");
         let mut rest = Bytes::from(pieces.concat());
         let version = rest.try_get_u8().map_err(wrong)?;
         let mut number = || rest.try_get_u64().map_err(wrong);
         let (restored, whole_since) = match version {
             VERSION => (0, 0),
             VERSION_RESTORED => (number()? as u32, number()?),
-            _ => return Err(Unreadable("a snapshot of another version")),
+            _ => return Err(Unreadable("unsupported snapshot version")),
         };
         let mut book = Self {
             restored,
@@ -155,7 +156,7 @@ impl DecisionLog {
             let id = TransactionId::from_bits(rest.try_get_u64().map_err(wrong)?);
             let length = rest.try_get_u32().map_err(wrong)? as usize;
             if length > rest.len() {
-                return Err(Unreadable("a snapshot that is cut off"));
+                return Err(Unreadable("truncated snapshot"));
             }
             book.decisions.insert(id, rest.split_to(length));
         }
@@ -191,7 +192,8 @@ mod tests {
             }
             let pieces = book.write();
             prop_assert_eq!(DecisionLog::read(&pieces), Ok(book));
-            // Cut off between two decisions, it reads as a shorter one: checksums of pieces are their keeper's.
+            // A snapshot truncated between two decisions decodes as a shorter one. The store's
+            // chunk checksums must detect that.
             let all = pieces.concat();
             let _ = DecisionLog::read(&[Bytes::copy_from_slice(&all[..cut.index(all.len())])]);
         }

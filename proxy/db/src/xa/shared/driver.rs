@@ -1,4 +1,4 @@
-//! Has one log: takes it, writes decisions, and leaves it.
+//! The task that owns one shared log: it acquires the log, writes decisions and releases it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,29 +14,31 @@ use super::decision_log::{Command, DecisionLog};
 use super::store::SharedLogs;
 use crate::xa::decisions::{LogError, LogReply, Number, Opened, Request, Writer};
 
-/// Others leave a log to its owner as long as that shows a sign of life this often.
+/// Lease duration. Other proxies do not take over a log whose owner sends a heartbeat within this
+/// time.
 const LEASE: Duration = Duration::from_secs(3);
-/// How often a log is looked at.
+/// Interval at which the log's state is polled.
 const POLL: Duration = Duration::from_millis(500);
-/// A request to the logs' keeper that takes longer has failed.
+/// Timeout of a request to the log store.
 const CALL_WITHIN: Duration = Duration::from_secs(2);
-/// A snapshot is taken after so many bytes of decisions.
+/// Number of log bytes after which a snapshot is taken.
 const SNAPSHOT_LOG_BYTES: u64 = 4 << 20;
 
-/// A keeper that is restored from a backup raises the terms of all logs by so much, which is how their next owners learn of it.
+/// Amount added to the term of every log when the store is restored from a backup. The next owner
+/// detects the restore from this jump.
 pub(crate) const RESTORED_TERMS: u64 = 1 << 40;
-/// No log is opened more often between its backup and its loss.
+/// Assumed upper bound on the number of times a log is opened between its backup and its loss.
 const EPOCHS_LOST_MAX: u32 = 4_096;
 
-/// Who waits for a command.
+/// The caller that waits for a command to be applied.
 enum Waiting {
-    /// Whoever opens the log.
+    /// The task that is opening the log.
     Opening(oneshot::Sender<Opening>),
     Reply(LogReply),
     Nobody,
 }
 
-/// What an opened log knows.
+/// State of a log at the time it was opened.
 struct Opening {
     book: DecisionLog,
     used_until_ms: u64,
@@ -48,9 +50,9 @@ struct Driver {
     log: Log,
     began: Instant,
     book: DecisionLog,
-    /// The name that the log gets if it has none.
+    /// ID to assign to the log if it has none yet.
     first_name: u64,
-    /// Whose log it was, if somebody is to be replaced.
+    /// The failed owner to replace, if this is a takeover.
     former_owner: Option<String>,
     opening: Option<oneshot::Sender<Opening>>,
     leaving: Vec<oneshot::Sender<()>>,
@@ -59,12 +61,13 @@ struct Driver {
     calls: JoinSet<(u64, Result<Reply, Failure>)>,
 }
 
-/// The name of a proxy's log where it is kept.
+/// Returns the name of a proxy's log in the store.
 pub(in crate::xa) fn log_name(worker: u16) -> String {
     format!("db-{worker}")
 }
 
-/// Takes a log that nobody has, or that `former_owner` has left by dying, and opens it. None: somebody else has it.
+/// Acquires and opens a log that is unowned or whose owner `former_owner` has failed. Returns
+/// `None` if another proxy owns it.
 pub(in crate::xa) async fn open(
     logs: &SharedLogs,
     worker: u16,
@@ -83,7 +86,7 @@ pub(in crate::xa) async fn open(
         log: Log::new(config, Duration::ZERO),
         began: Instant::now(),
         book: DecisionLog::default(),
-        // A branch tells by its log's name whose it is.
+        // Embed the worker ID in the log ID, so that a branch's XID identifies the log to adopt.
         first_name: random() & !u64::from(WORKER_MASK) | u64::from(worker),
         former_owner,
         opening: Some(opened),
@@ -97,10 +100,10 @@ pub(in crate::xa) async fn open(
     let failed = failure.clone();
     let task = tokio::spawn(async move {
         let why = driver.run(received).await;
-        tracing::info!(worker, why, "a log of decisions has ended");
+        tracing::info!(worker, why, "decision log closed");
         failed.send_replace(Some(why));
     });
-    // Ends the task if nobody gets it.
+    // Create the handle first, so that the task is aborted if opening fails or is cancelled.
     let writer = Writer::Task(requests, task);
     let Opening {
         book,
@@ -120,7 +123,7 @@ pub(in crate::xa) async fn open(
     })
 }
 
-/// The bits of a log's name that are its proxy's number.
+/// Bits of a log ID that hold the proxy's worker ID.
 pub(in crate::xa) const WORKER_MASK: u16 = 1023;
 
 impl Driver {
@@ -128,7 +131,7 @@ impl Driver {
         self.began.elapsed()
     }
 
-    /// Serves requests until the log is lost or left; why.
+    /// Serves requests until the log is lost or released, and returns the reason.
     async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) -> String {
         let why = loop {
             let now = self.now();
@@ -141,14 +144,14 @@ impl Driver {
                 biased;
                 Some(replied) = self.calls.join_next() => {
                     let now = self.now();
-                    // A call that panics is a defect of the store's: its time passes.
+                    // A panicked call is a bug in the store. Its request is left to time out.
                     if let Ok((id, reply)) = replied {
                         self.log.reply(id, reply, now);
                     }
                 }
                 Some(request) = requests.recv() => {
                     self.request(request);
-                    // What has gathered leaves together.
+                    // Batch all queued requests into one write.
                     while let Ok(request) = requests.try_recv() {
                         self.request(request);
                     }
@@ -156,6 +159,8 @@ impl Driver {
                 () = sleep(wait) => {}
             }
         };
+        // Requests that are still queued were never proposed, so they can be rejected with
+        // certainty and their transactions rolled back.
         requests.close();
         while let Ok(request) = requests.try_recv() {
             if let Request::Decide(_, _, reply) | Request::Reserve(_, reply) = request {
@@ -190,11 +195,11 @@ impl Driver {
             Err(refusal) => {
                 if let Waiting::Reply(reply) = waiting {
                     let why = match refusal {
-                        Rejection::NotLeader { .. } => "another proxy has it".to_owned(),
-                        Rejection::Busy => "too much is waiting".to_owned(),
-                        Rejection::NoSpace => "its keeper has no space".to_owned(),
+                        Rejection::NotLeader { .. } => "another proxy owns the log".to_owned(),
+                        Rejection::Busy => "too many pending writes".to_owned(),
+                        Rejection::NoSpace => "the log store is full".to_owned(),
                         Rejection::TooLarge { bytes, limit } => {
-                            format!("a decision of {bytes} bytes, {limit} are the most")
+                            format!("the decision has {bytes} bytes, the maximum is {limit}")
                         }
                     };
                     let _ = reply.send(Err(LogError::Refused(why)));
@@ -203,7 +208,7 @@ impl Driver {
         }
     }
 
-    /// Does what the log wants until it wants nothing. Some: it has ended.
+    /// Processes the log's pending requests and steps. Returns the reason if the log has closed.
     fn turn(&mut self) -> Option<String> {
         loop {
             let (requests, steps) = (self.log.requests(), self.log.steps());
@@ -214,7 +219,7 @@ impl Driver {
                 let (logs, name) = (self.logs.clone(), self.name.clone());
                 self.calls.spawn(async move {
                     let reply = timeout(CALL_WITHIN, logs.call(&name, request)).await;
-                    let late = || Failure::Unknown("no reply in time".into());
+                    let late = || Failure::Unknown("the request to the log store timed out".into());
                     (id, reply.unwrap_or_else(|_| Err(late())))
                 });
             }
@@ -239,9 +244,13 @@ impl Driver {
             Step::Ended { ticket, outcome } => {
                 if let Some(Waiting::Reply(reply)) = self.waiting.remove(&ticket) {
                     let _ = reply.send(Err(match outcome {
-                        Outcome::NotCarriedOut => LogError::Refused("another proxy has it".into()),
-                        Outcome::NoSpace => LogError::Refused("its keeper has no space".into()),
-                        Outcome::Unknown => LogError::Failed("its keeper does not answer".into()),
+                        Outcome::NotCarriedOut => {
+                            LogError::Refused("another proxy owns the log".into())
+                        }
+                        Outcome::NoSpace => LogError::Refused("the log store is full".into()),
+                        Outcome::Unknown => {
+                            LogError::Failed("the log store is not responding".into())
+                        }
                     }));
                 }
             }
@@ -250,7 +259,7 @@ impl Driver {
                 let pieces = self.book.write();
                 self.log.snapshot_written(position, Ok(pieces));
             }
-            // Nobody reads.
+            // The proxy never issues linearizable reads.
             Step::Read { .. } => {}
             Step::Failed(error) => return Err(error.to_string()),
         }
@@ -258,20 +267,21 @@ impl Driver {
     }
 
     fn apply(&mut self, command: Bytes, ticket: Option<u64>) -> Result<(), String> {
+        // When `Open` is applied, this is the limit of all previous owners' key reservations.
         let used_until_ms = self.book.reserved_until_ms;
         let command = Command::read(command).map_err(|error| error.to_string())?;
         self.book.apply(command);
         match ticket.and_then(|ticket| self.waiting.remove(&ticket)) {
             Some(Waiting::Opening(opening)) => {
                 let book = self.book.clone();
-                // If nobody waits any more, this task is about to be ended.
+                // If the receiver is gone, this task is about to be aborted.
                 let _ = opening.send(Opening {
                     book,
                     used_until_ms,
                 });
             }
             Some(Waiting::Reply(reply)) => {
-                // A session that has ended leaves its transaction to whoever has the log next.
+                // If the session is gone, the next owner of the log resolves its transaction.
                 let _ = reply.send(Ok(()));
             }
             Some(Waiting::Nobody) | None => {}
@@ -285,7 +295,8 @@ impl Driver {
                 if let Some(opening) = self.opening.take() {
                     let count = (term / RESTORED_TERMS) as u32;
                     if count > self.book.restored {
-                        // At random: one backup may be restored twice.
+                        // Skip a random number of epochs, so that restoring the same backup twice
+                        // is unlikely to reuse transaction IDs.
                         let epochs =
                             EPOCHS_LOST_MAX + (random() % (15 * u64::from(EPOCHS_LOST_MAX))) as u32;
                         self.propose(&Command::Restored { count, epochs }, Waiting::Nobody);
@@ -295,12 +306,16 @@ impl Driver {
                 }
                 Ok(())
             }
-            Leadership::Stop { .. } if !self.leaving.is_empty() => Err("it is left".into()),
-            Leadership::Stop { .. } => Err("its keeper has not answered for too long".into()),
+            Leadership::Stop { .. } if !self.leaving.is_empty() => {
+                Err("the log was released".into())
+            }
+            Leadership::Stop { .. } => {
+                Err("the lease expired because the log store did not respond".into())
+            }
             Leadership::Following { leader, .. } if self.former_owner.as_ref() == Some(&leader) => {
                 Ok(())
             }
-            Leadership::Following { leader, .. } => Err(format!("{leader} has it")),
+            Leadership::Following { leader, .. } => Err(format!("the log is owned by {leader}")),
             Leadership::Nobody => Ok(()),
         }
     }
@@ -352,7 +367,7 @@ mod tests {
         }
     }
 
-    /// The log as a proxy has it that comes after one that was killed.
+    /// Opens the log as the successor of a killed proxy.
     async fn taken(logs: &NodeLogs) -> std::sync::Arc<Decisions> {
         let former = logs.status().pop().and_then(|log| log.owner);
         let former = former.map(|owner| {

@@ -1,8 +1,11 @@
-//! Decisions in logs that several proxies share: etcd, PostgreSQL or a cluster's nodes keep them.
+//! Decision logs in a store that several proxies share: etcd, PostgreSQL or the nodes of a Diwan
+//! cluster.
 //!
-//! # Why it is so
-//! - Each proxy has a log of its own, by its number, and another one takes the log only when its owner is silent. So proxies never wait
-//!   for each other, and what a dead one has decided cannot change any more when somebody finishes it.
+//! # Design
+//!
+//! Each proxy has its own log, identified by its worker ID, so proxies never wait for each other.
+//! Another proxy takes over a log only when its owner is unresponsive. The takeover fences the old
+//! owner, so the decisions cannot change during recovery.
 
 mod decision_log;
 mod driver;

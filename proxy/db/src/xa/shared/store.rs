@@ -1,4 +1,4 @@
-//! Who keeps the logs.
+//! Interface of the store that holds the shared decision logs.
 
 use std::fmt;
 use std::pin::Pin;
@@ -6,27 +6,27 @@ use std::sync::Arc;
 
 use diwan_external_protocol::{Failure, Reply, Request};
 
-/// What comes of a request.
+/// Future returned by a log store operation.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
-/// Keeps logs by name, as `diwan_external_protocol::Request` wants it.
+/// A store of named logs that executes `diwan_external_protocol::Request`s.
 pub trait LogStore: Send + Sync + 'static {
-    /// Makes sure that there is such a log.
+    /// Creates the log if it does not exist.
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()>;
 
-    /// Whether there is such a log.
+    /// Returns whether the log exists.
     fn has<'a>(&'a self, log: &'a str) -> LogFuture<'a, bool>;
 
-    /// Carries a request about an open log out.
+    /// Executes a request on an open log.
     fn call<'a>(&'a self, log: &'a str, request: Request) -> LogFuture<'a, Reply>;
 }
 
-/// Logs that several proxies share. Cheap to clone.
+/// Handle to a log store that several proxies share. Cheap to clone.
 #[derive(Clone)]
 pub struct SharedLogs(pub(super) Arc<dyn LogStore>);
 
 impl SharedLogs {
-    /// Those that `store` keeps.
+    /// Creates a handle to the logs in `store`.
     pub fn new(store: impl LogStore) -> Self {
         Self(Arc::new(store))
     }
