@@ -1,4 +1,5 @@
-//! MOSN's access log (`mosn/mosn:pkg/types/accesslog.go`, `pkg/log/accesslog.go`) and digest log: a line for each request.
+//! MOSN's access log (`mosn/mosn:pkg/types/accesslog.go`, `pkg/log/accesslog.go`) and digest log,
+//! with one line per request.
 
 mod digest;
 
@@ -24,12 +25,13 @@ use crate::request::Request;
 const FORMAT_DEFAULT: &str = "%start_time% %trace_id%  %connection_id% %upstream_connection_id% %request_received_duration% \
     %response_received_duration% %bytes_sent% %bytes_received% %protocol% %response_code% %duration% %response_flag% \
     %response_code% %upstream_local_address% %downstream_local_address% %downstream_remote_address% %upstream_host%";
-/// Lines that wait for the disk. Requests do not wait for it: further lines are counted and left out.
+/// Maximum number of lines queued for writing. Further lines are counted and dropped, so that
+/// requests never wait for the disk.
 const LINES_MAX: usize = 16 << 10;
-/// Lines of one write.
+/// Maximum number of lines per write.
 const BATCH_MAX: usize = 1024;
 
-/// One log of a listener. Cheap to clone.
+/// An access or digest log of a listener. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessLog {
     form: Arc<Form>,
@@ -50,7 +52,7 @@ enum Part {
     RequestHeader(String),
 }
 
-/// What is noted of a request while it is under way.
+/// Data collected for the log lines of an in-flight request.
 #[derive(Debug)]
 pub(crate) struct Entry {
     logs: Arc<[AccessLog]>,
@@ -75,7 +77,7 @@ impl AccessLog {
             .ok()
     }
 
-    /// Starts what writes it.
+    /// Starts the log's writer thread.
     fn start(path: String, form: Form) -> std::io::Result<Self> {
         let (lines, waiting) = sync_channel(LINES_MAX);
         let lost = Arc::<AtomicU64>::default();
@@ -92,7 +94,7 @@ impl AccessLog {
 
 fn parse(format: &str) -> Vec<Part> {
     let mut parts = Vec::new();
-    // Between every second pair of signs stands a name.
+    // Variable names are enclosed in `%`, so they have the odd indexes.
     for (index, word) in format.split('%').enumerate() {
         parts.push(match word.strip_prefix("request_header_") {
             _ if index % 2 == 0 => Part::Text(word.to_owned()),
@@ -103,7 +105,7 @@ fn parse(format: &str) -> Vec<Part> {
     parts
 }
 
-/// Opens the file for each batch, so that it can be moved away at any time.
+/// Writes queued lines. Reopens the file for each batch, so that it can be rotated at any time.
 fn write_lines(path: &str, waiting: &Receiver<String>, lost: &AtomicU64) {
     while let Ok(first) = waiting.recv() {
         let mut text = first;
@@ -124,14 +126,14 @@ fn write_lines(path: &str, waiting: &Receiver<String>, lost: &AtomicU64) {
             file.and_then(|mut file| file.write_all(text.as_bytes()))
         };
         if let Err(error) = written {
-            tracing::warn!(path, %error, "the access log cannot be written");
+            tracing::warn!(path, %error, "failed to write the access log");
         }
         let lost = lost.swap(0, Relaxed);
         if lost > 0 {
             tracing::warn!(
                 path,
                 lost,
-                "lines of the access log were left out: the disk is too slow"
+                "dropped access log lines because the disk is too slow"
             );
         }
     }
@@ -175,7 +177,7 @@ impl Entry {
         }
     }
 
-    /// The request has ended.
+    /// Writes the log lines of a finished request.
     pub(crate) fn write(self, code: u16, failed: bool, took: Duration) {
         for log in &*self.logs {
             let mut line = String::with_capacity(200);
@@ -213,7 +215,7 @@ impl Entry {
             "response_flag" => write!(line, "{failed}"),
             "downstream_local_address" => write!(line, "{}", self.local),
             "downstream_remote_address" => write!(line, "{}", self.peer),
-            // The original writes the host's address under the first name.
+            // MOSN also writes the upstream host's address as `upstream_local_address`.
             "upstream_local_address" | "upstream_host" => write!(line, "{}", or_none(&self.host)),
             "upstream_cluster" => write!(line, "{}", or_none(&self.cluster)),
             "listener_name" => write!(line, "{}", self.listener),
@@ -222,7 +224,7 @@ impl Entry {
     }
 }
 
-/// A text that comes from somebody else ends no line.
+/// Escapes control characters, so that untrusted input cannot inject log lines.
 fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for sign in text.chars() {
@@ -235,7 +237,7 @@ fn one_line(text: &str) -> String {
     line
 }
 
-/// `2006/01/02 15:04:05.000`, in UTC.
+/// Formats a time as `2006/01/02 15:04:05.000`, in UTC.
 fn date(time: SystemTime) -> String {
     let at = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
     let Date { year, month, day } = at.date;

@@ -1,4 +1,4 @@
-//! Rate, errors and duration of calls by service, with the names that they have in all programs.
+//! Rate, error and duration metrics per service, under the names that all Diwan components use.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::failure::{Cause, Failure};
 
-/// Services that a worker remembers.
+/// Maximum number of services in a worker's meter cache.
 const SERVICES_MAX: usize = 1_000;
 
 type Calls = HashMap<Box<str>, CallMeter, foldhash::fast::RandomState>;
@@ -19,7 +19,7 @@ thread_local! {
     static CALLS: RefCell<Calls> = RefCell::default();
 }
 
-/// What everybody who looks at a call looks at.
+/// Builds the call record that metrics and tracing share.
 pub(crate) fn record(began: Instant, took: Duration, outcome: Outcome) -> Record {
     let began_ns = at_ns(began.into_std());
     Record {
@@ -29,7 +29,7 @@ pub(crate) fn record(began: Instant, took: Duration, outcome: Outcome) -> Record
     }
 }
 
-/// What came of a call, by the proxy's own failure if there was one.
+/// Classifies the outcome of a call, based on the proxy's own failure if there is one.
 pub(crate) fn outcome(failure: Option<&Failure>, has_failed: bool) -> Outcome {
     match failure.map(|failure| failure.cause.named()) {
         Some(Cause::Overflow | Cause::Denied | Cause::Status(429)) => Outcome::Refused,
@@ -38,7 +38,7 @@ pub(crate) fn outcome(failure: Option<&Failure>, has_failed: bool) -> Outcome {
     }
 }
 
-/// Counts a call that this worker has passed on, or refused.
+/// Records a call that this worker has forwarded or rejected.
 pub(crate) fn ended(service: &str, record: &Record) {
     CALLS.with_borrow_mut(|calls| {
         if let Some(known) = calls.get(service) {

@@ -4,7 +4,8 @@ use crate::cluster::Clusters;
 use crate::config::{Report, Section, parse};
 use crate::route::read_router;
 
-/// Reads any text as JSON and as YAML, and what comes of it as routes; nothing panics. Hosts are left out: they are looked up.
+/// Parses arbitrary input as JSON and YAML and then as a router, which must not panic. Clusters are
+/// omitted because they trigger DNS lookups.
 pub fn fuzz_configuration(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     for is_yaml in [false, true] {
@@ -21,7 +22,7 @@ pub fn fuzz_configuration(data: &[u8]) {
     }
 }
 
-/// Routes of each kind in both forms, to begin with.
+/// Returns seed inputs with each kind of route, in JSON and YAML.
 pub fn seeds() -> Vec<Vec<u8>> {
     let json = br#"{"router_config_name": "r", "Virtual_Hosts": [{"name": "all", "domains": ["*", "*.x.com"], "routers": [
         {"match": {"prefix": "/a/", "headers": [{"name": "h", "value": "b.*", "regex": true}]}, "route": {"cluster_name": "c",

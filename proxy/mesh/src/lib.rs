@@ -1,13 +1,19 @@
-//! The network proxy: runs the configuration of MOSN, and passes on Dubbo, Bolt, HTTP, gRPC and plain TCP.
+//! A network proxy that runs MOSN's configuration and forwards Dubbo, Bolt, HTTP, gRPC and plain
+//! TCP.
 //!
-//! [`Mesh`] is a running proxy. A request goes through `config` (what the file says), `route` (which cluster), `filter` (who may),
-//! `cluster` (which host), and then `rpc`, `http` or `tcp`, which move the bytes.
+//! Start reading at [`Mesh`], the running proxy. `config` parses the configuration. A request
+//! passes through `route` (selects a cluster), `filter` (admits or rejects it) and `cluster`
+//! (selects a host), and is then forwarded by `rpc`, `http` or `tcp`.
 //!
-//! # Why it is so
-//! - Everything of a request happens on the worker of its caller's connection, which has its own connections to the hosts: no lock,
-//!   and what is ready for a host leaves in one write, whichever callers it comes from.
-//! - What may have been carried out is never repeated unless the route says so; a refused connection was certainly no request.
-//! - A configuration is one immutable snapshot: a request sees one of them, old or new, and never a mixture.
+//! # Design
+//!
+//! - A request is handled entirely on the worker of its caller's connection, and each worker has
+//!   its own upstream connections. This avoids locks and batches the requests of all callers to a
+//!   host into one write.
+//! - A request that may have been executed is retried only if its route has a retry policy. After a
+//!   refused connection, it is always safe to try another host.
+//! - The configuration is an immutable snapshot. A request sees either the old or the new one,
+//!   never a mixture.
 
 mod access_log;
 mod admin;

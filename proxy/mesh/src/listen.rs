@@ -1,4 +1,4 @@
-//! What `diwan-net` offers on a port of the proxy.
+//! Adapters that serve a listener's protocols on a `diwan-net` server.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::rpc::{Codec, Downstream};
 use crate::worker::Worker;
 use crate::{http, tcp};
 
-/// The protocols of a listener.
+/// Returns the protocol handlers of a listener.
 pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
     let port = |speaks| -> Arc<dyn Protocol> {
         Arc::new(Port {
@@ -38,7 +38,7 @@ enum ListenerProtocol {
     Anything,
 }
 
-/// One protocol of a listener, and its part on each worker.
+/// One protocol of a listener. `PortWorker` is its per-worker state.
 struct Port {
     speaks: ListenerProtocol,
     listener: Arc<Listener>,
@@ -56,7 +56,8 @@ impl Protocol for Port {
             ListenerProtocol::Calls(codec) => codec.recognize(first),
             ListenerProtocol::Anything => Recognition::Yes,
             ListenerProtocol::Http(_) => match first {
-                // HTTP/2 begins with PRI, and other words with P are methods.
+                // Wait for more bytes to distinguish the HTTP/2 preface `PRI` from methods that
+                // start with P.
                 b"P" | b"PR" => Recognition::More,
                 [b'A'..=b'Z', ..] => Recognition::Yes,
                 _ => Recognition::No,

@@ -30,81 +30,85 @@ pub struct Mesh {
     took_over: bool,
 }
 
-/// Whom a proxy publishes services for.
+/// Settings of the endpoint through which local applications publish services.
 pub struct Applications {
-    /// Where they ask.
+    /// Listen address of the endpoint.
     pub address: SocketAddr,
-    /// Where their services are published.
+    /// Client of the registry in which the services are published.
     pub registry: RegistryClient,
-    /// Where a process that takes the place of this one finds what they have published.
+    /// Directory through which the published services are passed to the next process in a hot
+    /// upgrade.
     pub folder: Option<PathBuf>,
-    /// Whether this one has taken the place of another.
+    /// Whether this process replaced another one in a hot upgrade.
     pub took_over: bool,
 }
 
-/// What the administration sees of it, too.
+/// State of the proxy, shared with the admin API.
 pub(crate) struct Inner {
     file: String,
     workers: Workers,
-    /// The thread of the administration: no request waits for it.
+    /// Dedicated thread for the admin API, so that it never delays proxied requests.
     admin: Workers,
     state: Mutex<State>,
-    /// Set when another process has taken the place of this one.
+    /// Set when another process has replaced this one.
     replaced: watch::Sender<bool>,
-    /// How much is logged, as the administration was told.
+    /// Log level, as set through the admin API.
     pub(crate) log: watch::Sender<LogLevel>,
 }
 
-/// How much is logged.
+/// The log level selected through the admin API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLevel {
-    /// In MOSN's words: `FATAL`, `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE`.
+    /// MOSN's level name: `FATAL`, `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE`.
     pub level: &'static str,
-    /// Nothing is logged at all.
+    /// Whether logging is disabled entirely.
     pub is_off: bool,
 }
 
 struct State {
-    /// Listening sockets of the process before this one, until their ports are opened.
+    /// Listening sockets inherited from the previous process that are not being served yet.
     inherited: BTreeMap<Address, Listening>,
     snapshot: Arc<Snapshot>,
-    /// By the listener's name.
+    /// Open ports by listener name.
     ports: BTreeMap<String, Port>,
     pages: BTreeMap<SocketAddr, OpenPages>,
-    /// Health checks end when it is dropped.
+    /// Token that keeps health checks and discovery running until it is dropped.
     checks: Arc<()>,
 }
 
 /// An open port.
 struct Port {
     listener: Arc<Listener>,
-    /// The kernel's queue of new connections, which the next server of this port goes on with.
+    /// The listening socket, kept so that a replacement server continues with the same accept
+    /// queue.
     socket: Listening,
     server: Server,
-    /// As the server has it: its certificates are replaced in there.
+    /// The server's TLS context, whose certificates are replaced in place on reload.
     tls: Option<ServerTls>,
 }
 
-/// A port of the administration, until the sender is dropped.
+/// An admin or metrics port, served until the sender is dropped.
 struct OpenPages {
     pages: Pages,
     socket: Listening,
     _open: oneshot::Sender<()>,
 }
 
-/// Reads a configuration without running it.
+/// Validates a configuration without running it, and returns its warnings.
 ///
 /// # Errors
-/// With everything that is wrong, if nothing runs with it.
+///
+/// Returns all diagnostics if at least one of them is fatal.
 pub fn check(file: &str) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
     load(file, None).map(|(_, problems)| problems)
 }
 
 impl Mesh {
-    /// Runs the configuration in a file. Also says what in it has no effect.
+    /// Starts a proxy from a configuration file, and returns it with the configuration's warnings.
     ///
     /// # Errors
-    /// With everything that is wrong, if nothing runs with it.
+    ///
+    /// Returns diagnostics if the configuration is invalid or the proxy cannot start.
     pub fn start(file: &str) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
         let (snapshot, problems) = load(file, None)?;
         let snapshot = Arc::new(snapshot);
@@ -117,7 +121,8 @@ impl Mesh {
         let mut before = None;
         let mut inherited = BTreeMap::new();
         if let Some(folder) = &snapshot.upgrade_folder {
-            // Without its sockets there would be no ports, and without an answer there is no reason to go on.
+            // Fail if a running process does not hand over its sockets, because its ports are still
+            // in use.
             if let Some((channel, sockets)) = upgrade::inherit(folder).map_err(fail)? {
                 (before, inherited) = (Some(channel), sockets);
             }
@@ -155,15 +160,17 @@ impl Mesh {
         Ok((Self { inner, took_over }, problems))
     }
 
-    /// Reads the file again and goes on with it, while requests are under way. Says what in it has no effect.
+    /// Reloads the configuration without interrupting in-flight requests, and returns its warnings.
     ///
     /// # Errors
-    /// With everything that is wrong; nothing has changed then.
+    ///
+    /// Returns diagnostics if the reload fails. The previous configuration then stays in effect.
     pub fn reload(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         self.inner.reload()
     }
 
-    /// Where applications of this machine are answered that have no registry client, and the registry: `extends` of type registry.
+    /// Returns the endpoint settings for local applications that have no registry client, if
+    /// `extends` configures them.
     pub fn applications(&self) -> Option<Applications> {
         let snapshot = self.inner.snapshot();
         let registry = snapshot.registry.as_ref()?;
@@ -175,19 +182,19 @@ impl Mesh {
         })
     }
 
-    /// How much is to be logged: the administration changes it.
+    /// Subscribes to the log level, which the admin API can change.
     pub fn log_level(&self) -> watch::Receiver<LogLevel> {
         self.inner.log.subscribe()
     }
 
-    /// Waits until another process has taken the place of this one, with all that was open.
+    /// Waits until another process has replaced this one and taken over its connections.
     pub async fn replaced(&self) {
         let mut replaced = self.inner.replaced.subscribe();
-        // The sender lives as long as this.
+        // This cannot fail, because `self` holds the sender.
         let _ = replaced.wait_for(|replaced| *replaced).await;
     }
 
-    /// Takes new connections no more, and ends the others when they have nothing left to do.
+    /// Stops accepting connections and closes the existing ones gracefully.
     pub async fn stop(self) {
         let (ports, within) = {
             let mut state = self.inner.lock();
@@ -203,7 +210,7 @@ impl Mesh {
             tokio::spawn(port.server.stop(within))
         });
         for server in stopping.collect::<Vec<_>>() {
-            // A server that ended by a panic has no connections either.
+            // A server that panicked has no connections left either.
             let _ = server.await;
         }
     }
@@ -211,7 +218,8 @@ impl Mesh {
 
 impl Drop for Mesh {
     fn drop(&mut self) {
-        // Workers may still have the configuration when the process ends.
+        // Kill the plugins explicitly, because workers may still hold the configuration when the
+        // process exits.
         for program in self.inner.programs() {
             program.kill();
         }
@@ -227,7 +235,7 @@ impl Inner {
         self.lock().snapshot.clone()
     }
 
-    /// What the listeners' filters ask.
+    /// Returns the plugin processes of the listeners' filters.
     pub(crate) fn programs(&self) -> Vec<Arc<Process>> {
         let snapshot = self.snapshot();
         let filters = snapshot
@@ -239,7 +247,7 @@ impl Inner {
             .collect()
     }
 
-    /// The counters of a listener's connections.
+    /// Returns the connection counters of a listener.
     pub(crate) fn listener_stats(&self, name: &str) -> Option<Arc<Stats>> {
         self.lock()
             .ports
@@ -251,11 +259,12 @@ impl Inner {
         let before = self.snapshot();
         let (snapshot, problems) = load(&self.file, Some(&before))?;
         self.take_over(Arc::new(snapshot))?;
-        tracing::info!(file = %self.file, "the configuration was taken over");
+        tracing::info!(file = %self.file, "configuration reloaded");
         Ok(problems)
     }
 
-    /// Opens the ports that are new, and only when all are open shows the workers another configuration.
+    /// Applies a configuration. Opens all new ports first, and publishes the snapshot to the
+    /// workers only if that succeeds.
     fn take_over(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
         let mut state = self.lock();
         let mut opened = Vec::new();
@@ -264,7 +273,8 @@ impl Inner {
             if old.is_some_and(|port| port.suits(listener)) {
                 continue;
             }
-            // A port that stays has one queue of new connections: none is turned away between two servers.
+            // Reuse the socket of an unchanged address, so that no connection is refused while its
+            // server is replaced.
             let same = state
                 .ports
                 .values()
@@ -290,7 +300,7 @@ impl Inner {
                 .get(&address)
                 .is_none_or(|open| open.pages != wanted)
             {
-                // The same port with other pages has to be closed before.
+                // A port whose endpoints change must be closed before it is reopened.
                 state.pages.remove(&address);
                 let place = Address::Tcp(address);
                 let inherited = state.inherited.remove(&place);
@@ -298,7 +308,7 @@ impl Inner {
                 let socket = socket.map_err(|error| {
                     vec![problem(
                         &self.file,
-                        format!("administration: {address}: {error}"),
+                        format!("cannot open the admin or metrics port {address}: {error}"),
                     )]
                 })?;
                 pages.push((address, wanted, socket));
@@ -368,7 +378,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Takes in the open connections of the process before this one, and its answers to what it had begun.
+    /// Receives the open connections of the previous process, and the responses to its in-flight
+    /// requests.
     fn adopt_connections(&self, mut channel: Channel) {
         let (mut count, mut later) = (0, BTreeMap::new());
         loop {
@@ -383,15 +394,19 @@ impl Inner {
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "the process before this one has not handed over everything");
+                    tracing::warn!(%error, "hot upgrade: the previous process did not hand over all connections");
                     break;
                 }
             }
         }
-        tracing::info!(connections = count, "took the place of another process");
+        tracing::info!(
+            connections = count,
+            "hot upgrade: took over from the previous process"
+        );
     }
 
-    /// Goes on with a connection, or writes an answer that was due when it moved.
+    /// Adopts a connection, or forwards a response that was pending when its connection was handed
+    /// over.
     fn adopt(&self, moving: Moving, later: &mut Callers) {
         match moving {
             Moving::Connection(Moved {
@@ -406,7 +421,8 @@ impl Inner {
                 }
                 let state = self.lock();
                 let mut ports = state.ports.values();
-                // One whose port the configuration has no more is closed, and one whose caller is gone is of no use.
+                // Close the connection if its listener no longer exists. Adoption may fail if the
+                // caller has disconnected.
                 if let Some(port) = ports.find(|port| port.listener.address == address) {
                     let _ = port.server.adopt(connection);
                 }
@@ -427,10 +443,11 @@ impl Inner {
         }
     }
 
-    /// Gives everything to a new process.
+    /// Hands over the listening sockets and connections to a new process.
     ///
     /// # Errors
-    /// When it does not take it: this process goes on as before.
+    ///
+    /// Fails if the new process does not accept them. This process then continues to serve.
     fn hand_over(self: &Arc<Self>, mut channel: Channel) -> io::Result<()> {
         let sockets = {
             let state = self.lock();
@@ -488,7 +505,7 @@ impl Inner {
                     Moving::Answers(due) => channel.send_due(due),
                 };
                 let Err(error) = sent else { continue };
-                // The new process is gone: this one opens its ports again, on the same sockets.
+                // The new process has failed, so resume serving on the same sockets.
                 failure = Some(error);
                 let again = sockets
                     .iter()
@@ -506,7 +523,7 @@ impl Inner {
         }
     }
 
-    /// The hosts that still owe answers, with their connections.
+    /// Collects the upstream connections that still have pending responses.
     fn take_calls(&self) -> Vec<Moving> {
         let (to, due) = std::sync::mpsc::channel();
         for index in 0..self.workers.len() {
@@ -517,7 +534,7 @@ impl Inner {
             );
         }
         drop(to);
-        // One that does not read what was sent to it keeps nobody waiting.
+        // The timeout keeps a host that has stopped reading from blocking the handover.
         std::iter::from_fn(|| due.recv_timeout(LAST_ANSWERS).ok()).collect()
     }
 
@@ -552,17 +569,18 @@ impl Inner {
     }
 }
 
-/// A process that was replaced ends within 15 s. The other one passes on the answers to calls that take longer.
+/// Maximum handover time, chosen so that a replaced process exits within 15 s. The new process
+/// forwards the responses of slower calls.
 const HAND_OVER_MAX: Duration = Duration::from_secs(13);
-/// For so long it waits for what is still to be written.
+/// Time to wait for the final responses at the end of a handover.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
-/// Sends the connections of a port where another process gets them, and the answers that are due.
+/// Releases a port's connections, and their pending responses, to the handover channel.
 async fn release(port: Port, within: Duration, to: Sender<Moving>) {
     let (one, mut released) = mpsc::unbounded_channel();
     let address = port.listener.address.clone();
     drop(port.socket);
-    // The receiver reads until all senders are gone.
+    // Sending cannot fail, because the receiver reads until all senders are dropped.
     let send = |mut connection: diwan_net::Released| {
         let answers = connection.answers.take();
         let number = answers.as_ref().map_or(0, |answers| answers.number);
@@ -594,29 +612,31 @@ async fn release(port: Port, within: Duration, to: Sender<Moving>) {
     }
 }
 
-/// Waits for a new process, and ends when it has everything.
+/// Waits for a new process and returns after a successful handover.
 fn offer_upgrade(inner: &Weak<Inner>, listener: &UnixListener) {
     for stream in listener.incoming() {
         let Some(inner) = inner.upgrade() else { return };
         let Ok(stream) = stream else { continue };
-        tracing::info!("another process wants to take the place of this one");
+        tracing::info!("hot upgrade: a new process requested a handover");
         match inner.hand_over(Channel::new(stream)) {
             Ok(()) => {
                 inner.replaced.send_replace(true);
                 return;
             }
             Err(error) => {
-                tracing::error!(%error, "the other process did not take over: this one goes on")
+                tracing::error!(%error, "hot upgrade failed; this process continues to serve")
             }
         }
     }
 }
 
-/// Of one listener. Memory is what limits them: an idle one has no buffer.
+/// Maximum number of connections per listener. Memory is the practical limit, and an idle
+/// connection holds no buffer.
 const CONNECTIONS_MAX: usize = 1_000_000;
 
 impl Port {
-    /// Whether its server can go on with what the listener says now. Routes and filters are looked up for each request.
+    /// Returns whether the port's server can be kept for the new listener settings. Routes and
+    /// filters do not matter, because they are looked up per request.
     fn suits(&self, new: &Listener) -> bool {
         let old = &self.listener;
         let same_protocols = match (&old.mode, &new.mode) {
@@ -636,7 +656,7 @@ impl Port {
 
 fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
     let admin = snapshot.admin.map(|address| (address, Pages::Admin));
-    // As MOSN: whoever scrapes is another machine.
+    // Like MOSN, listen on all interfaces, because Prometheus scrapes from another host.
     let prometheus = snapshot
         .prometheus
         .as_ref()

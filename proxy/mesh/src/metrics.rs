@@ -1,7 +1,7 @@
 //! Counters with MOSN's names (`mosn/mosn:pkg/metrics/{downstream,upstream}.go`).
 //!
-//! Every worker writes a shard of its own, with plain loads and stores: a request costs no bus lock, however many cores there
-//! are. Who reads adds the shards up.
+//! Each worker updates its own shard with plain loads and stores, so requests need no locked
+//! instructions. Readers sum the shards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -30,7 +30,7 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Of a listener.
+    /// Counters of a listener.
     Downstream {
         RequestTotal = "request_total",
         RequestActive = "request_active",
@@ -54,7 +54,8 @@ counters! {
 }
 
 counters! {
-    /// Of a host. A cluster's are the sum of its hosts', and what happened before a host was chosen.
+    /// Counters of a host. A cluster's counters are the sum of its hosts' plus the events before
+    /// host selection.
     Upstream {
         ConnectionRetry = "connection_retry",
         ConnectionCloseNotify = "connection_close_notify",
@@ -100,22 +101,22 @@ impl Downstream {
 }
 
 const COUNTERS_MAX: usize = 20;
-/// Four for each power of two nanoseconds, up to an hour.
+/// Number of histogram buckets: four per power of two nanoseconds, up to about an hour.
 const BUCKETS: usize = 42 * log_buckets::PER_DOUBLING;
 
-/// Counters and durations of one thing, in a shard for each worker.
+/// Counters and a duration histogram, with one shard per worker.
 #[derive(Debug)]
 pub(crate) struct ShardedMetrics {
     shards: Box<[Shard]>,
 }
 
-/// As wide as two cache lines, which processors fetch together.
+/// One worker's metrics, aligned to two cache lines because processors prefetch lines in pairs.
 #[derive(Debug)]
 #[repr(align(128))]
 struct Shard {
     counters: [AtomicU64; COUNTERS_MAX],
     nanos_total: AtomicU64,
-    /// One more than the shortest; 0 while there is none.
+    /// Shortest duration plus one, or 0 if none has been recorded.
     nanos_min: AtomicU64,
     nanos_max: AtomicU64,
     buckets: [AtomicU32; BUCKETS],
@@ -134,20 +135,20 @@ impl ShardedMetrics {
         Arc::new(Self { shards })
     }
 
-    /// Adds to a counter of a worker's own shard: only that worker may call this.
+    /// Adds to a counter in a worker's shard. Only that worker may call this.
     #[inline]
     pub(crate) fn add(&self, worker: usize, counter: impl Into<usize>, count: u64) {
         let counter = &self.shards[worker].counters[counter.into()];
         counter.store(counter.load(Relaxed).wrapping_add(count), Relaxed);
     }
 
-    /// The counterpart of [`add`](Self::add), for what goes up and down.
+    /// Decrements a gauge that was incremented with [`add`](Self::add).
     #[inline]
     pub(crate) fn sub(&self, worker: usize, counter: impl Into<usize>) {
         self.add(worker, counter, u64::MAX);
     }
 
-    /// Notes how long something took.
+    /// Records a duration.
     #[inline]
     pub(crate) fn took(&self, worker: usize, duration: Duration) {
         let shard = &self.shards[worker];
@@ -191,7 +192,7 @@ impl ShardedMetrics {
     }
 }
 
-/// How long things took, in nanoseconds.
+/// A histogram of durations, in nanoseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Durations {
     pub(crate) total: u64,
@@ -221,7 +222,7 @@ impl Durations {
         }
     }
 
-    /// What so many percent did not exceed, to an eighth.
+    /// Returns a percentile, accurate to about one eighth of its value.
     pub(crate) fn percentile(&self, percent: f64) -> u64 {
         log_buckets::quantile(&self.buckets, percent, 100.0).map_or(0, |index| {
             let range = log_buckets::range(index);

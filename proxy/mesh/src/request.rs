@@ -3,39 +3,40 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-/// A request of any protocol, as routes and filters look at it.
+/// Protocol-independent view of a request for routes and filters.
 pub(crate) trait Request {
-    /// The host that the caller names; calls name none.
+    /// Returns the HTTP authority. RPC calls have none.
     fn authority(&self) -> Option<&str> {
         None
     }
 
-    /// The path without its query; calls have none, so that rules about paths never match them.
+    /// Returns the path without its query. RPC calls have none, so path rules never match them.
     fn path(&self) -> Option<&str> {
         None
     }
 
-    /// A header by its name: of a call, what its protocol says in front of or behind the arguments.
+    /// Returns a header. For an RPC call, this is a header or attachment of its protocol.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
 
-    /// Whom the connection comes from.
+    /// Returns the remote address of the connection.
     fn peer(&self) -> SocketAddr;
 
-    /// When it was last gone on with, which somebody has read already.
+    /// Returns the time at which processing last resumed. The value is cached to avoid reading the
+    /// clock.
     fn moment(&self) -> Instant;
 
-    /// Bytes of the body, as far as they are known.
+    /// Returns the body size in bytes, as far as it is known.
     fn body_bytes(&self) -> u64;
 
-    /// All headers, for who passes them on.
+    /// Returns all headers, for plugins and tracing.
     fn headers(&self) -> Vec<(String, String)>;
 
-    /// Whether it is a call, with rules of its own.
+    /// Returns whether this is an RPC call instead of an HTTP request.
     fn is_call(&self) -> bool {
         self.path().is_none()
     }
 
-    /// What is called, for messages: a service or a path.
+    /// Returns the service or path, for use in messages.
     fn target(&self) -> String {
         let service = self.header("service").map(Cow::into_owned);
         service.unwrap_or_else(|| self.path().unwrap_or("a call without a service").to_owned())

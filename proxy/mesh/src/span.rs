@@ -1,5 +1,5 @@
-//! The proxy in the traces of others: a span for each request that it passes on, below that of its caller. What the host gets is as the caller
-//! sent it, so its spans stand beside this one.
+//! Tracing of proxied requests. Each request gets a child span of its caller's span. The trace
+//! context is forwarded unchanged, so the host's spans are siblings of the proxy's span.
 
 use std::sync::Arc;
 
@@ -10,15 +10,17 @@ use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
 use crate::failure::Failure;
 use crate::request::Request;
 
-/// The calls that a host makes meanwhile are numbered from 1 on, below the same span.
+/// Lowest child number of the proxy's spans. It avoids the host's calls, which are numbered from 1
+/// under the same parent.
 const FIRST_NUMBER: u32 = 1_000_000;
 
-/// Several proxies on the way of one request have spans of their own, and so have several requests below one span.
+/// Returns a random child number, so that several proxies or requests under one span are unlikely
+/// to collide.
 fn number() -> u32 {
     FIRST_NUMBER + random() as u32 % 1_000_000_000
 }
 
-/// The place of a request in its trace; None if it is in none, or nobody wants to know.
+/// Returns a span for a request, or `None` if it has no trace context or tracing is disabled.
 pub(crate) fn of(request: &impl Request) -> Option<Arc<SpanContext>> {
     if !Tracer::global().is_on() {
         return None;
@@ -38,7 +40,8 @@ pub(crate) fn of(request: &impl Request) -> Option<Arc<SpanContext>> {
     Some(came.after_children(number()).child().shared())
 }
 
-/// It has been answered; by the proxy itself if there is a failure. `service` is what its metrics are of.
+/// Finishes a request's span. `failure` is set if the proxy generated the response, and `service`
+/// is the label of its metrics.
 pub(crate) fn ended(
     context: Arc<SpanContext>,
     [service, name]: [&str; 2],

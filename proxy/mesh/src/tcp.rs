@@ -1,4 +1,4 @@
-//! Connections that are passed on as they are.
+//! Plain TCP proxying.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -20,17 +20,18 @@ use crate::metrics::Upstream as Counter;
 use crate::route::Target;
 use crate::worker::Worker;
 
-/// What is read at a time. Connections hold only what the other side did not take.
+/// Size of the per-thread read buffer, in bytes. A connection buffers only what the other side has
+/// not accepted yet.
 const READ_BYTES: usize = 64 << 10;
 
-/// For so long a caller may go on to send when its connection is at its end.
+/// Time for which a closing connection keeps discarding the caller's data.
 const LINGER: Duration = Duration::from_millis(500);
 
 thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// Passes a connection on to a host of the listener's cluster. Each side may end its own half first.
+/// Proxies a connection to a host of the listener's cluster. Either side may half-close it.
 pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Socket) -> Serving {
     Box::pin(async move {
         let Mode::Tcp {
@@ -38,14 +39,15 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
             idle_timeout,
         } = &listener.mode
         else {
-            // The port had another purpose when it was opened.
+            // A reload has changed the listener's mode since the port was opened.
             return CloseReason::Requested;
         };
         let connection = caller.connection().clone();
-        // Nobody knows when a moment comes in which it could end: a stopping proxy waits as long as it may.
+        // A TCP stream has no safe point to close it, so treat it as one request that a shutdown
+        // waits for.
         connection.request_begins();
         let host = match connection.take_other() {
-            // As it was before this process took it over.
+            // Resume the upstream connection that the previous process handed over.
             Some((stream, unread)) => Dialer::new(connection.limits()).adopt(stream, unread).ok(),
             None => connect(&worker, &listener, target).await,
         };
@@ -101,7 +103,7 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
 /// One direction of a connection.
 #[derive(Default)]
 struct Way {
-    /// Received, and not yet taken by the other side.
+    /// Bytes received but not yet accepted by the other side.
     waiting: Vec<u8>,
     is_flushed: bool,
     has_ended: bool,
@@ -109,7 +111,7 @@ struct Way {
 }
 
 impl Way {
-    /// Passes on what comes until it has ended.
+    /// Copies data until the source reaches the end of its stream.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -165,7 +167,8 @@ impl Way {
     }
 }
 
-/// Closes a connection so that the caller sees an end and no error: bytes that nobody reads would make one of it.
+/// Closes a connection cleanly. Discards pending input first, because unread data would cause a TCP
+/// reset.
 async fn end(caller: &mut Socket) {
     let _ = caller.shutdown().await;
     let reading = async { while matches!(caller.read(&mut [0; 4096]).await, Ok(1..)) {} };
@@ -185,7 +188,7 @@ async fn connect(worker: &Worker, listener: &Listener, target: &Target) -> Optio
         let members = cluster.members();
         let Some(host) = members.choose(cluster, target.group, &choice).cloned() else {
             let (listener, cluster) = (&listener.name, &cluster.name);
-            tracing::warn!(%listener, %cluster, "no host takes the connection: it is closed");
+            tracing::warn!(%listener, %cluster, "no upstream host is available; closing the connection");
             return None;
         };
         drop(members);
@@ -195,7 +198,7 @@ async fn connect(worker: &Worker, listener: &Listener, target: &Target) -> Optio
             Err(reason) => {
                 host.sheet.add(worker.index, Counter::ConnectionRetry, 1);
                 if host.avoid() {
-                    tracing::warn!(cluster = %cluster.name, host = %host.address, %reason, "no connection");
+                    tracing::warn!(cluster = %cluster.name, host = %host.address, %reason, "failed to connect to an upstream host");
                 }
             }
         }

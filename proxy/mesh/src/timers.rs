@@ -8,17 +8,17 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::rpc::Upstream;
 
-/// A call whose time is up.
+/// Timer entry that identifies a call.
 struct Timeout {
     upstream: Weak<Upstream>,
     id: u32,
 }
 
-/// The timeouts of a worker's calls, in ticks of a millisecond. One task waits for all of them.
+/// Timer wheel for a worker's call timeouts, with 1 ms ticks. A single task drives it.
 pub(crate) struct Timers {
     start: Instant,
     wheel: RefCell<Wheel<Timeout>>,
-    /// When the task wakes up next.
+    /// Tick at which the task next wakes up.
     next: Cell<u64>,
     earlier: Notify,
 }
@@ -35,7 +35,7 @@ impl Timers {
 
     /// Calls [`Upstream::time_out`] at `deadline`.
     pub(crate) fn insert(&self, deadline: Instant, upstream: Weak<Upstream>, id: u32) -> Key {
-        // Never early: the tick that has begun is not over.
+        // Round up so that the timer never fires early.
         let at = (deadline - self.start).as_millis() as u64 + 1;
         let key = self.wheel.borrow_mut().insert(at, Timeout { upstream, id });
         if at < self.next.get() {

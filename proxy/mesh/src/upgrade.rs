@@ -1,13 +1,17 @@
-//! A new process takes the place of a running one: first its listening sockets, then, once it serves them, every open connection
-//! with what was received of it.
+//! Hot upgrade: a new process replaces a running one. It first receives the listening sockets and,
+//! once it serves them, every open connection with its buffered input.
 //!
-//! A connection of calls moves at once, and the answers that are still due follow it: the old process writes them for the new one.
-//! One of HTTP/1 moves between two requests. One whose bytes are passed on moves with its other end. What the caller sends meanwhile
-//! waits in the kernel, so that no id has to change hands, and none can get lost there. When the old process has to end and a host
-//! has still not answered, its connection moves, too, with the ids of what it was asked.
+//! - An RPC connection moves immediately. The old process sends its pending responses to the new
+//!   one, which writes them.
+//! - An HTTP/1 connection moves between two requests.
+//! - A TCP proxy connection moves together with its upstream connection.
 //!
-//! Both speak over `diwan-mesh.sock` in the configuration's `uds_dir`. MOSN's own sockets there have other names, because its
-//! processes say other things.
+//! Data that a caller sends during the move waits in the kernel, so no request is lost. If a host
+//! has not responded when the old process must exit, its connection also moves, with the IDs of its
+//! pending requests.
+//!
+//! The processes communicate over `diwan-mesh.sock` in the configuration's `uds_dir`. The name
+//! differs from MOSN's sockets, because the protocols are incompatible.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -28,30 +32,31 @@ use rustix::net::{
 
 use crate::rpc::{self, DueAnswers};
 
-/// A process that has taken the sockets must serve them within this, or the old one goes on.
+/// Time within which the new process must start serving the sockets. Otherwise the old process
+/// continues.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// A message is never longer than a frame may be, and a little.
+/// Maximum size of a handover message, in bytes: slightly more than the maximum frame size.
 const BYTES_MAX: usize = 65 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A listening socket; the text is its address.
+    /// A listening socket, with its address as the payload.
     Listener = 1,
-    /// No more listeners.
+    /// All listeners have been sent.
     Complete = 2,
-    /// The new process serves them.
+    /// The new process is serving the listeners.
     Ready = 3,
-    /// An open connection, and its other end if there is one: [`Moved`].
+    /// An open connection, with its upstream connection if it has one: [`Moved`].
     Connection = 4,
-    /// No more connections.
+    /// All connections have been sent.
     Done = 5,
-    /// The new process goes on with the connection that came last.
+    /// The new process acknowledges the most recent connection.
     Taken = 6,
-    /// To be written to a connection that has moved: its number, and an answer.
+    /// A response to write to a moved connection, prefixed with the connection's handover ID.
     Answer = 7,
-    /// No more answers for a connection: its number.
+    /// No more responses follow for the connection with this handover ID.
     Answered = 8,
-    /// A connection to a host that still owes answers: [`DueAnswers`].
+    /// An upstream connection with pending responses: [`DueAnswers`].
     Host = 9,
 }
 
@@ -67,7 +72,7 @@ const KINDS: [Kind; 9] = [
     Kind::Host,
 ];
 
-/// What moves to the new process once it serves.
+/// An item that is handed over once the new process is serving.
 #[derive(Debug)]
 pub(crate) enum Moving {
     Connection(Moved),
@@ -76,17 +81,17 @@ pub(crate) enum Moving {
     Answers(DueAnswers),
 }
 
-/// An open connection on its way.
+/// An open connection that is being handed over.
 #[derive(Debug)]
 pub(crate) struct Moved {
-    /// Of its listener.
+    /// Address of the connection's listener.
     pub(crate) address: Address,
-    /// Under which answers follow it; 0 if none do.
+    /// Handover ID under which pending responses follow, or 0 if there are none.
     pub(crate) number: u64,
     pub(crate) connection: Released,
 }
 
-/// The other process.
+/// The socket to the other process of a hot upgrade.
 #[derive(Debug)]
 pub(crate) struct Channel(UnixStream);
 
@@ -104,13 +109,14 @@ fn malformed(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
 }
 
-/// Asks the process that runs now for its listening sockets; None if there is none.
+/// Requests the listening sockets from the running process. Returns `None` if no process is
+/// running.
 pub(crate) fn inherit(folder: &str) -> io::Result<Option<(Channel, BTreeMap<Address, Listening>)>> {
     let stream = match UnixStream::connect(path(folder)) {
         Ok(stream) => stream,
         Err(error) => {
             use io::ErrorKind::{ConnectionRefused, NotFound};
-            // A socket that nobody listens on is left from a process that was killed.
+            // A socket without a listener was left behind by a killed process.
             return match error.kind() {
                 ConnectionRefused | NotFound => Ok(None),
                 _ => Err(error),
@@ -129,7 +135,7 @@ pub(crate) fn inherit(folder: &str) -> io::Result<Option<(Channel, BTreeMap<Addr
                 let socket = Listening::inherited(fd, &address);
                 sockets.insert(address, socket);
             }
-            _ => return Err(malformed("something else than listening sockets")),
+            _ => return Err(malformed("hot upgrade: expected a listening socket")),
         }
     }
 }
@@ -137,27 +143,27 @@ pub(crate) fn inherit(folder: &str) -> io::Result<Option<(Channel, BTreeMap<Addr
 fn address_of(text: &[u8]) -> io::Result<Address> {
     let text = std::str::from_utf8(text).ok();
     let address = text.and_then(Address::parse);
-    address.ok_or_else(|| malformed("no address"))
+    address.ok_or_else(|| malformed("hot upgrade: invalid listener address"))
 }
 
-/// The number in front of an answer.
+/// Splits a payload into its handover ID and the remainder.
 fn numbered(payload: &[u8]) -> io::Result<(u64, &[u8])> {
     let (number, rest) = payload
         .split_first_chunk()
-        .ok_or_else(|| malformed("no number"))?;
+        .ok_or_else(|| malformed("hot upgrade: message lacks a connection ID"))?;
     Ok((u64::from_be_bytes(*number), rest))
 }
 
-/// Waits for processes that want to take the place of this one.
+/// Binds the socket on which new processes request a handover.
 pub(crate) fn offer(folder: &str) -> io::Result<UnixListener> {
     let path = path(folder);
-    // Whoever had it before has handed over or is gone.
+    // The previous owner of the socket has handed over or exited.
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let listener = UnixListener::bind(&path)?;
-    // Who can connect gets everybody's connections.
+    // Restrict access, because any process that connects receives all connections.
     std::fs::set_permissions(&path, Permissions::from_mode(0o600))?;
     Ok(listener)
 }
@@ -167,7 +173,7 @@ impl Channel {
         Self(stream)
     }
 
-    /// Gives the listening sockets to a new process and waits until it serves them.
+    /// Sends the listening sockets to a new process and waits until it serves them.
     pub(crate) fn offer_listeners(
         &mut self,
         sockets: &BTreeMap<Address, Listening>,
@@ -184,16 +190,18 @@ impl Channel {
         self.send(Kind::Complete, &[], &[])?;
         match self.receive()?.kind {
             Kind::Ready => Ok(()),
-            _ => Err(malformed("the new process is not ready")),
+            _ => Err(malformed(
+                "hot upgrade: the new process did not report that it is ready",
+            )),
         }
     }
 
-    /// This process serves the listeners now.
+    /// Reports that this process is serving the listeners.
     pub(crate) fn ready(&mut self) -> io::Result<()> {
         self.send(Kind::Ready, &[], &[])
     }
 
-    /// Gives a connection to the new process, which serves it when this returns.
+    /// Sends a connection to the new process and waits for its acknowledgement.
     pub(crate) fn send_connection(&mut self, moved: &Moved) -> io::Result<()> {
         let Moved {
             address,
@@ -208,14 +216,18 @@ impl Channel {
         }
         let payload = [head.as_bytes(), &connection.unread, there];
         self.send(Kind::Connection, &payload, &fds)?;
-        // Until then it can be served here: what lies in a socket of a process that died is lost.
+        // Until the acknowledgement arrives, this process can still resume the connection if the
+        // new one crashes.
         match self.receive()?.kind {
             Kind::Taken => Ok(()),
-            _ => Err(malformed("the new process does not take a connection")),
+            _ => Err(malformed(
+                "hot upgrade: the new process did not acknowledge a connection",
+            )),
         }
     }
 
-    /// Gives an answer to the new process, to be written to a connection that has moved; None is the end of them.
+    /// Sends a response for a moved connection to the new process. `None` signals that no more
+    /// follow.
     pub(crate) fn send_answer(&mut self, number: u64, answer: Option<&[u8]>) -> io::Result<()> {
         let kind = match answer {
             Some(_) => Kind::Answer,
@@ -228,7 +240,7 @@ impl Channel {
         )
     }
 
-    /// Gives a connection to a host to the new process, which passes on what still comes there.
+    /// Sends an upstream connection to the new process, which forwards its pending responses.
     pub(crate) fn send_due(&mut self, due: &DueAnswers) -> io::Result<()> {
         let calls = serde_json::to_string(&due.calls)?;
         let head = format!("{}\n{calls}\n", due.codec.name());
@@ -240,14 +252,14 @@ impl Channel {
         self.send(Kind::Done, &[], &[])
     }
 
-    /// The connection that came last is served here.
+    /// Acknowledges the most recently received connection.
     pub(crate) fn taken(&mut self) -> io::Result<()> {
         self.send(Kind::Taken, &[], &[])
     }
 
-    /// What moves next; None when all is here.
+    /// Receives the next handover item, or `None` when the handover is complete.
     pub(crate) fn receive_moving(&mut self) -> io::Result<Option<Moving>> {
-        // A request that is under way may take its time.
+        // Disable the timeout, because an in-flight request may take a long time.
         self.0.set_read_timeout(None)?;
         let Message { kind, payload, fds } = self.receive()?;
         let mut fds = fds.into_iter().map(TcpStream::from);
@@ -260,17 +272,25 @@ impl Channel {
             (Kind::Answered, _) => Ok(Some(Moving::Answered(numbered(&payload)?.0))),
             (Kind::Host, Some(stream)) => {
                 let mut parts = payload.splitn(3, |byte| *byte == b'\n');
-                let mut part = || parts.next().ok_or_else(|| malformed("half a host"));
+                let mut part = || {
+                    parts.next().ok_or_else(|| {
+                        malformed("hot upgrade: truncated upstream connection message")
+                    })
+                };
                 let codec = std::str::from_utf8(part()?).ok().and_then(rpc::codec);
                 Ok(Some(Moving::Answers(DueAnswers {
-                    codec: codec.ok_or_else(|| malformed("an unknown protocol"))?,
+                    codec: codec.ok_or_else(|| malformed("hot upgrade: unknown RPC protocol"))?,
                     calls: serde_json::from_slice(part()?)?,
                     connection: Released::new(stream, part()?.to_vec()),
                 })))
             }
             (Kind::Connection, Some(stream)) => {
                 let mut parts = payload.splitn(4, |byte| *byte == b'\n');
-                let mut part = || parts.next().ok_or_else(|| malformed("half a connection"));
+                let mut part = || {
+                    parts
+                        .next()
+                        .ok_or_else(|| malformed("hot upgrade: truncated connection message"))
+                };
                 let address = address_of(part()?)?;
                 let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
                 let (number, length) = (number(part()?), number(part()?));
@@ -279,7 +299,9 @@ impl Channel {
                     number,
                     length.and_then(|length| bytes.split_at_checked(usize::try_from(length).ok()?)),
                 ) else {
-                    return Err(malformed("a connection without its length"));
+                    return Err(malformed(
+                        "hot upgrade: invalid ID or length in a connection message",
+                    ));
                 };
                 let connection = Released {
                     other: fds.next().map(|other| (other, there.to_vec())),
@@ -291,7 +313,9 @@ impl Channel {
                     connection,
                 })))
             }
-            _ => Err(malformed("something else than connections")),
+            _ => Err(malformed(
+                "hot upgrade: unexpected message during the connection handover",
+            )),
         }
     }
 
@@ -334,10 +358,10 @@ impl Channel {
         }
         self.0.read_exact(&mut head[received..])?;
         let kind = KINDS.into_iter().find(|kind| *kind as u8 == head[0]);
-        let kind = kind.ok_or_else(|| malformed("an unknown message"))?;
+        let kind = kind.ok_or_else(|| malformed("hot upgrade: unknown message type"))?;
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
         if length > BYTES_MAX {
-            return Err(malformed("a message that is too long"));
+            return Err(malformed("hot upgrade: message is too large"));
         }
         let mut payload = vec![0; length];
         self.0.read_exact(&mut payload)?;

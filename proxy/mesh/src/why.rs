@@ -1,4 +1,4 @@
-//! Which way a request would take, and why no other.
+//! Explanation of how a request would be routed, for `diwan mesh why`.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -11,12 +11,12 @@ use crate::config::{Http, Listener, Mode, load};
 use crate::request::Request;
 use crate::route::{Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target};
 
-/// A request that somebody wonders about.
+/// A hypothetical request whose routing is to be explained.
 #[derive(Clone, Debug, Default)]
 pub struct RouteQuery {
-    /// As `downstream_protocol` names it: dubbo, bolt, Http1.
+    /// Protocol name as in `downstream_protocol`, such as dubbo, bolt or Http1.
     pub protocol: String,
-    /// The service, or a path with or without a host in front.
+    /// Service name, or an HTTP path with an optional host prefix.
     pub target: String,
     /// Headers or attachments.
     pub headers: Vec<(String, String)>,
@@ -86,10 +86,12 @@ impl Request for RouteQuery {
     }
 }
 
-/// Explains, for each listener that takes the protocol, which rules turn the request down, which one takes it, and where it goes.
+/// Explains the routing of a request on each listener that accepts its protocol. The output lists
+/// the routes that do not match, the matching route and its target.
 ///
 /// # Errors
-/// With everything that is wrong with the configuration, if it does not run.
+///
+/// Returns all diagnostics if the configuration is invalid.
 pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
     let (snapshot, _) = load(file, None)?;
     let mut text = String::new();
@@ -99,7 +101,7 @@ pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>>
         }
         let _ = writeln!(text, "listener {} at {}", listener.name, listener.address);
         for (kind, _) in &listener.filters {
-            let _ = writeln!(text, "  filter {kind} is asked");
+            let _ = writeln!(text, "  filter {kind} runs");
         }
         match listener.router(&snapshot) {
             Some(router) => explain(&mut text, router, question),
@@ -107,7 +109,7 @@ pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>>
         }
     }
     if text.is_empty() {
-        let _ = writeln!(text, "no listener takes {}", question.protocol);
+        let _ = writeln!(text, "no listener accepts {}", question.protocol);
     }
     Ok(text)
 }
@@ -117,35 +119,35 @@ fn explain(text: &mut String, router: &Router, question: &RouteQuery) {
         let authority = question.authority().unwrap_or("a request without a host");
         let _ = writeln!(
             text,
-            "  routes {}: no virtual host for {authority}: 404",
+            "  router {}: no virtual host for {authority}: 404",
             router.name
         );
         return;
     };
-    let _ = writeln!(text, "  routes {}, virtual host {}", router.name, host.name);
+    let _ = writeln!(text, "  router {}, virtual host {}", router.name, host.name);
     for route in &host.routes {
         let Some(mismatch) = route.matcher.mismatch(question) else {
-            let _ = writeln!(text, "  {} takes it", route.name);
+            let _ = writeln!(text, "  {} matches", route.name);
             return follow(text, route);
         };
         let _ = writeln!(
             text,
-            "  {} does not: {}",
+            "  {} does not match: {}",
             route.name,
             reason(&mismatch, question)
         );
     }
-    text.push_str("  no route takes it: 404\n");
+    text.push_str("  no route matches: 404\n");
 }
 
 fn reason(mismatch: &Mismatch<'_>, question: &RouteQuery) -> String {
     match mismatch {
-        Mismatch::Empty => "it has no condition".to_owned(),
+        Mismatch::Empty => "the route has no condition".to_owned(),
         Mismatch::Path(_) if question.path().is_none() => {
-            "it is for paths, which calls have not".to_owned()
+            "the route requires a path, and RPC calls have none".to_owned()
         }
         Mismatch::Path(wanted) => match wanted {
-            PathMatch::Prefix(prefix) => format!("the path does not begin with {prefix}"),
+            PathMatch::Prefix(prefix) => format!("the path does not start with {prefix}"),
             PathMatch::Exact(path) => format!("the path is not {path}"),
             PathMatch::Regex(regex) => format!("the path does not match {regex}"),
         },
@@ -166,7 +168,7 @@ fn reason(mismatch: &Mismatch<'_>, question: &RouteQuery) -> String {
 fn follow(text: &mut String, route: &Route) {
     match &route.action {
         Action::Direct { status, .. } => {
-            let _ = writeln!(text, "  answered here: {status}");
+            let _ = writeln!(text, "  direct response: {status}");
         }
         Action::Redirect(rule) => {
             let _ = writeln!(text, "  redirected: {}", rule.code);
@@ -180,7 +182,7 @@ fn follow(text: &mut String, route: &Route) {
                     hosts(target)
                 );
             }
-            let _ = writeln!(text, "  within {:?}", forward.timeout);
+            let _ = writeln!(text, "  timeout {:?}", forward.timeout);
         }
     }
 }
@@ -195,10 +197,10 @@ fn hosts(target: &Target) -> String {
         .map(|host| host.address.as_str())
         .collect();
     if !cluster.is_known() {
-        return ", whose hosts a registry knows".to_owned();
+        return ", whose hosts are discovered from a registry".to_owned();
     }
     if hosts.is_empty() {
-        return ", which has no host for it: 502".to_owned();
+        return ", which has no matching host: 502".to_owned();
     }
     format!(": {}", hosts.join(", "))
 }

@@ -15,31 +15,31 @@ use crate::rpc::{Codec, Upstream};
 use crate::timers::Timers;
 use crate::upgrade::Moving;
 
-/// One thread of the proxy and all that its connections share. Nothing of it is seen by other threads.
+/// Per-thread state of the proxy, shared by that thread's connections only.
 pub(crate) struct Worker {
-    /// Which shard of every counter is this worker's.
+    /// Index of this worker's shard in every metric.
     pub(crate) index: usize,
     snapshot: RefCell<Arc<Snapshot>>,
     pub(crate) timers: Timers,
-    /// Connections for calls, by host and protocol.
+    /// Upstream RPC connections, by host and protocol.
     upstreams: RefCell<HashMap<usize, Rc<Upstream>, foldhash::fast::RandomState>>,
     pub(crate) http: Pool,
 }
 
-/// How often it is seen which hosts have gone.
+/// Interval at which connections to removed hosts are closed.
 const SWEEP: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Worker>>> = const { RefCell::new(None) };
 }
 
-/// Between 0 and 100, without 100.
+/// Returns a random number from 0 (inclusive) to 100 (exclusive).
 pub(crate) fn random_percent() -> f64 {
     (random() >> 11) as f64 / (1u64 << 53) as f64 * 100.0
 }
 
 impl Worker {
-    /// Makes this thread a worker; called before its first connection.
+    /// Initialises the worker of this thread. Must be called before its first connection.
     pub(crate) fn start(index: usize, snapshot: Arc<Snapshot>) {
         let worker = Rc::new(Self {
             index,
@@ -61,26 +61,27 @@ impl Worker {
         CURRENT.set(Some(worker));
     }
 
-    /// The worker of this thread.
+    /// Returns the worker of this thread.
     ///
     /// # Panics
-    /// On a thread that is none.
+    ///
+    /// Panics if the thread is not a worker.
     pub(crate) fn current() -> Rc<Self> {
         let worker = CURRENT.with_borrow(Clone::clone);
-        worker.expect("the proxy's connections live on its workers")
+        worker.expect("proxy connections must run on a worker thread")
     }
 
     pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
         self.snapshot.borrow().clone()
     }
 
-    /// New requests see another configuration.
+    /// Switches new requests to another configuration.
     pub(crate) fn set_snapshot(&self, snapshot: Arc<Snapshot>) {
         self.snapshot.replace(snapshot);
         self.sweep();
     }
 
-    /// Connections to hosts that their clusters have no more end when their requests have.
+    /// Closes the connections to removed hosts once their requests have finished.
     fn sweep(&self) {
         let mut leaving = Vec::new();
         self.upstreams.borrow_mut().retain(|_, upstream| {
@@ -96,14 +97,14 @@ impl Worker {
         }
     }
 
-    /// This process ends: another one gets every call that waits for a host.
+    /// Hands all pending upstream calls over to the new process.
     pub(crate) fn move_calls(&self, to: &Sender<Moving>) {
         for upstream in self.upstreams.borrow().values() {
             tokio::task::spawn_local(upstream.clone().move_calls(to.clone()));
         }
     }
 
-    /// The connection to a host, which may still be on its way.
+    /// Returns the connection to a host, which may still be connecting.
     pub(crate) fn upstream(
         self: &Rc<Self>,
         cluster: &Arc<Cluster>,
@@ -120,7 +121,7 @@ impl Worker {
         upstream
     }
 
-    /// The next call to its host gets another connection.
+    /// Removes an upstream connection, so that the next call to its host opens a new one.
     pub(crate) fn forget(&self, upstream: &Rc<Upstream>) {
         let key = upstream.host.id << 2 | upstream.codec.index();
         let mut upstreams = self.upstreams.borrow_mut();

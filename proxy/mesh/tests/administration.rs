@@ -21,7 +21,7 @@ async fn ask(port: u16, request: &str, body: &str) -> (u16, String) {
 #[tokio::test]
 async fn plugins_and_the_log_are_switched_as_in_mosn() {
     let (port, admin) = (free_port(), free_port());
-    // It says where it listens, and does nothing else.
+    // The plugin prints its handshake line and then sleeps.
     let plugin = r#"{"type": "plugin", "config": {"command": "sh",
         "args": ["-c", "echo '1|1|tcp|127.0.0.1:1|grpc'; exec sleep 60"]}}"#;
     let text = configuration(port, &[], "", "")

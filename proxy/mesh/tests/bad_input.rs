@@ -23,7 +23,7 @@ async fn a_host_that_dies_inside_a_frame_fails_its_calls_and_no_later_ones() {
         drop(dying);
         let (id, status, text) = caller.failure().await;
         assert_eq!((id, status), (round, 60));
-        assert!(text.contains("lost before the answer came"), "{text}");
+        assert!(text.contains("lost before the response arrived"), "{text}");
     }
     bystander.send(&request(9, b"x")).await;
     let mut alive = Peer::new(listener.accept().await.unwrap().0);
@@ -40,7 +40,7 @@ async fn answers_that_nobody_waits_for_reach_nobody() {
     caller.send(&request(1, b"x")).await;
     let mut host = Peer::new(listener.accept().await.unwrap().0);
     let (_, id, _) = host.receive().await.unwrap();
-    // An unknown id, one that no proxy gives, the answer, and the answer again.
+    // Send an unknown ID, an out-of-range ID, the real response and a duplicate.
     let answers = [
         answer(id + 1, b"wrong"),
         answer(u64::MAX, b"wrong"),
@@ -117,7 +117,7 @@ async fn a_body_that_cannot_be_read_has_no_route() {
     assert!(text.starts_with("404|"), "{text}");
 }
 
-/// What it sends stays with it: neither side of the proxy takes more than it can pass on.
+/// Backpressure reaches the caller: the proxy does not read more than it can forward.
 #[tokio::test]
 async fn who_sends_to_a_host_that_does_not_read_is_not_read_from() {
     let (listener, addr) = host().await;
@@ -139,7 +139,7 @@ async fn who_sends_to_a_host_that_does_not_read_is_not_read_from() {
     assert!(sent > 0);
 }
 
-/// A frame of HTTP/2 (RFC 9113, 4.1).
+/// Builds an HTTP/2 frame (RFC 9113, 4.1).
 fn frame_two(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     frame.extend([kind, flags]);
@@ -148,10 +148,10 @@ fn frame_two(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// GET http://x/
+/// HPACK header block for `GET http://x/`.
 const HEADERS: &[u8] = b"\x82\x86\x84\x41\x01x";
 
-/// Sends the pieces until the proxy ends the connection; how many bytes that took.
+/// Sends chunks until the proxy closes the connection, and returns the number of bytes sent.
 async fn until_closed(proxy: &Proxy, mut piece: impl FnMut(u32) -> Vec<u8>) -> usize {
     let (mut reader, mut writer) = TcpStream::connect(proxy.addr).await.unwrap().into_split();
     let reading = tokio::spawn(async move {
@@ -171,7 +171,7 @@ async fn until_closed(proxy: &Proxy, mut piece: impl FnMut(u32) -> Vec<u8>) -> u
             break;
         }
         sent += next.len();
-        assert!(sent < 64 << 20, "it goes on for ever");
+        assert!(sent < 64 << 20, "the proxy never closes the connection");
         tokio::task::yield_now().await;
     }
     sent
@@ -180,7 +180,7 @@ async fn until_closed(proxy: &Proxy, mut piece: impl FnMut(u32) -> Vec<u8>) -> u
 #[tokio::test]
 async fn floods_of_http_two_end_their_own_connection() {
     let proxy = proxy_for_http_two().await;
-    // A head that never ends (CVE-2024-27316), and requests that are taken back at once (CVE-2023-44487).
+    // A CONTINUATION flood (CVE-2024-27316) and a rapid reset flood (CVE-2023-44487).
     until_closed(&proxy, |number| match number {
         0 => frame_two(1, 0, 1, HEADERS),
         _ => frame_two(

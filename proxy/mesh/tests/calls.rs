@@ -36,7 +36,7 @@ async fn every_answer_finds_its_caller_and_request() {
                     let expected = request(id, content(id).as_bytes());
                     assert!(
                         body == expected[16..],
-                        "the answer to {id} is somebody else's"
+                        "the response to {id} belongs to another caller"
                     );
                 }
             }
@@ -89,7 +89,7 @@ async fn a_host_that_takes_leave_gets_no_new_calls_and_answers_the_others() {
     let mut readonly = Vec::new();
     diwan_dubbo::write_readonly(&mut readonly, 99);
     old.send(&readonly).await;
-    // The event has arrived when a connection is made for the next call.
+    // A new connection for the next call shows that the event has been processed.
     let mut new = loop {
         caller.send(&request(2, b"second")).await;
         tokio::select! {
@@ -120,7 +120,7 @@ async fn a_call_that_may_have_been_carried_out_is_made_again_only_where_the_rout
     ] {
         let (listener, addr) = host().await;
         let proxy = proxy(&[addr, echo_host().await], "", route);
-        // One of the first two calls comes to the host that dies with it.
+        // One of the first two calls reaches the host that then disconnects.
         let mut caller = Peer::connect(proxy.addr).await;
         caller
             .send(&[request(1, b"x"), request(2, b"x")].concat())
@@ -173,7 +173,7 @@ async fn each_call_has_a_line_in_the_access_log() {
     }
 }
 
-/// The next frame of Bolt, whole.
+/// Reads the next complete Bolt frame.
 async fn bolt_frame(stream: &mut TcpStream) -> Vec<u8> {
     let mut read = Vec::new();
     loop {

@@ -23,7 +23,8 @@ fn good() -> String {
 
 #[test]
 fn every_mistake_is_named_with_its_place() {
-    // What is replaced, by what, whether it runs, and what is said.
+    // Each case has the original text, its replacement, whether the result is valid, and the
+    // expected diagnostic.
     let cases = [
         (
             "\"processor\"",
@@ -35,38 +36,38 @@ fn every_mistake_is_named_with_its_place() {
             "\"bind_port\": true",
             "\"bind_port\": 1",
             false,
-            "bind_port: a number where true or false was expected",
+            "bind_port: expected true or false, found a number",
         ),
         (
             "\"r\", \"virtual_hosts\"",
             "\"s\", \"virtual_hosts\"",
             true,
-            "there are no routes \"r\"",
+            "unknown router \"r\"",
         ),
         (
             "\"cluster_name\": \"c\"",
             "\"cluster_name\": \"d\"",
             true,
-            "there is no cluster \"d\"",
+            "unknown cluster \"d\"",
         ),
         (
             "\"cluster_name\": \"c\"",
             "\"cluster_name\": \"c\", \"timeout\": \"soon\"",
             false,
-            "route.timeout: is no time",
+            "route.timeout: invalid duration",
         ),
         (
             "127.0.0.1:22045",
             "nowhere",
             false,
-            "\"nowhere\" is no address",
+            "invalid address \"nowhere\"",
         ),
-        ("\"dubbo\"", "\"dubo\"", false, "\"dubo\" is none of"),
+        ("\"dubbo\"", "\"dubo\"", false, "unknown protocol \"dubo\""),
         (
             "\"value\": \"com.x.Echo\"",
             "\"value\": 7",
             false,
-            "headers[0].value: a number where a text was expected",
+            "headers[0].value: expected a string, found a number",
         ),
         ("\"domains\": [\"*\"],", "", false, "domains: is missing"),
         (
@@ -150,7 +151,7 @@ async fn a_file_that_is_wrong_changes_nothing() {
     assert_eq!(caller.failure_or_answer().await, 20);
     std::fs::write(&file, text.replace("com.x.Echo", "com.x.Other")).unwrap();
     proxy.mesh.reload().unwrap();
-    // Workers learn of it one after the other.
+    // Workers switch to the new configuration asynchronously.
     for id in 2.. {
         caller.send(&request(id, b"x")).await;
         if caller.failure_or_answer().await == 60 {

@@ -1,4 +1,4 @@
-//! Where hosts come from, and how much of them a cluster may have.
+//! Tests of host discovery and circuit breaker limits.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::support::*;
 use crate::tcp::proxy_for_tcp;
 
-/// Changes the file and starts with it.
+/// Edits the configuration file and restarts the proxy.
 pub async fn change(proxy: &mut Proxy, from: &str, to: &str) {
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     assert!(text.contains(from), "{from} in {text}");
@@ -31,7 +31,7 @@ async fn both_sides_may_be_sockets_of_this_machine() {
         }
     });
     let mut proxy = proxy_for_tcp(&["127.0.0.1:1".parse().unwrap()]).await;
-    // One that was killed has left its socket there.
+    // Simulate a socket file left behind by a killed process.
     drop(std::os::unix::net::UnixListener::bind(&own).unwrap());
     change(
         &mut proxy,
@@ -53,7 +53,7 @@ async fn both_sides_may_be_sockets_of_this_machine() {
 
 #[tokio::test]
 async fn a_cluster_has_no_more_of_anything_than_it_may() {
-    // Nobody accepts: connections are made by the kernel, and no answer comes.
+    // The host never accepts, so the kernel completes connections but no response arrives.
     let (_listener, addr) = host().await;
     let mut proxy = proxy(&[addr], "", "");
     let hosts = format!("\"hosts\": [{{\"address\": \"{addr}\"}}]");
@@ -65,9 +65,9 @@ async fn a_cluster_has_no_more_of_anything_than_it_may() {
     }
     let (id, status, text) = caller.failure().await;
     assert_eq!((id, status), (3, 40), "{text}");
-    assert!(text.contains("as many requests"), "{text}");
+    assert!(text.contains("limit of concurrent requests"), "{text}");
 
-    // Each of two workers has a connection of its own; the second one is one too many.
+    // Each of the two workers needs its own connection, and the second one exceeds the limit.
     change(&mut proxy, "\"max_requests\": 2", "\"max_connections\": 1").await;
     let mut callers = vec![
         Peer::connect(proxy.addr).await,
@@ -79,7 +79,7 @@ async fn a_cluster_has_no_more_of_anything_than_it_may() {
     }
     let (_, status, text) = callers[1].failure().await;
     assert_eq!(status, 40, "{text}");
-    assert!(text.contains("as many connections"), "{text}");
+    assert!(text.contains("limit of connections"), "{text}");
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn a_name_is_looked_up_again() {
     let (_, id, body) = first.receive().await.unwrap();
     first.send(&answer(id, &body)).await;
     assert_eq!(caller.failure_or_answer().await, 20);
-    // Its addresses are the same each time: so are the connections.
+    // The name resolves to the same addresses, so the connection is kept.
     sleep(Duration::from_millis(400)).await;
     caller.send(&request(2, b"x")).await;
     let (_, id, body) = first.receive().await.unwrap();
@@ -104,7 +104,7 @@ async fn a_name_is_looked_up_again() {
     assert_eq!(caller.failure_or_answer().await, 20);
 }
 
-/// A certificate for localhost that is valid until a year, and its key.
+/// Returns a certificate for localhost that expires in the year `until`, and its key.
 pub fn certificate(until: i32) -> (String, String) {
     let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     parameters.not_before = rcgen::date_time_ymd(2000, 1, 1);

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::*;
 
-/// A host that answers every request with what it has received of it.
+/// Starts a host that echoes each request in its response.
 async fn mirror_host() -> SocketAddr {
     let (listener, addr) = host().await;
     tokio::spawn(async move {
@@ -72,7 +72,7 @@ pub async fn proxy_for_http() -> Proxy {
     proxy
 }
 
-/// The same for HTTP/2, with a host that says nothing but 200.
+/// Starts an HTTP/2 proxy with a host that always returns 200.
 pub async fn proxy_for_http_two() -> Proxy {
     let (listener, addr) = host().await;
     tokio::spawn(async move {
@@ -105,7 +105,7 @@ pub async fn connect_two(addr: SocketAddr) -> SendRequest<Empty<Bytes>> {
     sender
 }
 
-/// All that comes back until the connection ends, or nothing more does.
+/// Sends a request and returns everything received until the connection closes or goes idle.
 async fn talk(addr: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(request).await.unwrap();
@@ -133,7 +133,7 @@ async fn a_request_that_can_be_read_in_two_ways_is_refused_or_read_in_one() {
             "{answer}"
         );
     }
-    // A length beside chunks would let a second request hide in the body of the first.
+    // `Content-Length` together with chunked encoding could be used for request smuggling.
     let smuggled = b"POST /one HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n";
     let answer = talk(proxy.addr, smuggled).await;
     assert!(

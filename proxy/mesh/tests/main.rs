@@ -1,4 +1,5 @@
-//! All integration tests of this crate are one program: it links once. Whole configurations are played by `interop/check-mesh`.
+//! Integration tests of this crate, built as one binary so that they link once.
+//! `interop/check-mesh` tests complete configurations.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod administration;

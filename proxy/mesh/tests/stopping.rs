@@ -18,7 +18,7 @@ fn bolt(head: Head) -> Vec<u8> {
     out
 }
 
-/// The next frame that is no heartbeat; None at the end of the connection.
+/// Reads the next frame that is not a heartbeat, or `None` if the connection closes.
 async fn next(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<Head> {
     loop {
         if let Decoded::Frame { frame, bytes } = decode(buffer, usize::MAX).unwrap() {
@@ -33,7 +33,7 @@ async fn next(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<Head> {
     }
 }
 
-/// A host, and how many requests it has carried out.
+/// Starts a Bolt host and returns its address and a counter of executed requests.
 async fn bolt_host() -> (SocketAddr, Arc<AtomicU32>) {
     let (listener, addr) = host().await;
     let done = Arc::new(AtomicU32::new(0));
@@ -57,7 +57,8 @@ async fn bolt_host() -> (SocketAddr, Arc<AtomicU32>) {
     (addr, done)
 }
 
-/// SOFARPC's clients go to another server when they hear that this one is busy, or when the connection has ended before they send.
+/// SOFARPC clients switch to another server after a "busy" response, or if the connection closed
+/// before they sent.
 #[tokio::test]
 async fn a_proxy_that_stops_answers_every_call_that_was_carried_out() {
     let (addr, done) = bolt_host().await;
@@ -90,7 +91,7 @@ async fn a_proxy_that_stops_answers_every_call_that_was_carried_out() {
             0
         }));
     }
-    // Calls are under way on all connections.
+    // Wait until calls are in flight on all connections.
     while done.load(Relaxed) < 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

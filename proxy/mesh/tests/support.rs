@@ -16,14 +16,14 @@ pub struct Proxy {
     folder: TempDir,
 }
 
-/// Nobody listens there now.
+/// Returns a port that is currently unused.
 pub fn free_port() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().port()
 }
 
 impl Proxy {
-    /// Ends, and starts with the file as it is now.
+    /// Restarts the proxy with the current contents of its configuration file.
     pub async fn restart(&mut self) {
         let file = self.file();
         let port = free_port();
@@ -70,7 +70,7 @@ pub fn proxy(hosts: &[SocketAddr], cluster: &str, route: &str) -> Proxy {
     }
 }
 
-/// A request of `com.x.Echo` whose argument is some bytes.
+/// Builds a `com.x.Echo` request with a byte array argument.
 pub fn request(id: u64, content: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     for word in ["2.0.2", "com.x.Echo", "1.0.0", "echo", "[B"] {
@@ -90,7 +90,7 @@ pub fn answer(id: u64, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// One end of a connection that speaks Dubbo.
+/// One end of a Dubbo connection.
 pub struct Peer {
     pub stream: TcpStream,
     buffer: Vec<u8>,
@@ -112,7 +112,8 @@ impl Peer {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// The next frame that is no heartbeat: what it is, its id and its body. None at the end of the connection.
+    /// Returns the kind, ID and body of the next frame that is not a heartbeat, or `None` if the
+    /// connection closes.
     pub async fn receive(&mut self) -> Option<(Kind, u64, Vec<u8>)> {
         loop {
             if let Decoded::Frame { frame, bytes } = decode(&self.buffer, usize::MAX).unwrap() {
@@ -134,7 +135,7 @@ impl Peer {
         }
     }
 
-    /// The status of the next answer.
+    /// Returns the status of the next response.
     pub async fn failure_or_answer(&mut self) -> u8 {
         match self.receive().await {
             Some((Kind::Response { status }, ..)) => status,
@@ -142,7 +143,7 @@ impl Peer {
         }
     }
 
-    /// The status and the text of a failed call.
+    /// Returns the ID, status and message of a failed call.
     pub async fn failure(&mut self) -> (u64, u8, String) {
         let Some((Kind::Response { status }, id, body)) = self.receive().await else {
             panic!("no answer");
@@ -154,14 +155,14 @@ impl Peer {
     }
 }
 
-/// A host whose connections a test plays itself.
+/// Binds a listener through which the test acts as a host.
 pub async fn host() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     (listener, addr)
 }
 
-/// A host that answers each request with its own body, the last of what has come first.
+/// Starts a host that echoes each request's body, responding to each batch in reverse order.
 pub async fn echo_host() -> SocketAddr {
     let (listener, addr) = host().await;
     tokio::spawn(async move {

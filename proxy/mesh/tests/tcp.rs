@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 
 use crate::support::*;
 
-/// A host that sends back what it reads, to the end of it.
+/// Starts a host that echoes bytes until the end of the stream.
 pub async fn byte_host() -> SocketAddr {
     let (listener, addr) = host().await;
     tokio::spawn(async move {

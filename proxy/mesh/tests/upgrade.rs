@@ -17,7 +17,7 @@ use crate::http::{connect_two, proxy_for_http, proxy_for_http_two};
 use crate::support::*;
 use crate::tcp::{byte_host, proxy_for_tcp};
 
-/// Callers who never stop and never connect again.
+/// Callers that send continuously and never reconnect.
 struct Load {
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
@@ -42,7 +42,7 @@ impl Load {
                     }
                     let ids = round * 5..round * 5 + 5;
                     let requests: Vec<_> = ids.clone().map(|id| request(id, b"x")).collect();
-                    // In two pieces: the second may have to wait for another process.
+                    // Send in two parts, so that the second may arrive after a handover.
                     let requests = requests.concat();
                     let (first, second) = requests.split_at(requests.len() / 2 + 3);
                     peer.send(first).await;
@@ -126,7 +126,7 @@ async fn a_new_process_that_dies_takes_nothing_with_it() {
     for says_ready in [false, true] {
         load.goes_on().await;
         let mut new = UnixStream::connect(&socket).unwrap();
-        // One listener, and the word that there are no more.
+        // Read one listener message and the end-of-listeners message.
         let mut offered = vec![0; 5 + proxy.addr.to_string().len() + 5];
         new.read_exact(&mut offered).unwrap();
         if says_ready {
@@ -135,7 +135,7 @@ async fn a_new_process_that_dies_takes_nothing_with_it() {
         drop(new);
         load.goes_on().await;
     }
-    // New callers are served, too.
+    // New callers are also served.
     Load::on(&proxy).await.end().await;
     load.end().await;
 }
@@ -158,7 +158,7 @@ async fn http_connections_move_between_two_requests() {
                     "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{body}",
                     body.len()
                 );
-                // The head may come to one process and the rest to the other.
+                // The first part may reach the old process and the rest the new one.
                 let (first, second) = request.split_at(30);
                 stream.write_all(first.as_bytes()).await.unwrap();
                 tokio::task::yield_now().await;
@@ -207,7 +207,7 @@ async fn http_connections_move_between_two_requests() {
     }
 }
 
-/// Replaces the process `times`, each time after something has passed.
+/// Performs `times` hot upgrades, letting some traffic pass before each.
 async fn replace(proxy: &mut Proxy, file: &str, times: usize) {
     for _ in 0..times {
         sleep(Duration::from_millis(100)).await;
@@ -231,7 +231,7 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
         let stream = TcpStream::connect(proxy.addr).await.unwrap();
         let (mut reader, mut writer) = stream.into_split();
         let stop = stop.clone();
-        // It sends all the time, more than the kernel keeps, and reads what comes.
+        // Send continuously, more than the kernel buffers, while reading the echo.
         let writing = tokio::spawn(async move {
             let mut sent = 0u64;
             while !stop.load(Relaxed) || sent <= 100_000 {
@@ -266,7 +266,8 @@ async fn connections_that_are_passed_on_move_with_all_that_is_on_its_way() {
     }
 }
 
-/// A host that answers its first slow request when it is told to, and others at once. It leaves when nobody can tell it any more.
+/// Starts a host that responds to its first slow request when signalled, and to others immediately.
+/// It disconnects if the sender is dropped.
 async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
     let (listener, addr) = host().await;
     let (answer_now, told) = oneshot::channel();
@@ -303,7 +304,7 @@ async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
 
 #[tokio::test]
 async fn answers_that_are_due_follow_their_connection() {
-    // The host answers the first request last, after the process was replaced.
+    // The host responds to the first request last, after the process has been replaced.
     let (addr, answer_now) = slow_host().await;
     let mut proxy = proxy(&[addr], "", "");
     let file = with_upgrade(&proxy);
@@ -314,7 +315,7 @@ async fn answers_that_are_due_follow_their_connection() {
     assert_eq!(caller.receive().await.unwrap().1, 2);
     let (new, _) = Mesh::start(&file).unwrap();
     let old = std::mem::replace(&mut proxy.mesh, new);
-    // The new process answers others meanwhile.
+    // Meanwhile, the new process serves other requests.
     for id in 3..50 {
         caller.send(&request(id, b"x")).await;
         assert_eq!(caller.receive().await.unwrap().1, id);
@@ -331,7 +332,7 @@ async fn answers_that_are_due_follow_their_connection() {
     assert_eq!(caller.receive().await.unwrap().1, 50);
 }
 
-/// A caller who waits for a slow answer of which the process that asked for it will not see the end.
+/// Sets up a caller whose slow response is still pending when the old process exits.
 async fn outlived(route: &str) -> (Proxy, Peer, oneshot::Sender<()>) {
     let (addr, answer_now) = slow_host().await;
     let mut proxy = proxy(&[addr], "", route);
@@ -411,7 +412,7 @@ async fn http_two_hears_that_it_has_to_connect_again_and_loses_nothing() {
                     .unwrap();
                 match sender.try_send_request(request).await {
                     Ok(answer) => assert_eq!(answer.status(), 200),
-                    // Not a byte of it was sent: the connection had been told to end.
+                    // The request was never sent, because the connection had received GOAWAY.
                     Err(mut error) => match error.take_message() {
                         Some(_) => continue,
                         None => panic!("{:?}", error.into_error()),
@@ -446,7 +447,8 @@ async fn callers_over_tls_lose_no_call_that_was_begun() {
     crate::hosts::change(&mut secret, "\"filters\"", &context).await;
     let file = with_upgrade(&secret);
     secret.restart().await;
-    // Dubbo's consumers are told that nothing new is wanted; another proxy, which speaks for them here, then connects again.
+    // Dubbo consumers receive a read-only event. A second proxy acts as the consumer here and
+    // reconnects.
     let context = format!(
         ", \"tls_context\": {{\"status\": true, \"server_name\": \"localhost\", \"ca_cert\": {}}}",
         json(&certificate)

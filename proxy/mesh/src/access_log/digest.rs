@@ -1,5 +1,6 @@
-//! SOFATracer's digest log as MOSN writes it (`mosn/mosn:pkg/trace/sofa/span.go`, `pkg/trace/sofa/xprotocol/bolt/boltv1.go`): a JSON
-//! object for each call. The context itself travels in the call's headers, which pass as they are.
+//! SOFATracer's digest log as MOSN writes it (`mosn/mosn:pkg/trace/sofa/span.go`,
+//! `pkg/trace/sofa/xprotocol/bolt/boltv1.go`), with one JSON object per call. The trace context is
+//! in the call's headers, which are forwarded unchanged.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -16,16 +17,16 @@ const CALLER: &str = "rpc_trace_context.sofaCallerApp";
 const METHOD: &str = "sofa_head_method_name";
 pub(super) const HEADERS: [&str; 7] = [TRACE, SPAN, BAGGAGE, CALLER, METHOD, "method", "service"];
 
-/// Whose proxy a listener belongs to.
+/// The side of a call on which a listener runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// `type: egress`
+    /// The caller's sidecar (`type: egress`).
     Caller,
-    /// `type: ingress`
+    /// The server's sidecar (`type: ingress`).
     Server,
 }
 
-/// `tracing`: a log for each side.
+/// The client and server digest logs configured by `tracing`.
 #[derive(Clone, Debug)]
 pub(crate) struct Digests {
     caller: AccessLog,
@@ -33,7 +34,7 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// None unless the file switches on what there is.
+    /// Parses the `tracing` section. Returns `None` unless it enables the SOFATracer driver.
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
         let (is_on, driver) = (section.flag("enable"), section.text("driver"));
         let config = section.section("config");
@@ -43,13 +44,13 @@ impl Digests {
         }
         if driver != Some("SOFATracer") {
             let driver = driver.unwrap_or_default();
-            let text = format!("{driver:?} has no effect: there is SOFATracer");
+            let text = format!("{driver:?} has no effect: only SOFATracer is supported");
             section.warn("driver", text);
             return None;
         }
         let folder = folder.map_or_else(default_folder, str::to_owned);
         let start = |name: &str, side| {
-            // The original only puts one behind the other.
+            // MOSN simply concatenates the directory and the file name.
             let path = format!("{}/{name}", folder.trim_end_matches('/'));
             AccessLog::start(path, Form::Digest(side))
         };
@@ -64,7 +65,7 @@ impl Digests {
         }
     }
 
-    /// The log of a listener of that `type`.
+    /// Returns the digest log for a listener of the given `type`.
     pub(crate) fn of(&self, kind: &str) -> Option<AccessLog> {
         match kind {
             "egress" => Some(self.caller.clone()),
@@ -149,7 +150,8 @@ fn result(code: u16) -> &'static str {
     }
 }
 
-/// Of a call without one: address, time, a number and the process, as SOFATracer makes them. The call itself stays without.
+/// Generates a SOFATracer trace ID from address, time, counter and process ID, for a call that has
+/// none. The ID is not added to the call.
 fn new_id(entry: &Entry) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(1000);
     let ip = match entry.peer.ip() {

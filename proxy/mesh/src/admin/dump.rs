@@ -2,7 +2,7 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::config::{Node, Snapshot, Value};
 
-/// The configuration as MOSN's `config_dump` shows it; None for a question that nobody knows.
+/// Returns the configuration in the format of MOSN's `config_dump`, or `None` for an unknown query.
 pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<String> {
     let tree = &snapshot.tree;
     let server = tree.get("servers").and_then(Node::first);
@@ -50,13 +50,13 @@ pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<Stri
     Some(found.to_string())
 }
 
-/// As it stood in the file, but keys: an administration that shows them gives them away.
+/// Converts a configuration node to JSON, redacting private keys.
 fn to_json(node: &Node) -> Json {
     match &node.value {
         Value::Null => Json::Null,
         Value::Bool(value) => Json::Bool(*value),
         Value::Number(text) => serde_json::from_str(text).unwrap_or_default(),
-        Value::Text(text) if text.contains("PRIVATE KEY") => "(a key that is not shown)".into(),
+        Value::Text(text) if text.contains("PRIVATE KEY") => "(private key redacted)".into(),
         Value::Text(text) => text.clone().into(),
         Value::List(items) => items.iter().map(to_json).collect(),
         Value::Map(entries) => {

@@ -1,4 +1,5 @@
-//! MOSN's administration over HTTP, and its page for Prometheus. All answers are text, also those that are JSON.
+//! MOSN's HTTP admin API and the Prometheus endpoint. All responses are sent as plain text,
+//! including JSON.
 
 mod dump;
 mod stats;
@@ -37,22 +38,22 @@ const BODY_BYTES_MAX: usize = 4096;
 /// Admin connections are counted separately, so that traffic never locks out an operator.
 static CONNECTIONS: ConnectionPool = ConnectionPool::new("mesh-admin");
 
-/// Which pages a port has.
+/// The set of endpoints that a port serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Pages {
     Admin,
-    /// Only the metrics, at that path.
+    /// Only the metrics endpoint, at this path.
     Prometheus(String),
 }
 
-/// Answers on a port until the configuration has another one.
+/// Serves a port until a reload replaces it.
 pub(crate) async fn serve(mesh: Arc<Inner>, pages: Pages, listener: Listening) {
     let Listening::Tcp(listener) = listener else {
         return;
     };
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "the administration cannot listen"),
+        Err(error) => return tracing::error!(%error, "failed to start the admin listener"),
     };
     let handler = move |request: Request| async move { respond(&mesh, &pages, request).await };
     serve_in(&CONNECTIONS, listener, Router::new().fallback(handler)).await;
@@ -81,8 +82,11 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
     let is_post = request.method == Method::POST;
     match page {
         "reload" if is_post => match mesh.reload() {
-            Ok(problems) => (200, lines(&problems) + "the configuration was taken over\n"),
-            Err(problems) => (400, lines(&problems) + "nothing was changed\n"),
+            Ok(problems) => (200, lines(&problems) + "configuration reloaded\n"),
+            Err(problems) => (
+                400,
+                lines(&problems) + "reload failed; the configuration is unchanged\n",
+            ),
         },
         "update_loglevel" | "enable_log" | "disable_log" if is_post => {
             match to_bytes(body, BODY_BYTES_MAX).await {
@@ -96,7 +100,7 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
             200,
             concat!("mosn version: diwan-", env!("CARGO_PKG_VERSION")).to_owned(),
         ),
-        // 6: running (`mosn/mosn:pkg/stagemanager/stage_manager.go`).
+        // State 6 means running (`mosn/mosn:pkg/stagemanager/stage_manager.go`).
         "states" => (200, format!("pid={}&state=6", std::process::id())),
         "get_loglevel" => {
             let level = mesh.log.borrow().level;

@@ -10,14 +10,14 @@ use crate::cluster::Host;
 use crate::mesh::Inner;
 use crate::metrics::{Downstream, Durations, ShardedMetrics, Upstream};
 
-/// The counters of one thing.
+/// The metrics of one listener, cluster or host.
 struct Group {
     kind: &'static str,
-    /// As MOSN's JSON names it: `listener.egress`.
+    /// Key of the group in MOSN's JSON output, such as `listener.egress`.
     place: String,
     labels: Vec<(&'static str, String)>,
     counters: BTreeMap<&'static str, u64>,
-    /// The name of its durations, and what they were.
+    /// Name and histogram of the group's duration metric.
     durations: Option<(&'static str, Durations)>,
 }
 
@@ -62,7 +62,7 @@ impl Group {
         self.add(bytes_out, stats.bytes_out.load(Relaxed));
     }
 
-    /// Names and values as they are shown, those of durations in nanoseconds.
+    /// Returns the metric names and values. Durations are in nanoseconds.
     fn values(&self) -> Vec<(String, u64)> {
         let counters = self
             .counters
@@ -78,7 +78,7 @@ impl Group {
     }
 }
 
-/// What MOSN has no name for: every limit has a counter.
+/// Counters for enforced limits, which have no equivalent in MOSN.
 const LIMITS: [&str; 9] = [
     "connections_refused",
     "tls_failed",
@@ -133,7 +133,7 @@ fn collect(mesh: &Inner) -> Vec<Group> {
             health.add("attempt", attempts);
             health.add("success", good);
             health.add("failure", attempts - good);
-            // The original's own spelling.
+            // MOSN misspells this name.
             health.add("healty", u64::from(host.is_healthy()));
         }
         groups.push(sum);
@@ -209,7 +209,8 @@ pub(super) fn glob(mesh: &Inner) -> String {
     text
 }
 
-/// https://prometheus.io/docs/instrumenting/exposition_formats/: all lines of a name stand together.
+/// Returns the metrics in the Prometheus text format, which requires all samples of a metric to be
+/// adjacent: https://prometheus.io/docs/instrumenting/exposition_formats/
 pub(super) fn prometheus(mesh: &Inner) -> String {
     let snapshot = mesh.snapshot();
     let percentiles = snapshot
@@ -238,7 +239,7 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
     page + &Meter::global().text(Format::Text, &[])
 }
 
-/// Returns the text of the family `name`, and starts it if it is new.
+/// Returns the output buffer of the metric family `name`, creating it if necessary.
 fn family<'a>(families: &'a mut BTreeMap<String, Text>, name: &str) -> &'a mut Text {
     families.entry(name.to_owned()).or_insert_with(|| {
         let is_counter = ["_total", "_close", "_fail"]

@@ -1,4 +1,4 @@
-//! What can be switched while the proxy runs: the programs of filters, and how much is logged.
+//! Admin endpoints that enable or disable filter plugins and change the log level at run time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,13 +8,14 @@ use serde_json::Value;
 use crate::filter::Process;
 use crate::mesh::Inner;
 
-/// Names of the one log that there is: MOSN's own, and where it is without a file.
+/// Accepted names of the proxy's single log: MOSN's default name, and `stdout`.
 pub(super) const LOGS: [&str; 2] = ["", "stdout"];
 const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// `?status=all`, `?status=NAME`, `?enable=NAME` or `?disable=NAME` (`mosn/mosn:pkg/plugin/admin.go`).
+/// Handles `?status=all`, `?status=NAME`, `?enable=NAME` and `?disable=NAME`
+/// (`mosn/mosn:pkg/plugin/admin.go`).
 pub(super) fn plugin(mesh: &Inner, query: &[(&str, &str)]) -> (u16, String) {
-    // Two listeners may ask the same program.
+    // Several listeners may use the same plugin.
     let mut programs: BTreeMap<String, Vec<Arc<Process>>> = BTreeMap::new();
     for program in mesh.programs() {
         programs
@@ -49,7 +50,8 @@ pub(super) fn plugin(mesh: &Inner, query: &[(&str, &str)]) -> (u16, String) {
     (200, format!("{what} {name} success\n"))
 }
 
-/// `update_loglevel` with JSON, `enable_log` and `disable_log` with the log's name.
+/// Handles `update_loglevel`, whose body is JSON, and `enable_log` and `disable_log`, whose body is
+/// the log name.
 pub(super) fn log(mesh: &Inner, page: &str, body: &[u8]) -> (u16, String) {
     let (what, is_done) = if page == "update_loglevel" {
         let update: Value = serde_json::from_slice(body).unwrap_or_default();

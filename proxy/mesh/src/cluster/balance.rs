@@ -4,27 +4,28 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::{Cluster, Host, Policy};
 
-/// What a request has to do with the choice of its host.
+/// Per-request inputs to load balancing.
 #[derive(Debug, Default)]
 pub(crate) struct Choice<'a> {
-    /// Milliseconds; see [`tick`](super::host::tick).
+    /// Current time in milliseconds; see [`tick`](super::host::tick).
     pub(crate) tick: u64,
     pub(crate) random: u64,
     pub(crate) hash: Option<u64>,
-    /// Hosts that have had this request already.
+    /// IDs of the hosts already tried for this request.
     pub(crate) tried: &'a [usize],
 }
 
-/// Some hosts of a cluster.
+/// A subset of a cluster's hosts, with its round-robin state.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     hosts: Vec<usize>,
-    /// Hosts in the order of their turns, each as often as its weight says and spread over the round.
+    /// Round-robin schedule. Each host appears in proportion to its weight, spread evenly over the
+    /// round.
     order: Vec<usize>,
     next: AtomicUsize,
 }
 
-/// Turns of one round: weights are at most 128.
+/// Maximum length of the round-robin schedule. Configured weights are at most 128.
 const TURNS_MAX: usize = 1 << 14;
 
 impl Group {
@@ -40,7 +41,8 @@ impl Group {
             .fold(0, greatest_common_divisor)
             .max(1);
         let mut order = Vec::new();
-        // nginx's smooth weighted round robin: each turn everybody gains their weight, and who has most pays for it.
+        // Smooth weighted round robin, as in nginx. In each turn, every host gains its weight, and
+        // the host with the most credit is picked and loses the total weight.
         let mut credit = vec![0; hosts.len()];
         for _ in 0..((total / common) as usize).min(TURNS_MAX) {
             for (credit, weight) in credit.iter_mut().zip(&weights) {
@@ -67,7 +69,7 @@ impl Group {
         &self.hosts
     }
 
-    /// The index of a host among all.
+    /// Selects a host and returns its index in `all`.
     pub(crate) fn choose(
         &self,
         cluster: &Cluster,
@@ -76,7 +78,7 @@ impl Group {
     ) -> Option<usize> {
         let untried = |index: &usize| !choice.tried.contains(&all[*index].id);
         let ready = |index: &usize| all[*index].is_ready(choice.tick) && untried(index);
-        // One that is avoided is better than none.
+        // As a last resort, use a host that is temporarily avoided.
         let healthy = |index: &usize| all[*index].is_healthy() && untried(index);
         let usable = |index: &usize| ready(index) && is_warm(cluster, &all[*index], choice);
         self.pick(cluster.policy, all, choice, usable)
@@ -100,7 +102,7 @@ impl Group {
                 let usable: Vec<_> = self.hosts.iter().copied().filter(usable).collect();
                 let count = usable.len();
                 let first = *usable.get(choice.random as usize % count.max(1))?;
-                // Another one, if there is.
+                // Pick a different second host if there is more than one.
                 let step = 1 + (choice.random >> 32) as usize % (count - 1).max(1);
                 let second = usable[(choice.random as usize + step) % count];
                 Some(if load(second) < load(first) {
@@ -111,7 +113,7 @@ impl Group {
             }
             Policy::Hash => {
                 let hash = choice.hash.unwrap_or(choice.random);
-                // Rendezvous hashing: a host that comes or goes moves only its own share.
+                // Rendezvous hashing: adding or removing a host remaps only that host's share.
                 let rank = |&index: &usize| {
                     let score = hash_of(&(hash, all[index].address.as_str()));
                     let share = (score >> 11) as f64 / (1u64 << 53) as f64;
@@ -128,13 +130,13 @@ impl Group {
         if usable(next) {
             return Some(*next);
         }
-        // The turns of those that are out of use go round among the others.
+        // Distribute the turns of unavailable hosts among the others.
         let others: Vec<_> = self.order.iter().filter(|index| usable(index)).collect();
         others.get(turn % others.len().max(1)).map(|index| **index)
     }
 }
 
-/// A host that has just come gets more and more of its share.
+/// Randomly admits a host during slow start, with a probability that grows with its age.
 fn is_warm(cluster: &Cluster, host: &Host, choice: &Choice<'_>) -> bool {
     let Some(slow_start) = cluster.slow_start else {
         return true;
@@ -151,7 +153,7 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
     }
 }
 
-/// The same in every process, so that several proxies agree.
+/// Hashes with a fixed seed, so that all proxies select the same host.
 pub(crate) fn hash_of(value: &(impl std::hash::Hash + ?Sized)) -> u64 {
     foldhash::quality::FixedState::with_seed(0).hash_one(value)
 }

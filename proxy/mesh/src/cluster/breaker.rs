@@ -4,20 +4,20 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use super::Cluster;
 use crate::config::Section;
 
-/// What a cluster may have only so much of at a time, over all workers.
+/// A resource that a cluster's circuit breaker limits across all workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
     Connections,
-    /// That wait for a connection to be made.
+    /// Requests that are waiting for a connection to be established.
     PendingRequests,
     Requests,
     Retries,
 }
 
-/// `circuit_breakers` of a cluster.
+/// The `circuit_breakers` limits of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Breaker {
-    /// By resource: how many there are, and how many there may be. 0 is no limit.
+    /// Current count and maximum of each resource. A maximum of 0 means unlimited.
     limits: [(AtomicU32, u32); 4],
 }
 
@@ -36,7 +36,7 @@ impl Breaker {
         }
     }
 
-    /// For another cluster.
+    /// Returns a breaker with the same limits and zeroed counts.
     pub(super) fn with_same_limits(&self) -> Self {
         Self {
             limits: self
@@ -47,7 +47,7 @@ impl Breaker {
     }
 }
 
-/// One of a limited resource, given back on drop.
+/// A permit for one unit of a limited resource, released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit(Option<(Arc<Cluster>, Resource)>);
 
@@ -62,10 +62,10 @@ impl Drop for Permit {
 }
 
 impl Cluster {
-    /// Takes one of a resource; None if there is none left.
+    /// Acquires one unit of a resource, or returns `None` if its limit is reached.
     pub(crate) fn take(self: &Arc<Self>, resource: Resource) -> Option<Permit> {
         let (count, max) = &self.breaker.limits[resource as usize];
-        // Counted only where there is a limit: workers would fight over the counter.
+        // Skip counting without a limit, to avoid contention between workers.
         if *max == 0 {
             return Some(Permit(None));
         }

@@ -1,4 +1,4 @@
-//! Hosts that do not stand in the file: names are looked up again and again, and services are found in a registry.
+//! Dynamic host discovery through periodic DNS resolution or a service registry.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -17,33 +17,35 @@ use super::health::check_health;
 use super::{Cluster, Found, Members};
 use crate::metrics::ShardedMetrics;
 
-/// Callers name services: so many are looked for in a registry, for each cluster.
+/// Maximum number of registry subscriptions per cluster. The limit is needed because callers choose
+/// the service names.
 const SERVICES_MAX: usize = 10_000;
-/// How long a call waits for the first list of its service.
+/// Maximum time that a call waits for the first provider list of its service.
 const FIRST_LIST: Duration = Duration::from_secs(5);
-/// How soon it is seen that a configuration is no longer the current one.
+/// Interval at which a discovery task checks whether its configuration has been replaced.
 const STALE: Duration = Duration::from_secs(10);
 
-/// Where the addresses of a cluster's hosts come from.
+/// The source of a cluster's host addresses.
 pub(super) enum Source {
     File,
     Names(Names),
-    /// One service of a registry.
+    /// The providers of one service in a registry.
     Service(Service),
-    /// Whatever service a call names, each with a cluster of its own.
+    /// The providers of whichever service a call names, with one derived cluster per service.
     Services {
         registry: Arc<Registry>,
         clusters: ArcSwap<HashMap<String, Arc<Cluster>>>,
-        /// Held by who adds one. Alive as long as the configuration is the current one.
+        /// Lock held while a service is added. The reference is live while this configuration is
+        /// current.
         adding: Mutex<Weak<()>>,
     },
 }
 
-/// `extends` of type registry: a registry that speaks SOFARegistry's protocol.
+/// A SOFARegistry-compatible registry, configured in `extends` with the type `registry`.
 pub(crate) struct Registry {
-    /// Where it tells its servers over HTTP.
+    /// HTTP addresses from which the registry's server list is fetched.
     pub(crate) addresses: Vec<String>,
-    /// Where applications without a client of their own are answered.
+    /// Listen address for local applications that have no registry client of their own.
     pub(crate) applications: Option<SocketAddr>,
     client: OnceLock<Option<RegistryClient>>,
 }
@@ -63,7 +65,8 @@ impl Registry {
         }
     }
 
-    /// Its client, which begins with the first question: nobody connects to check a configuration.
+    /// Returns the registry client. It starts on first use, so that validating a configuration
+    /// opens no connection.
     pub(crate) fn client(&self) -> Option<&RegistryClient> {
         let client = self.client.get_or_init(|| {
             let options = RegistryOptions {
@@ -73,7 +76,7 @@ impl Registry {
             match RegistryClient::start(options) {
                 Ok(client) => Some(client),
                 Err(error) => {
-                    tracing::error!(%error, "no registry: its services have no hosts");
+                    tracing::error!(%error, "failed to start the registry client; its services have no hosts");
                     None
                 }
             }
@@ -100,16 +103,17 @@ impl Service {
     }
 }
 
-/// Hosts of the file, some of which have a name where others have an address.
+/// Configured hosts, some of which have a DNS name instead of an address.
 pub(super) struct Names {
     pub(super) hosts: Vec<Found>,
-    /// Whether a name stands for all of its addresses, and not for one.
+    /// Whether to use all addresses of a name instead of only one.
     pub(super) takes_all: bool,
     pub(super) every: Duration,
 }
 
 impl Names {
-    /// The hosts with what their names resolve to now. A name that cannot be looked up keeps what it had.
+    /// Returns the hosts with their current addresses. A name that fails to resolve keeps its
+    /// previous addresses.
     pub(super) fn hosts(
         &self,
         resolved: &BTreeMap<String, Vec<SocketAddr>>,
@@ -130,7 +134,8 @@ impl Names {
                 _ => old.clone(),
             };
             if !self.takes_all {
-                // Name servers answer in turns: an address that is still right stays.
+                // DNS servers rotate their results, so keep the current address while it is still
+                // listed.
                 if let Some(kept) = new.iter().position(|addr| old.contains(addr)) {
                     new.swap(0, kept);
                 }
@@ -160,7 +165,7 @@ impl Names {
     }
 }
 
-/// Addresses of a name, those of IPv4 first.
+/// Sorts and deduplicates addresses, with IPv4 first.
 pub(super) fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     addresses.sort_by_key(|addr| (addr.is_ipv6(), *addr));
     addresses.dedup();
@@ -170,7 +175,7 @@ pub(super) fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 fn found(providers: &[Provider]) -> Vec<Found> {
     let now = std::time::SystemTime::now();
     let hosts = providers.iter().filter_map(|provider| {
-        // Nobody is to call one without weight.
+        // A provider with weight 0 must receive no calls.
         let weight = provider.weight_at(now);
         (weight > 0).then(|| Found {
             address: format!("{}:{}", provider.host, provider.addr.port()),
@@ -185,7 +190,8 @@ fn found(providers: &[Provider]) -> Vec<Found> {
 }
 
 impl Cluster {
-    /// This cluster, or that of the service that a call names. None if there are too many services.
+    /// Returns this cluster, or the derived cluster of the named service. Returns `None` if the
+    /// service limit is reached.
     pub(crate) fn for_service<'c>(
         self: &'c Arc<Self>,
         name: &str,
@@ -241,7 +247,7 @@ impl Cluster {
         }))
     }
 
-    /// The clusters of services that were called.
+    /// Returns the derived clusters of the services called so far.
     pub(crate) fn services(&self) -> Vec<Arc<Self>> {
         match &self.source {
             Source::Services { clusters, .. } => clusters.load().values().cloned().collect(),
@@ -249,7 +255,7 @@ impl Cluster {
         }
     }
 
-    /// Takes over what a registry has said before the configuration was read again.
+    /// Carries over the hosts that were discovered from the registry before a reload.
     pub(super) fn renew(&self, before: &Self) {
         if let Source::Service(_) = &self.source {
             self.members.store(before.members.load_full());
@@ -270,7 +276,7 @@ impl Cluster {
         clusters.store(Arc::new(all));
     }
 
-    /// The configuration that it belongs to becomes the `current` one.
+    /// Activates the cluster when its configuration becomes the `current` one.
     pub(crate) fn begin(&self, current: &Arc<()>) {
         if let Source::Services { adding, .. } = &self.source {
             *adding.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(current);
@@ -278,7 +284,7 @@ impl Cluster {
         self.learn();
     }
 
-    /// Takes what a registry has said already.
+    /// Subscribes to the service if necessary, and applies any provider list already received.
     fn learn(&self) {
         let Source::Service(service) = &self.source else {
             return;
@@ -294,7 +300,7 @@ impl Cluster {
         }
     }
 
-    /// Whether its hosts are known, were there any.
+    /// Returns whether the host list is available, even if it is empty.
     pub(crate) fn is_known(&self) -> bool {
         match &self.source {
             Source::Service(service) => *service.is_known.borrow(),
@@ -302,7 +308,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until its hosts are known, or it is certain that nobody will say.
+    /// Waits until the host list is available or the timeout expires.
     pub(crate) async fn known(&self, within: Duration) {
         if let Source::Service(service) = &self.source {
             let mut known = service.is_known.subscribe();
@@ -310,7 +316,8 @@ impl Cluster {
         }
     }
 
-    /// Keeps its hosts as they are told, and checks their health, as long as the configuration is `current`.
+    /// Keeps the hosts up to date and runs their health checks while the configuration is
+    /// `current`.
     pub(crate) async fn live(self: Arc<Self>, current: Weak<()>) {
         let mut checked = HashSet::new();
         while current.strong_count() > 0 {
@@ -333,7 +340,7 @@ impl Cluster {
                     let found = names.hosts(&resolved, &before);
                     let old = before.hosts.iter().map(|host| (&host.address, &host.addr));
                     if !old.eq(found.iter().map(|host| (&host.address, &host.addr))) {
-                        tracing::info!(cluster = %self.name, "its names have other addresses");
+                        tracing::info!(cluster = %self.name, "DNS addresses of the cluster changed");
                         self.set_members(found);
                     }
                 }

@@ -11,7 +11,7 @@ use super::{Cluster, Host};
 use crate::config::Section;
 use crate::rpc::{self, Codec};
 
-/// `health_check` of a cluster.
+/// The `health_check` settings of a cluster.
 #[derive(Debug)]
 pub(crate) struct HealthCheck {
     question: Probe,
@@ -25,16 +25,16 @@ pub(crate) struct HealthCheck {
 
 #[derive(Debug)]
 enum Probe {
-    /// Whether it accepts a connection.
+    /// Checks that the host accepts a connection.
     Connect,
-    /// Whether it answers a heartbeat.
+    /// Checks that the host responds to a heartbeat.
     Heartbeat(&'static dyn Codec),
     Http {
         method: String,
         path: String,
         domain: Option<String>,
         port: Option<u16>,
-        /// First and last code that is good.
+        /// Inclusive ranges of status codes that count as healthy.
         codes: Vec<(u16, u16)>,
     },
 }
@@ -109,7 +109,8 @@ impl HealthCheck {
                     let mut frame = Vec::new();
                     codec.write_heartbeat(&mut frame, 1);
                     socket.write_all(&frame).await.ok()?;
-                    // Any answer is one: whoever cannot read a heartbeat closes.
+                    // Any response counts, because a server that cannot parse the heartbeat closes
+                    // the connection.
                     (socket.read(&mut [0; 64]).await.ok()? > 0).then_some(())
                 }
                 Probe::Http {
@@ -153,7 +154,7 @@ impl HealthCheck {
     }
 }
 
-/// Asks a host again and again how it is, as long as its cluster has it and the configuration is `current`.
+/// Checks a host periodically while it is in the cluster and the configuration is `current`.
 pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host: Arc<Host>) {
     let Some(check) = &cluster.health_check else {
         return;
@@ -177,16 +178,16 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
             changes = 0;
             let (cluster, host) = (&cluster.name, &host.address);
             if good {
-                tracing::info!(cluster, host, "the host is healthy again");
+                tracing::info!(cluster, host, "host is healthy again");
             } else {
                 tracing::warn!(
                     cluster,
                     host,
-                    "the host fails its health checks: it gets no requests"
+                    "host failed its health checks and receives no requests"
                 );
             }
         }
-        // Hosts are not to be asked all at the same time.
+        // Add jitter so that the hosts are not all checked at the same time.
         let jitter = check.jitter.mul_f64((host.id % 16) as f64 / 16.0);
         sleep(check.interval + jitter).await;
     }

@@ -9,16 +9,16 @@ use diwan_net::{Address, ClientTls, CloseReason, ConnectionLimits, Dialer, Socke
 use super::{Cluster, Metadata, NEXT_HOST};
 use crate::metrics::ShardedMetrics;
 
-/// A host that refused a connection is left alone for so long, if there is another one.
+/// Time for which other hosts are preferred after a host refuses a connection.
 const REFUSED: Duration = Duration::from_secs(1);
 
-/// One server of a cluster, over all lives of the configuration in which it stays the same.
+/// An upstream server. The instance survives reloads that leave its settings unchanged.
 pub(crate) struct Host {
-    /// Differs from every other host's of this process.
+    /// ID that is unique within this process.
     pub(crate) id: usize,
-    /// As the file names it.
+    /// Address as written in the configuration.
     pub(crate) address: String,
-    /// None if its name resolves to nothing.
+    /// Resolved address, or `None` if the name does not resolve.
     pub(crate) addr: Option<Address>,
     pub(crate) hostname: Option<String>,
     pub(crate) weight: u32,
@@ -26,26 +26,26 @@ pub(crate) struct Host {
     pub(crate) tls: Option<HostTls>,
     pub(crate) dialer: Dialer,
     pub(crate) sheet: Arc<ShardedMetrics>,
-    /// What its health checks say.
+    /// Health according to the active health checks.
     healthy: AtomicBool,
-    /// Its cluster has it no more.
+    /// Whether the host has been removed from its cluster.
     left: AtomicBool,
-    /// Tick at which it may be tried again.
+    /// Tick until which other hosts are preferred.
     avoid_until: AtomicU64,
-    /// Tick since which it has been in use.
+    /// Tick from which slow start is measured.
     since: AtomicU64,
     requests: AtomicU32,
-    /// Microseconds that its answers take, the last ones more than earlier ones.
+    /// Peak-sensitive moving average of the response time, in microseconds.
     latency: AtomicU32,
-    /// Health checks, and how many of them found it well.
+    /// Numbers of attempted and of successful health checks.
     checks: [AtomicU64; 2],
 }
 
-/// How a host is spoken to over TLS.
+/// TLS settings for connections to a host.
 #[derive(Clone)]
 pub(crate) struct HostTls {
     pub(crate) tls: ClientTls,
-    /// Of all that the file says about it, to tell whether that has changed.
+    /// Hash of the TLS configuration, used to detect changes on reload.
     pub(crate) fingerprint: u64,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Debug for Host {
     }
 }
 
-/// Milliseconds from when this process first asked to `now`.
+/// Returns the milliseconds between the first call of this function and `now`.
 pub(crate) fn tick(now: Instant) -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let start = *START.get_or_init(|| now);
@@ -65,7 +65,7 @@ pub(crate) fn tick(now: Instant) -> u64 {
 impl Host {
     pub(crate) fn new(address: String, addr: Option<Address>, weight: u32, workers: usize) -> Self {
         let limits = ConnectionLimits {
-            // Heartbeats find out who is dead; see `rpc/upstream.rs`.
+            // Heartbeats detect dead hosts; see `rpc/upstream.rs`.
             idle_timeout: Duration::from_secs(600),
             ..ConnectionLimits::default()
         };
@@ -89,7 +89,7 @@ impl Host {
         }
     }
 
-    /// Whether it is the one that the configuration had before.
+    /// Returns whether `new` has the same settings, so that this host can be reused.
     pub(super) fn is_same(&self, new: &Self) -> bool {
         self.address == new.address
             && self.addr == new.addr
@@ -103,7 +103,7 @@ impl Host {
             }
     }
 
-    /// Its connections end with their last answers.
+    /// Marks the host as removed. Its connections close after their last responses.
     pub(crate) fn leave(&self) {
         self.left.store(true, Relaxed);
     }
@@ -116,14 +116,14 @@ impl Host {
         self.tls.as_ref().map(|tls| &tls.tls)
     }
 
-    /// Makes a connection. Over TLS, `alpn` are the protocols to choose from.
+    /// Connects to the host. With TLS, `alpn` lists the protocols to offer.
     pub(crate) async fn connect(
         &self,
         cluster: &Cluster,
         alpn: &[&[u8]],
     ) -> Result<Socket, CloseReason> {
         let Some(addr) = self.addr.clone() else {
-            let error = std::io::Error::other("its name resolves to nothing");
+            let error = std::io::Error::other("the host name does not resolve to any address");
             return Err(CloseReason::Io(error));
         };
         let within = cluster.connect_timeout;
@@ -142,7 +142,7 @@ impl Host {
         self.checks[1].fetch_add(u64::from(good), Relaxed);
     }
 
-    /// Health checks, and how many of them found it well.
+    /// Returns the numbers of attempted and of successful health checks.
     pub(crate) fn checks(&self) -> [u64; 2] {
         [self.checks[0].load(Relaxed), self.checks[1].load(Relaxed)]
     }
@@ -151,12 +151,12 @@ impl Host {
         self.addr.is_some() && self.healthy.load(Relaxed)
     }
 
-    /// Whether nothing speaks against it at `tick`.
+    /// Returns whether the host is healthy and not being avoided at `tick`.
     pub(crate) fn is_ready(&self, tick: u64) -> bool {
         self.is_healthy() && tick >= self.avoid_until.load(Relaxed)
     }
 
-    /// What a health check found; true if it was otherwise before.
+    /// Sets the health state and returns true if it changed.
     pub(crate) fn set_healthy(&self, healthy: bool) -> bool {
         let changed = self.healthy.swap(healthy, Relaxed) != healthy;
         if changed && healthy {
@@ -166,14 +166,16 @@ impl Host {
         changed
     }
 
-    /// It refused a connection or takes no new requests: others come first for a while. False if that was known.
+    /// Temporarily prefers other hosts, after this one refused a connection or stopped accepting
+    /// requests. Returns false if it was already being avoided.
     pub(crate) fn avoid(&self) -> bool {
         let now = tick(Instant::now());
         let until = now + REFUSED.as_millis() as u64;
         self.avoid_until.swap(until, Relaxed) <= now
     }
 
-    /// How much of its share it gets while it warms up, from 0 to 1.
+    /// Returns the fraction of its normal traffic that the host receives during slow start, from
+    /// 0.1 to 1.
     pub(crate) fn warmth(&self, tick: u64, slow_start: Duration) -> f64 {
         let age = tick.saturating_sub(self.since.load(Relaxed));
         (age as f64 / slow_start.as_millis().max(1) as f64).clamp(0.1, 1.0)
@@ -187,7 +189,7 @@ impl Host {
         self.requests.fetch_sub(1, Relaxed);
         let took = u32::try_from(took.as_micros()).unwrap_or(u32::MAX / 8);
         let old = self.latency.load(Relaxed);
-        // A peak counts at once, and is forgotten slowly.
+        // A latency peak takes effect immediately and decays slowly.
         let new = if took > old {
             took
         } else {
@@ -196,7 +198,7 @@ impl Host {
         self.latency.store(new, Relaxed);
     }
 
-    /// Requests for each unit of its weight.
+    /// Returns the in-flight requests per unit of weight, optionally multiplied by the latency.
     pub(crate) fn load(&self, by_latency: bool) -> f64 {
         let requests = f64::from(self.requests.load(Relaxed)) + 1.0;
         let latency = if by_latency {

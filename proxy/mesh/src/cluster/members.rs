@@ -7,28 +7,28 @@ use super::balance::Group;
 use super::{Choice, Cluster, Host, Metadata};
 use crate::config::{ClientContext, Section};
 
-/// The hosts of a cluster at a moment.
+/// A snapshot of a cluster's hosts.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) hosts: Vec<Arc<Host>>,
-    /// For each selection of the cluster, the hosts that its routes may have.
+    /// The eligible hosts for each label selection of the cluster.
     groups: Vec<Group>,
 }
 
-/// A host as a file, a name server or a registry tells it.
+/// A host as described by the configuration, DNS or a registry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found {
     pub(super) address: String,
-    /// None if its name resolves to nothing.
+    /// Resolved address, or `None` if the name does not resolve.
     pub(super) addr: Option<Address>,
     pub(super) weight: u32,
     pub(super) metadata: Metadata,
     pub(super) hostname: Option<String>,
-    /// `tls_disable`
+    /// Whether TLS is disabled for this host (`tls_disable`).
     pub(super) is_plain: bool,
 }
 
-/// How hosts are spoken to, wherever they come from.
+/// Connection settings that apply to all hosts of a cluster.
 #[derive(Clone, Default)]
 pub(super) struct HostOptions {
     pub(super) tls: Option<Arc<ClientContext>>,
@@ -36,7 +36,8 @@ pub(super) struct HostOptions {
 }
 
 impl HostOptions {
-    /// Makes a host, unless it was there `before`: then it keeps its connections, health and counters.
+    /// Creates a host, or reuses an identical one from `before` with its connections, health and
+    /// counters.
     pub(super) fn host(&self, found: Found, before: &[Arc<Host>]) -> Result<Arc<Host>, String> {
         let Found {
             address,
@@ -62,12 +63,12 @@ impl HostOptions {
     }
 }
 
-/// `lb_subset_config`
+/// Subset load balancing settings (`lb_subset_config`).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subsets {
-    /// Keys that a route may ask for together, sorted.
+    /// Sets of label keys by which a route may select hosts, each sorted.
     selectors: Vec<Vec<String>>,
-    /// For routes whose subset has no host.
+    /// Policy for routes whose subset is empty.
     fallback: Fallback,
 }
 
@@ -151,7 +152,7 @@ impl Members {
         }
     }
 
-    /// A host for the next request, among those of a [group](Cluster::group).
+    /// Selects a host of a [group](Cluster::group) for the next request.
     pub(crate) fn choose(
         &self,
         cluster: &Cluster,
@@ -165,7 +166,7 @@ impl Members {
         Some(&self.hosts[index])
     }
 
-    /// The hosts of a group.
+    /// Returns the hosts of a group.
     pub(crate) fn of(&self, group: usize) -> impl Iterator<Item = &Arc<Host>> {
         let members = self.groups.get(group).map(Group::hosts).unwrap_or_default();
         members.iter().map(|&index| &self.hosts[index])

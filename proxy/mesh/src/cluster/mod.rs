@@ -1,4 +1,4 @@
-//! Where requests go: hosts, which of them is next, and which are in use.
+//! Upstream clusters: hosts, load balancing, discovery, health checks and circuit breakers.
 
 mod balance;
 mod breaker;
@@ -31,15 +31,15 @@ use crate::metrics::ShardedMetrics;
 /// Clusters by name.
 pub(crate) type Clusters = BTreeMap<String, Arc<Cluster>>;
 
-/// Labels of hosts, and what routes ask of them.
+/// Labels of a host, or the labels that a route requires.
 pub(crate) type Metadata = BTreeMap<String, String>;
 
-/// Hosts that do the same.
+/// A set of interchangeable upstream hosts.
 pub(crate) struct Cluster {
     pub(crate) name: String,
-    /// Replaced as a whole when hosts come and go.
+    /// Current hosts, replaced atomically when they change.
     members: ArcSwap<Members>,
-    /// The labels that routes ask for; the first are none.
+    /// The label sets that routes select. The first one is empty.
     selections: Mutex<Vec<Metadata>>,
     subsets: Option<Subsets>,
     manner: HostOptions,
@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
     pub(crate) connect_timeout: Duration,
     pub(crate) health_check: Option<Arc<HealthCheck>>,
     breaker: Breaker,
-    /// What happened before a host was chosen.
+    /// Metrics for events that occur before a host is selected.
     pub(crate) sheet: Arc<ShardedMetrics>,
 }
 
@@ -59,21 +59,22 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// `lb_type`
+/// Load balancing policy (`lb_type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
     RoundRobin,
     Random,
-    /// The less loaded of two chosen at random.
+    /// Selects the less loaded of two random hosts.
     LeastRequest,
-    /// The same, by how long they take to answer.
+    /// Selects the better of two random hosts by load multiplied by latency.
     PeakEwma,
-    /// The same host for the same hash.
+    /// Selects the same host for the same request hash.
     Hash,
 }
 
 impl Cluster {
-    /// Which hosts a route with this `metadata_match` may have, now and when hosts have come and gone.
+    /// Returns the index of the host group for a route's `metadata_match`. The index stays valid
+    /// when hosts change.
     pub(crate) fn group(&self, wanted: &Metadata) -> usize {
         if self.subsets.is_none() {
             return 0;
@@ -92,12 +93,12 @@ impl Cluster {
         selections.len() - 1
     }
 
-    /// Its hosts at this moment.
+    /// Returns the current hosts.
     pub(crate) fn members(&self) -> Guard<Arc<Members>> {
         self.members.load()
     }
 
-    /// Replaces its hosts. Those that stay keep their connections.
+    /// Replaces the hosts. Unchanged hosts keep their connections.
     fn set_members(&self, found: Vec<Found>) {
         let selections = self
             .selections
@@ -110,7 +111,7 @@ impl Cluster {
             match self.manner.host(one, &before.hosts) {
                 Ok(host) => hosts.push(host),
                 Err(error) => {
-                    tracing::warn!(cluster = %self.name, host = %address, %error, "gets no requests");
+                    tracing::warn!(cluster = %self.name, host = %address, %error, "failed to set up TLS for a host; it receives no requests");
                 }
             }
         }
@@ -123,11 +124,11 @@ impl Cluster {
         self.members.store(Arc::new(members));
     }
 
-    /// Whether its hosts' requests have to be counted to choose among them.
+    /// Returns whether the load balancing policy needs per-host counts of in-flight requests.
     pub(crate) fn counts_requests(&self) -> bool {
         matches!(self.policy, Policy::LeastRequest | Policy::PeakEwma)
     }
 }
 
-/// Numbers that differ for every host of this process.
+/// Counter for process-wide unique host IDs.
 static NEXT_HOST: AtomicUsize = AtomicUsize::new(0);

@@ -1,4 +1,4 @@
-//! Clusters as they stand in a file.
+//! Parsing of the cluster configuration.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -16,13 +16,14 @@ use super::{
 use crate::config::{Report, Section, files, read_client_tls, read_metadata, read_tree};
 use crate::metrics::ShardedMetrics;
 
-/// `mosn/mosn:pkg/network/connection.go`
+/// Default connect timeout, as in `mosn/mosn:pkg/network/connection.go`.
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
-/// As the original's (`strict_dns_cluster.go`).
+/// Default DNS refresh interval, as in MOSN's `strict_dns_cluster.go`.
 const DNS_REFRESH_DEFAULT: Duration = Duration::from_secs(5);
 const WEIGHT_MAX: u32 = 128;
 
-/// Reads all clusters. Hosts that were there `before` and have not changed keep their connections, health and counters.
+/// Parses all clusters. Hosts that are unchanged from `before` keep their connections, health and
+/// counters.
 pub(crate) fn read_clusters(
     report: &Report,
     section: &Section<'_>,
@@ -43,7 +44,7 @@ pub(crate) fn read_clusters(
             section.warn(
                 "name",
                 format!(
-                    "a second cluster {:?} takes the place of the first",
+                    "duplicate cluster {:?} replaces the earlier definition",
                     earlier.name
                 ),
             );
@@ -138,14 +139,13 @@ impl Reader<'_> {
         Some(cluster)
     }
 
-    /// Where its hosts come from, and those that are known now.
+    /// Returns the source of a cluster's hosts and the hosts known so far.
     fn source(&self, section: &Section<'_>) -> (Source, Vec<Found>) {
         let kind = section.text("type").unwrap_or("SIMPLE");
         if kind == "REGISTRY" {
             section.not_needed(&["hosts"]);
             let Some(registry) = self.registry.cloned() else {
-                let text =
-                    "needs a registry: name its addresses in `extends`, with the type registry";
+                let text = "needs a registry: add an entry of type registry with its addresses to `extends`";
                 section.error("type", text);
                 return (Source::File, Vec::new());
             };
@@ -160,7 +160,7 @@ impl Reader<'_> {
             return (source, Vec::new());
         }
         if !matches!(kind, "SIMPLE" | "STATIC" | "DYNAMIC" | "STRICT_DNS" | "EDS") {
-            let text = format!("{kind} has no effect: requests go to the hosts that stand here");
+            let text = format!("{kind} has no effect: requests are sent to the configured hosts");
             section.warn("type", text);
         }
         let mut names = Names {
@@ -176,7 +176,8 @@ impl Reader<'_> {
             let Some(address) = host.required("address") else {
                 continue;
             };
-            // `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`
+            // The port defaults to 80, as in
+            // `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`.
             let with_port = if names.takes_all && !address.contains(':') {
                 format!("{address}:80")
             } else {
@@ -193,7 +194,12 @@ impl Reader<'_> {
                 match resolve(address) {
                     Ok(found) => drop(resolved.insert(address.to_owned(), found)),
                     Err(error) => {
-                        host.warn("address", format!("{address} gets no requests: {error}"));
+                        host.warn(
+                            "address",
+                            format!(
+                                "cannot resolve {address}, so it receives no requests: {error}"
+                            ),
+                        );
                     }
                 }
             }
@@ -219,14 +225,14 @@ fn read_policy(section: &Section<'_>) -> Policy {
     match section.text("lb_type").unwrap_or("LB_ROUNDROBIN") {
         "LB_RANDOM" => Policy::Random,
         "LB_ROUNDROBIN" | "LB_WEIGHTED_ROUNDROBIN" | "LB_REQUEST_ROUNDROBIN" => Policy::RoundRobin,
-        // A worker has one connection to each host, so that both mean the same.
+        // A worker has one connection per host, so the two policies are treated alike.
         "LB_LEAST_REQUEST" | "LB_LEAST_CONNECTION" => Policy::LeastRequest,
         "LB_PEAK_EWMA" => Policy::PeakEwma,
         "LB_MAGLEV" => Policy::Hash,
         other => {
             section.warn(
                 "lb_type",
-                format!("{other} has no effect: hosts take turns"),
+                format!("{other} has no effect: using round robin"),
             );
             Policy::RoundRobin
         }
@@ -239,7 +245,7 @@ fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
         Err(error) => return Err(error.to_string()),
     };
     if found.is_empty() {
-        return Err("the name resolves to nothing".into());
+        return Err("the name does not resolve to any address".into());
     }
     Ok(found)
 }

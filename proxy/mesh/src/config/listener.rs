@@ -14,14 +14,14 @@ use crate::request::Request;
 use crate::route::{Router, Target};
 use crate::rpc::{self, Codec};
 
-/// A port and what is done with its connections.
+/// Configuration of a listener: its address and the handling of its connections.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) name: String,
     pub(crate) address: Address,
     pub(crate) mode: Mode,
     pub(crate) tls: Option<ServerContext>,
-    /// `stream_filters`, by type.
+    /// The `stream_filters`, each with its type name.
     pub(crate) filters: Vec<(String, Arc<dyn Filter>)>,
     pub(crate) idle_timeout: Duration,
     pub(crate) access_logs: Arc<[AccessLog]>,
@@ -30,16 +30,16 @@ pub(crate) struct Listener {
 
 #[derive(Debug)]
 pub(crate) enum Mode {
-    /// Each request finds its own way.
+    /// Routes each request individually.
     Requests { accepts: Accepts, router: String },
-    /// Whole connections are passed on.
+    /// Forwards whole TCP connections.
     Tcp {
         target: Target,
         idle_timeout: Option<Duration>,
     },
 }
 
-/// Protocols of a port, told apart by the first bytes.
+/// The protocols that a listener accepts, detected from a connection's first bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Accepts {
     pub(crate) calls: Vec<&'static dyn Codec>,
@@ -50,12 +50,12 @@ pub(crate) struct Accepts {
 pub(crate) enum Http {
     One,
     Two,
-    /// Whatever the client speaks.
+    /// HTTP/1 or HTTP/2, whichever the client uses.
     Any,
 }
 
 impl Listener {
-    /// The routes of its requests.
+    /// Returns the listener's router, if it has one.
     pub(crate) fn router<'s>(&self, snapshot: &'s Snapshot) -> Option<&'s Arc<Router>> {
         match &self.mode {
             Mode::Requests { router, .. } => snapshot.routers.get(router),
@@ -63,7 +63,7 @@ impl Listener {
         }
     }
 
-    /// What the access logs will say of a request, if there are any.
+    /// Starts the access log entry of a request, if the listener has access logs.
     pub(crate) fn log_entry(
         &self,
         protocol: &'static str,
@@ -81,17 +81,17 @@ impl Listener {
         )))
     }
 
-    /// How many copies of a request go where its route says.
+    /// Returns the number of copies of a request to send to its route's mirror cluster.
     pub(crate) fn copies(&self) -> u32 {
         self.filters.iter().map(|(_, filter)| filter.copies()).sum()
     }
 }
 
-/// `mosn/mosn:pkg/types/const.go`, DefaultIdleTimeout
+/// Default idle timeout, as `DefaultIdleTimeout` in `mosn/mosn:pkg/types/const.go`.
 const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(90);
 
 pub(super) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Option<SocketAddr> {
-    // Go takes a missing host for all addresses.
+    // Go treats a missing host as all interfaces.
     let full = match text.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),
         None => text.to_owned(),
@@ -101,7 +101,7 @@ pub(super) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Opti
         .ok()
         .and_then(|mut found| found.next());
     if found.is_none() {
-        section.error(key, format!("{text:?} is no address: write HOST:PORT"));
+        section.error(key, format!("invalid address {text:?}: expected HOST:PORT"));
     }
     found
 }
@@ -123,20 +123,21 @@ pub(super) fn read_listener(
         "tcp" => Address::Tcp(read_address(section, "address", address)?),
         "unix" => Address::Unix(address.into()),
         _ => {
-            let text = format!("{network}: this listener does not run, only tcp and unix do");
+            let text =
+                format!("{network} is not supported, only tcp and unix: this listener is disabled");
             section.warn("network", text);
             section.take_all();
             return None;
         }
     };
     if !section.flag("bind_port") {
-        section.warn("bind_port", "is not true: this listener does not run");
+        section.warn("bind_port", "is not true: this listener is disabled");
         section.take_all();
         return None;
     }
     let chains = section.sections("filter_chains");
     if chains.len() > 1 {
-        section.warn("filter_chains", "only the first has an effect");
+        section.warn("filter_chains", "only the first entry has an effect");
         for chain in &chains[1..] {
             chain.take_all();
         }
@@ -144,7 +145,7 @@ pub(super) fn read_listener(
     let Some(chain) = chains.first() else {
         section.error(
             "filter_chains",
-            "is missing: nobody says what to do with connections",
+            "is missing: a listener needs a filter chain to handle connections",
         );
         return None;
     };
@@ -167,7 +168,7 @@ pub(super) fn read_listener(
     let Some(mode) = mode else {
         section.warn(
             "filter_chains",
-            "has neither proxy nor tcp_proxy: this listener does not run",
+            "has neither proxy nor tcp_proxy: this listener is disabled",
         );
         return None;
     };
@@ -218,7 +219,7 @@ fn read_proxy(section: &Section<'_>) -> Option<Mode> {
     }
     let read = |key| {
         let name = section.text(key)?;
-        // Until MOSN 0.25: X, and what it is beside it.
+        // Up to MOSN 0.25, the protocol is `X` and `sub_protocol` holds the actual name.
         let name = if name == "X" {
             sub_protocol.unwrap_or(name)
         } else {
@@ -228,7 +229,9 @@ fn read_proxy(section: &Section<'_>) -> Option<Mode> {
         if accepts.is_none() {
             section.error(
                 key,
-                format!("{name:?} is none of bolt, boltv2, dubbo, Http1, Http2, Auto"),
+                format!(
+                    "unknown protocol {name:?}: expected bolt, boltv2, dubbo, Http1, Http2 or Auto"
+                ),
             );
         }
         accepts
@@ -239,7 +242,7 @@ fn read_proxy(section: &Section<'_>) -> Option<Mode> {
     {
         section.warn(
             "upstream_protocol",
-            "has no effect: requests are passed on in their own protocol",
+            "has no effect: requests are forwarded in their original protocol",
         );
     }
     let router = section
@@ -299,7 +302,7 @@ fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<Mode> {
     if cluster.is_none() {
         section.warn(
             "cluster",
-            format!("there is no cluster {name:?}: connections are closed"),
+            format!("unknown cluster {name:?}: connections will be closed"),
         );
     }
     Some(Mode::Tcp {

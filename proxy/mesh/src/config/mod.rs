@@ -1,4 +1,5 @@
-//! MOSN's configuration, read as Go reads it, with a word for whatever has no effect.
+//! Parsing of MOSN's configuration with Go's decoding rules. Keys that have no effect produce
+//! warnings.
 
 mod listener;
 mod section;
@@ -25,32 +26,33 @@ use crate::route::{Router, read_router};
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Larger files are refused.
+/// Maximum size of a configuration file, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Everything that a configuration says, made of one reading of its files. It never changes; a reload makes a new one.
+/// An immutable, fully parsed configuration. A reload creates a new snapshot.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     pub(crate) clusters: Clusters,
-    /// Where clusters of type REGISTRY find their hosts.
+    /// Registry from which clusters of type REGISTRY get their hosts.
     pub(crate) registry: Option<Arc<Registry>>,
     pub(crate) routers: BTreeMap<String, Arc<Router>>,
-    /// By name.
+    /// Listeners by name.
     pub(crate) listeners: BTreeMap<String, Arc<Listener>>,
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) prometheus: Option<Prometheus>,
     pub(crate) graceful_timeout: Duration,
-    /// Threads.
+    /// Number of worker threads.
     pub(crate) workers: usize,
-    /// Where a new process finds the running one.
+    /// Directory of the socket through which a new process contacts the running one for a hot
+    /// upgrade.
     pub(crate) upgrade_folder: Option<String>,
-    /// What stood in the file, for the administration.
+    /// The raw configuration, for the admin API.
     pub(crate) tree: Node,
-    /// Differs from every other snapshot's of this process.
+    /// ID that is unique among the snapshots of this process.
     pub(crate) id: u64,
 }
 
-/// `metrics.sinks[]` of type prometheus
+/// Settings of the `metrics.sinks[]` entry of type `prometheus`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Prometheus {
     pub(crate) port: u16,
@@ -59,14 +61,14 @@ pub(crate) struct Prometheus {
 }
 
 impl Snapshot {
-    /// The clusters of the file, and those of services that a registry has.
+    /// Returns the configured clusters and those derived for registry services.
     pub(crate) fn all_clusters(&self) -> Vec<Arc<Cluster>> {
         let clusters = self.clusters.values();
         let all = clusters.flat_map(|cluster| [vec![cluster.clone()], cluster.services()].concat());
         all.collect()
     }
 
-    /// Hosts that only another one has get nothing more.
+    /// Marks the hosts that exist only in `before` as removed.
     pub(crate) fn replaces(&self, before: &Self) {
         let all = self.all_clusters();
         let ids = all
@@ -82,10 +84,11 @@ impl Snapshot {
     }
 }
 
-/// Reads the files of a configuration. What was there `before` and has not changed lives on.
+/// Loads a configuration. State that is unchanged from `before` is reused.
 ///
 /// # Errors
-/// With everything that is wrong, if something is that nothing runs with.
+///
+/// Returns all diagnostics if at least one of them is fatal.
 pub(crate) fn load(
     file: &str,
     before: Option<&Snapshot>,
@@ -100,7 +103,7 @@ pub(crate) fn load(
     }
 }
 
-/// The values of one file, JSON or YAML by its name.
+/// Parses a file as JSON or YAML, depending on its extension.
 pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
     let fail = |line, text| {
         report.problems.borrow_mut().push(Diagnostic {
@@ -114,7 +117,7 @@ pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
     };
     let text = match read_file(file).map(String::from_utf8) {
         Ok(Ok(text)) => text,
-        Ok(Err(error)) => return fail(1, format!("is not UTF-8: {error}")),
+        Ok(Err(error)) => return fail(1, format!("the file is not valid UTF-8: {error}")),
         Err(error) => return fail(1, error.to_string()),
     };
     let is_yaml = file.ends_with(".yaml") || file.ends_with(".yml");
@@ -124,21 +127,21 @@ pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
     }
 }
 
-/// A file of reasonable length.
+/// Reads a file, failing if it exceeds the size limit.
 pub(crate) fn read_file(file: &str) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // A device has no length to look at, and no end.
+    // Limit the read itself, because a device reports no length and may be endless.
     fs::File::open(file)?
         .take(FILE_BYTES_MAX + 1)
         .read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        let text = format!("more than {FILE_BYTES_MAX} bytes");
+        let text = format!("the file has more than {FILE_BYTES_MAX} bytes");
         return Err(std::io::Error::other(text));
     }
     Ok(bytes)
 }
 
-/// The files of a folder with one object each, by name.
+/// Returns the JSON and YAML files in a directory, sorted by name.
 pub(crate) fn files(folder: &str) -> std::io::Result<Vec<String>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -152,7 +155,7 @@ pub(crate) fn files(folder: &str) -> std::io::Result<Vec<String>> {
     Ok(files)
 }
 
-/// `{"filter_metadata": {"mosn.lb": {KEY: VALUE}}}`
+/// Parses labels of the form `{"filter_metadata": {"mosn.lb": {KEY: VALUE}}}`.
 pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
     let labels = section.section(key).and_then(|outer| {
         let filters = outer.section("filter_metadata")?;
@@ -166,16 +169,19 @@ pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
 
 fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> Option<Snapshot> {
     let root = Section::root(report, file, &tree)?;
-    // What concerns MOSN's own process.
+    // These keys concern only MOSN's own process.
     root.not_needed(&["inherit_old_mosnconfig", "pprof"]);
     let stays = root.flag("disable_upgrade") || root.flag("close_graceful");
     let upgrade_folder = root.text("uds_dir").filter(|_| !stays).map(str::to_owned);
     let servers = root.sections("servers");
     if servers.len() > 1 {
-        root.warn("servers", "only the first has an effect");
+        root.warn("servers", "only the first entry has an effect");
     }
     let Some(server) = servers.first() else {
-        root.error("servers", "is missing: there is nothing to listen on");
+        root.error(
+            "servers",
+            "is missing: at least one server with a listener is required",
+        );
         return None;
     };
     server.not_needed(&[
@@ -236,7 +242,7 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
         {
             section.error(
                 "name",
-                format!("there are two listeners {:?}", earlier.name),
+                format!("duplicate listener name {:?}", earlier.name),
             );
         }
     }
@@ -245,14 +251,14 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
             && !routers.contains_key(router)
         {
             let text = format!(
-                "listener {:?}: there are no routes {router:?}: all is answered 404",
+                "listener {:?}: unknown router {router:?}, so all requests fail with 404",
                 listener.name
             );
             root.warn("servers", text);
         }
     }
     if listeners.is_empty() {
-        server.error("listeners", "there is nothing to listen on");
+        server.error("listeners", "at least one enabled listener is required");
     }
 
     let admin = root.section("admin").and_then(|admin| {
@@ -264,7 +270,7 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
     });
     let metrics = root.section("metrics");
     let prometheus = metrics.as_ref().and_then(read_prometheus);
-    // `mosn/mosn:pkg/server/server.go`, GracefulTimeout
+    // The default is `GracefulTimeout` in `mosn/mosn:pkg/server/server.go`.
     let graceful_timeout = server
         .duration("graceful_timeout")
         .unwrap_or(Duration::from_secs(30));
@@ -284,14 +290,17 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
     })
 }
 
-/// `extends`: MOSN's place for what its core does not know.
+/// Parses the registry in `extends`, MOSN's section for extensions.
 fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<Arc<Registry>> {
     let mut registry = None;
     for extension in root.sections("extends") {
         let kind = extension.text("type").unwrap_or_default();
         let config = extension.section("config");
         let Some(config) = config.filter(|_| kind == "registry") else {
-            extension.warn("type", format!("{kind:?} has no effect: there is registry"));
+            extension.warn(
+                "type",
+                format!("{kind:?} has no effect: only registry is supported"),
+            );
             continue;
         };
         let addresses = config.texts("addresses");
@@ -299,7 +308,7 @@ fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<A
         if addresses.is_empty() {
             config.error(
                 "addresses",
-                "is missing: HOST:PORT where the registry is asked over HTTP",
+                "is missing: expected the HOST:PORT of the registry's HTTP endpoint",
             );
             continue;
         }
@@ -307,7 +316,7 @@ fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<A
         let applications =
             applications.and_then(|text| read_address(&config, "applications", text));
         if applications.is_some_and(|address| !address.ip().is_loopback()) {
-            let text = "is for applications of this machine: write 127.0.0.1:13330";
+            let text = "must be a loopback address, such as 127.0.0.1:13330";
             config.error("applications", text);
         }
         let is_same = |before: &&Arc<Registry>| before.addresses == addresses;
@@ -325,7 +334,7 @@ fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {
         if kind != "prometheus" {
             sink.warn(
                 "type",
-                format!("{kind:?} has no effect: there is prometheus"),
+                format!("{kind:?} has no effect: only prometheus is supported"),
             );
             continue;
         }

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use diwan_document::{Entry, Node, Value};
 
-/// Something in a configuration that its author should know.
+/// An error or warning about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The file.
+    /// Name of the configuration file.
     pub file: String,
-    /// The line in it, from 1.
+    /// Line number, starting at 1.
     pub line: u32,
-    /// The way to the key: `servers[0].listeners[1].address`.
+    /// Path of the key, such as `servers[0].listeners[1].address`.
     pub path: String,
-    /// What is wrong, and what to do.
+    /// Description of the problem and how to fix it.
     pub text: String,
-    /// Whether nothing runs with it.
+    /// Whether the problem prevents the configuration from being used.
     pub fatal: bool,
 }
 
@@ -29,14 +29,14 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Where everything that is wrong with a configuration is gathered: its author wants to know all of it at once.
+/// Collects all diagnostics of a configuration, so that they can be reported together.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) problems: RefCell<Vec<Diagnostic>>,
 }
 
-/// An object of a configuration. Keys are found in any case, as Go finds them; one that nobody asked for is reported when
-/// the section is dropped, because it has no effect.
+/// An object in a configuration file. Keys are case-insensitive, as in Go. Keys that were never
+/// read are reported as having no effect when the section is dropped.
 pub(crate) struct Section<'a> {
     report: &'a Report,
     file: &'a str,
@@ -47,7 +47,7 @@ pub(crate) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    /// The object of a whole file; a reported problem if it is none.
+    /// Returns the root object of a file, or reports an error if the root is not an object.
     pub(crate) fn root(report: &'a Report, file: &'a str, node: &'a Node) -> Option<Self> {
         Self::new(report, file, String::new(), node)
     }
@@ -61,7 +61,7 @@ impl<'a> Section<'a> {
                     file: file.to_owned(),
                     line: node.line,
                     path,
-                    text: format!("{} where an object was expected", node.kind()),
+                    text: format!("expected an object, found {}", node.kind()),
                     fatal: true,
                 });
                 return None;
@@ -97,24 +97,24 @@ impl<'a> Section<'a> {
         found.map_or(self.line, |entry| entry.line)
     }
 
-    /// Nothing runs with what `key` says.
+    /// Reports a fatal error for `key`.
     pub(crate) fn error(&self, key: &str, text: impl Into<String>) {
         self.say(key, self.line_of(key), text.into(), true);
     }
 
-    /// `key` does not have the effect that its author expects.
+    /// Reports a warning for `key`.
     pub(crate) fn warn(&self, key: &str, text: impl Into<String>) {
         self.say(key, self.line_of(key), text.into(), false);
     }
 
-    /// Keys that tune the insides of MOSN: nothing is lost without them.
+    /// Silently accepts keys that only tune MOSN's internals.
     pub(crate) fn not_needed(&self, keys: &[&str]) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
             used.set(used.get() || keys.iter().any(|key| same(&entry.key, key)));
         }
     }
 
-    /// The value of `key`; null is none.
+    /// Returns the value of `key`, treating null as absent.
     pub(crate) fn node(&self, key: &str) -> Option<&'a Node> {
         let index = self.entries.iter().rposition(|e| same(&e.key, key))?;
         self.used[index].set(true);
@@ -128,23 +128,20 @@ impl<'a> Section<'a> {
     }
 
     fn wrong<T>(&self, key: &str, node: &Node, expected: &str) -> Option<T> {
-        self.error(
-            key,
-            format!("{} where {expected} was expected", node.kind()),
-        );
+        self.error(key, format!("expected {expected}, found {}", node.kind()));
         None
     }
 
-    /// A text that is not empty.
+    /// Returns a string value, treating an empty string as absent.
     pub(crate) fn text(&self, key: &str) -> Option<&'a str> {
         let node = self.node(key)?;
         match &node.value {
             Value::Text(text) => Some(text.as_str()).filter(|text| !text.is_empty()),
-            _ => self.wrong(key, node, "a text"),
+            _ => self.wrong(key, node, "a string"),
         }
     }
 
-    /// A text that has to be there.
+    /// Returns a string value, or reports an error if it is missing.
     pub(crate) fn required(&self, key: &str) -> Option<&'a str> {
         let text = self.text(key);
         if text.is_none()
@@ -180,7 +177,7 @@ impl<'a> Section<'a> {
         number
     }
 
-    /// A number that may have a fraction.
+    /// Returns a number that may have a fractional part.
     pub(crate) fn decimal(&self, key: &str) -> Option<f64> {
         let node = self.node(key)?;
         let Value::Number(text) = &node.value else {
@@ -189,7 +186,7 @@ impl<'a> Section<'a> {
         text.parse().ok().filter(|number: &f64| number.is_finite())
     }
 
-    /// A share in percent.
+    /// Returns a percentage between 0 and 100.
     pub(crate) fn percent(&self, key: &str) -> Option<f64> {
         let node = self.node(key)?;
         let Value::Number(text) = &node.value else {
@@ -205,19 +202,20 @@ impl<'a> Section<'a> {
         share
     }
 
-    /// A time as Go writes it, `1m30s`; a number is nanoseconds. Zero is none.
+    /// Returns a duration in Go's syntax, such as `1m30s`. A number means nanoseconds, and zero is
+    /// treated as absent.
     pub(crate) fn duration(&self, key: &str) -> Option<Duration> {
         let node = self.node(key)?;
         let duration = match &node.value {
             Value::Text(text) if text.is_empty() => return None,
             Value::Text(text) => parse_duration(text),
             Value::Number(text) => text.parse().ok().map(Duration::from_nanos),
-            _ => return self.wrong(key, node, "a time such as \"1.5s\""),
+            _ => return self.wrong(key, node, "a duration such as \"1.5s\""),
         };
         if duration.is_none() {
             self.error(
                 key,
-                "is no time: write it as \"500ms\", \"1.5s\" or \"1m30s\"",
+                "invalid duration: expected a value such as \"500ms\", \"1.5s\" or \"1m30s\"",
             );
         }
         duration.filter(|duration| !duration.is_zero())
@@ -240,7 +238,7 @@ impl<'a> Section<'a> {
             match &node.value {
                 Value::Text(text) => texts.push(text.as_str()),
                 _ => {
-                    let text = format!("{} where a text was expected", node.kind());
+                    let text = format!("expected a string, found {}", node.kind());
                     self.say(&format!("{key}[{index}]"), node.line, text, true);
                 }
             }
@@ -256,7 +254,7 @@ impl<'a> Section<'a> {
                     numbers.extend(text.parse::<i64>());
                 }
                 _ => {
-                    let text = format!("{} where a whole number was expected", node.kind());
+                    let text = format!("expected an integer, found {}", node.kind());
                     self.say(&format!("{key}[{index}]"), node.line, text, true);
                 }
             }
@@ -264,7 +262,7 @@ impl<'a> Section<'a> {
         numbers
     }
 
-    /// Lists of texts in a list.
+    /// Returns a list of lists of strings.
     pub(crate) fn text_lists(&self, key: &str) -> Vec<Vec<&'a str>> {
         let mut lists = Vec::new();
         for (index, node) in self.list(key).iter().enumerate() {
@@ -283,7 +281,7 @@ impl<'a> Section<'a> {
                 None => self.say(
                     &format!("{key}[{index}]"),
                     node.line,
-                    "a list of texts was expected".to_owned(),
+                    "expected a list of strings".to_owned(),
                     true,
                 ),
             }
@@ -316,7 +314,7 @@ impl<'a> Section<'a> {
         sections.collect()
     }
 
-    /// Keys and texts of an object whose keys are the user's own.
+    /// Returns the keys and string values of an object with user-defined keys.
     pub(crate) fn pairs(&self) -> Vec<(&'a str, &'a str)> {
         let mut pairs = Vec::new();
         for (entry, used) in self.entries.iter().zip(&self.used) {
@@ -328,7 +326,7 @@ impl<'a> Section<'a> {
                 }
                 Value::Null => {}
                 _ => {
-                    let text = format!("{} where a text was expected", entry.node.kind());
+                    let text = format!("expected a string, found {}", entry.node.kind());
                     self.say(&entry.key, entry.line, text, true);
                 }
             }
@@ -336,7 +334,7 @@ impl<'a> Section<'a> {
         pairs
     }
 
-    /// Sections under keys of the user's own.
+    /// Returns the child objects of an object with user-defined keys.
     pub(crate) fn named_sections(&self) -> Vec<(&'a str, Section<'a>)> {
         let mut sections = Vec::new();
         for (entry, used) in self.entries.iter().zip(&self.used) {
@@ -349,7 +347,7 @@ impl<'a> Section<'a> {
         sections
     }
 
-    /// Everything in it is somebody else's.
+    /// Marks all keys as used and returns the raw entries.
     pub(crate) fn take_all(&self) -> &'a [Entry] {
         for used in &self.used {
             used.set(true);
@@ -361,7 +359,7 @@ impl<'a> Section<'a> {
 impl Drop for Section<'_> {
     fn drop(&mut self) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
-            // What Go reads as if it were not there is not missed.
+            // Go treats empty values as absent, so they need no warning.
             if !used.get() && !entry.node.is_empty() {
                 self.say(&entry.key, entry.line, "has no effect".to_owned(), false);
             }
@@ -373,7 +371,7 @@ fn same(key: &str, wanted: &str) -> bool {
     key.eq_ignore_ascii_case(wanted)
 }
 
-/// A time as Go's `time.ParseDuration` reads it.
+/// Parses a duration like Go's `time.ParseDuration`.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);

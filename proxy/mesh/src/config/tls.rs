@@ -3,22 +3,22 @@ use diwan_net::{ClientAuth, ClientTls, Pem, ServerTls};
 use super::{Section, read_file};
 use crate::cluster::{HostTls, hash_of};
 
-/// TLS of a listener.
+/// TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerContext {
     pub(crate) tls: ServerTls,
-    /// Whether clients may also speak without it.
+    /// Whether plaintext connections are also accepted.
     pub(crate) optional: bool,
 }
 
-/// TLS of a cluster, whose hosts may have names of their own.
+/// TLS settings of a cluster. Its hosts may have individual server names.
 pub(crate) struct ClientContext {
     pem: Pem,
     server_name: Option<String>,
     verify: bool,
 }
 
-/// What a file names, or holds itself.
+/// Returns PEM data that is given inline or as a file path.
 fn read_pem(section: &Section<'_>, key: &str) -> Option<Vec<u8>> {
     let text = section.text(key)?;
     if text.trim_start().starts_with("-----BEGIN") {
@@ -35,7 +35,7 @@ fn read_pem(section: &Section<'_>, key: &str) -> Option<Vec<u8>> {
 
 fn read_context(section: &Section<'_>) -> Option<Pem> {
     if !section.flag("status") {
-        // Go leaves out what is not switched on, whatever else stands there.
+        // MOSN ignores the rest of a context that is not enabled.
         section.take_all();
         return None;
     }
@@ -102,7 +102,8 @@ pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
 }
 
 impl ClientContext {
-    /// TLS to a host that proves the cluster's name, or else its own.
+    /// Returns the TLS settings for a host. The expected name is the cluster's `server_name`, or
+    /// else `own_name`.
     pub(crate) fn for_host(&self, own_name: &str) -> Result<HostTls, String> {
         let name = self.server_name.as_deref().unwrap_or(own_name);
         let tls = ClientTls::from_pem(&self.pem, name, self.verify);

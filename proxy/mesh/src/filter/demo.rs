@@ -4,7 +4,8 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
-/// `demo`: the first extension that people write for MOSN. Each pair of its configuration must stand in the headers
+/// The `demo` filter, which requires each configured pair to be present as a request header. It
+/// mirrors MOSN's example extension
 /// (`mosn/mosn:examples/codes/mosn-extensions/simple_streamfilter`).
 #[derive(Debug)]
 pub(super) struct Demo {
@@ -35,7 +36,7 @@ impl Filter for Demo {
             return Verdict::Continue;
         };
         let text = format!(
-            "{}: the header {name} is not what the filter demo wants",
+            "{}: rejected by the demo filter: header {name} is missing or has the wrong value",
             request.target()
         );
         Verdict::Refuse(Failure::new(Cause::Denied, text))

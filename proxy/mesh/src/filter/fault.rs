@@ -7,7 +7,7 @@ use crate::request::Request;
 use crate::route::Route;
 use crate::worker::random_percent;
 
-/// `fault`: delays or refuses a share of the requests, to see what becomes of it.
+/// The `fault` filter, which delays or aborts a percentage of requests for fault injection.
 #[derive(Debug)]
 pub(super) struct Fault {
     delay: Option<(Duration, f64)>,
@@ -61,7 +61,7 @@ impl Filter for Fault {
             .abort
             .filter(|(_, percent)| random_percent() < *percent);
         let abort = abort.map(|(status, _)| {
-            let text = format!("{}: refused by the filter fault", request.target());
+            let text = format!("{}: aborted by the fault filter", request.target());
             Failure::new(Cause::Status(status).named(), text)
         });
         let delay = self

@@ -10,7 +10,8 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
-/// `flowControlFilter`: limits, by the rules of Sentinel for Go (`alibaba/sentinel-golang:core/flow/rule.go`).
+/// The `flowControlFilter`, which rate-limits requests with the flow rules of Sentinel for Go
+/// (`alibaba/sentinel-golang:core/flow/rule.go`).
 pub(super) struct FlowControl {
     is_on: bool,
     status: u16,
@@ -31,7 +32,7 @@ impl FlowControl {
         if let Some(other) = section.text("limit_key_type").filter(|key| *key != "PATH") {
             section.warn(
                 "limit_key_type",
-                format!("{other:?}: requests are limited by their paths, calls by their services"),
+                format!("{other:?} has no effect: HTTP requests are limited by path, RPC calls by service"),
             );
         }
         let action = section.section("action");
@@ -45,7 +46,7 @@ impl FlowControl {
         match Rules::from_json(&json!({ "flow": rules })) {
             Ok((rules, skipped)) => {
                 for error in skipped {
-                    section.warn("rules", format!("{error}: it has no effect"));
+                    section.warn("rules", format!("{error}: the rule has no effect"));
                 }
                 guard.set_rules(rules);
             }
@@ -62,13 +63,16 @@ impl FlowControl {
         let Decision::Refused(refusal) = decision else {
             return None;
         };
-        let text = format!("{target}: limited; come back in {:?}", refusal.retry_after);
+        let text = format!(
+            "{target}: rate limited; retry after {:?}",
+            refusal.retry_after
+        );
         let failure = Failure::new(Cause::Status(self.status).named(), text);
         Some(Verdict::Refuse(failure))
     }
 }
 
-/// A rule in the form of Sentinel for Java.
+/// Converts a flow rule to the format of Sentinel for Java.
 fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
     let number = |key: &str| rule.number::<i64>(key).unwrap_or(0);
     let resource = rule.required("resource")?;
@@ -98,7 +102,8 @@ fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
     Some(json)
 }
 
-/// Asks, and ends at once: nobody says when the answer has gone.
+/// Requests admission and completes the entry immediately, because filters are not notified of
+/// responses.
 fn ask(resource: &Resource, entry: &mut Entry, now_ns: u64) -> Decision {
     let call = Call::default();
     let decision = resource.ask(&call, entry, now_ns);

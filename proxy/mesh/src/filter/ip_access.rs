@@ -8,11 +8,11 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
-/// `ip_access`: who may call, by address.
+/// The `ip_access` filter, which allows or denies callers by IP address.
 #[derive(Debug)]
 pub(super) struct IpAccess {
     allow_others: bool,
-    /// The header that names the caller, where another proxy stands before this one.
+    /// Header that carries the caller's address when another proxy is in front of this one.
     header: Option<String>,
     rules: Vec<(bool, Vec<Network>)>,
 }
@@ -87,7 +87,7 @@ impl Filter for IpAccess {
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         let named = self.header.as_ref().and_then(|name| request.header(name));
-        // A chain of proxies names the first caller first.
+        // In a list added by a chain of proxies, the first address is the original caller.
         let named = named
             .as_deref()
             .and_then(|text| text.split(',').next()?.trim().parse().ok());
@@ -95,7 +95,7 @@ impl Filter for IpAccess {
         if self.allows(address) {
             return Verdict::Continue;
         }
-        let text = format!("{}: {address} is not allowed to call", request.target());
+        let text = format!("{}: access denied for {address}", request.target());
         Verdict::Refuse(Failure::new(Cause::Denied, text))
     }
 }

@@ -3,7 +3,7 @@ use crate::config::Section;
 use crate::request::Request;
 use crate::route::Route;
 
-/// `mirror`: switches on what routes say in `request_mirror_policies`.
+/// The `mirror` filter, which enables the `request_mirror_policies` of routes.
 #[derive(Debug)]
 pub(super) struct Mirror {
     amplification: u32,

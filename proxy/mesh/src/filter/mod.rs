@@ -1,4 +1,4 @@
-//! Stream filters: what looks at requests before they go on, in the order of the file.
+//! Stream filters, which inspect requests before forwarding, in configuration order.
 
 mod demo;
 mod fault;
@@ -22,46 +22,48 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::{Action, Route, Router};
 
-/// When a filter is asked (`mosn/api:stream_filter.go`).
+/// The point at which a filter runs (`mosn/api:stream_filter.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     BeforeRoute,
     AfterRoute,
 }
 
-/// What a filter says of a request.
+/// A filter's decision about a request.
 pub(crate) enum Verdict {
     Continue,
-    /// The request goes no further.
+    /// Rejects the request with this failure.
     Refuse(Failure),
-    /// The filter needs time. Other requests go on meanwhile.
+    /// The decision is asynchronous. Other requests continue in the meantime.
     Wait(Pin<Box<dyn Future<Output = Verdict>>>),
 }
 
-/// A rule of one type with its configuration.
+/// A configured stream filter.
 pub(crate) trait Filter: Debug + Send + Sync {
     fn phase(&self) -> Phase;
 
-    /// Looks at a request, and from [`Phase::AfterRoute`] on at its route.
+    /// Checks a request. The route is available only in [`Phase::AfterRoute`].
     fn check(&self, request: &dyn Request, route: Option<&Route>) -> Verdict;
 
-    /// The program that it asks. It ends with the proxy.
+    /// Returns the plugin process that the filter calls, if any. The process is killed when the
+    /// proxy exits.
     fn process(&self) -> Option<&Arc<Process>> {
         None
     }
 
-    /// How many copies of requests go to the cluster that their route names for that.
+    /// Returns the number of copies of each request to send to the route's mirror cluster.
     fn copies(&self) -> u32 {
         0
     }
 
-    /// How far a body has to be read before the filter is asked, if nobody says how long it is.
+    /// Returns the number of bytes of a body of unknown length that must be read before the filter
+    /// runs.
     fn body_bytes_max(&self) -> Option<u64> {
         None
     }
 }
 
-/// Makes the filter of a type; a reported problem if there is none.
+/// Creates a filter of the given type, or reports a warning if the type is unknown.
 pub(crate) fn read_filter(kind: &str, config: &Section<'_>) -> Option<Arc<dyn Filter>> {
     Some(match kind {
         "fault" => Arc::new(fault::Fault::read(config)),
@@ -73,10 +75,7 @@ pub(crate) fn read_filter(kind: &str, config: &Section<'_>) -> Option<Arc<dyn Fi
         "demo_plugin" => Arc::new(plugin::Plugin::read_demo(config)),
         "plugin" => Arc::new(plugin::Plugin::read(config)?),
         other => {
-            config.warn(
-                "",
-                format!("there is no filter {other:?}: requests pass without it"),
-            );
+            config.warn("", format!("unknown filter {other:?} is ignored"));
             config.take_all();
             return None;
         }
@@ -86,7 +85,7 @@ pub(crate) fn read_filter(kind: &str, config: &Section<'_>) -> Option<Arc<dyn Fi
 /// The filters of a listener.
 pub(crate) type Chain = [(String, Arc<dyn Filter>)];
 
-/// How far a request has come through the filters of its listener, and through its routes between them.
+/// A request's position in its listener's filter chain, and its route once one is selected.
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) route: Option<Arc<Route>>,
@@ -105,7 +104,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Goes on from where it left off. Once it says [`Verdict::Continue`], the route is what it will be.
+    /// Resumes the filter chain. The route is final once this returns [`Verdict::Continue`].
     pub(crate) fn advance(
         &mut self,
         chain: &Chain,
@@ -135,11 +134,11 @@ impl Progress {
     }
 }
 
-/// A filter that panics fails its request, and no other.
+/// Runs a filter, converting a panic into a failure of only that request.
 fn checked(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
     let panicked = |kind: &str| {
-        tracing::error!(filter = kind, "panicked: its request is refused");
-        let text = format!("the filter {kind} has failed");
+        tracing::error!(filter = kind, "filter panicked; rejecting the request");
+        let text = format!("the {kind} filter failed");
         Verdict::Refuse(Failure::new(Cause::Internal, text))
     };
     match catch_unwind(AssertUnwindSafe(check)) {
@@ -155,7 +154,7 @@ fn checked(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
     }
 }
 
-/// Name of the first cluster that a route leads to.
+/// Returns the name of a route's first target cluster.
 fn cluster_of(route: Option<&Route>) -> Option<&str> {
     match &route?.action {
         Action::Forward(forward) => forward.targets.all().first().map(|target| &*target.name),
@@ -177,7 +176,7 @@ mod tests {
         };
         for verdict in [at_once, later.await] {
             let Verdict::Refuse(failure) = verdict else {
-                panic!("the request goes on")
+                panic!("the request was not rejected")
             };
             assert_eq!(failure.cause, Cause::Internal);
         }

@@ -4,7 +4,7 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
-/// `payload_limit`: no larger bodies.
+/// The `payload_limit` filter, which rejects bodies above a size limit.
 #[derive(Debug)]
 pub(super) struct PayloadLimit {
     bytes_max: u64,
@@ -13,7 +13,8 @@ pub(super) struct PayloadLimit {
 
 impl PayloadLimit {
     pub(super) fn read(section: &Section<'_>) -> Self {
-        // The original's key has a space at its end (`mosn/mosn:pkg/config/v2/filter.go`); people write it without, too.
+        // MOSN's key has a trailing space (`mosn/mosn:pkg/config/v2/filter.go`). Also accept it
+        // without the space.
         let bytes_max = section.number("max_entity_size ");
         Self {
             bytes_max: bytes_max.or(section.number("max_entity_size")).unwrap_or(0),
@@ -33,7 +34,7 @@ impl Filter for PayloadLimit {
             return Verdict::Continue;
         }
         let text = format!(
-            "{}: the body has {bytes} bytes, at most {} are let through",
+            "{}: the body has {bytes} bytes, the limit is {}",
             request.target(),
             self.bytes_max
         );

@@ -28,16 +28,16 @@ use crate::route::{Action, Forward, HeaderOptions, RetryPolicy};
 use crate::span;
 use crate::worker::{Worker, random_percent};
 
-/// Larger bodies are neither copied nor sent again.
+/// Maximum size of a body that is buffered for mirroring or retries, in bytes.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// One request and its answer.
+/// One HTTP request and its response.
 pub(super) struct Exchange {
     worker: Rc<Worker>,
     listener: Arc<Listener>,
     connection: Rc<Connection>,
     began: Instant,
-    /// Where it was to go, whoever answers.
+    /// The selected cluster, even if the proxy generates the response itself.
     cluster: OnceCell<Arc<Cluster>>,
 }
 
@@ -142,7 +142,7 @@ impl Exchange {
         if let Some(bytes_max) = bytes_max.max()
             && body.size_hint().exact().is_none()
         {
-            // Nobody says how long it is: it is read as far as the filter looks.
+            // The body length is unknown, so buffer as much as the filters need.
             let bytes_max = usize::try_from(bytes_max).unwrap_or(KEPT_BYTES_MAX);
             body.gather(bytes_max).await.map_err(broken_off)?;
             (body_bytes, moment) = (body.gathered() as u64, Instant::now());
@@ -191,13 +191,16 @@ impl Exchange {
     ) -> Result<ProxyResponse, Failure> {
         let target = forward.targets.pick(|| random() as u32);
         let Some(cluster) = &target.cluster else {
-            let text = format!("{}: there is no cluster {}", request.target(), target.name);
+            let text = format!("{}: unknown cluster {}", request.target(), target.name);
             return Err(Failure::new(Cause::NoRoute, text));
         };
         let service = request.header("service");
         let cluster = cluster.for_service(service.as_deref().unwrap_or_default());
         let Some(cluster) = cluster else {
-            let text = format!("{}: too many services were asked for", request.target());
+            let text = format!(
+                "{}: the limit of registry services per cluster has been reached",
+                request.target()
+            );
             return Err(Failure::new(Cause::NoRoute, text));
         };
         self.cluster.get_or_init(|| Arc::clone(&cluster));
@@ -210,7 +213,7 @@ impl Exchange {
                 1,
             );
             let text = format!(
-                "{}: cluster {} has as many requests as it may have",
+                "{}: cluster {} has reached its limit of concurrent requests",
                 request.target(),
                 cluster.name
             );
@@ -283,14 +286,17 @@ impl Exchange {
 }
 
 fn broken_off(error: hyper::Error) -> Failure {
-    Failure::new(Cause::Codec, format!("the caller broke off: {error}"))
+    Failure::new(
+        Cause::Codec,
+        format!("the caller aborted the request body: {error}"),
+    )
 }
 
-/// Where an answer comes from.
+/// The host and cluster that produced a response.
 #[derive(Clone)]
 struct AnsweredBy(Arc<Host>, Arc<Cluster>);
 
-/// A request on its way to a host, and to the next one if that does not take it.
+/// State of the attempts to send a request to the hosts of a cluster.
 struct Attempt {
     worker: Rc<Worker>,
     cluster: Arc<Cluster>,
@@ -317,7 +323,7 @@ impl Attempt {
     async fn copy(mut self, request: Request<ProxyBody>) {
         if let Some(host) = self.next_host() {
             let sending = Pool::send(&self.worker, &self.cluster, &host, request);
-            // Nobody wants to know.
+            // The response to a mirrored request is discarded.
             if let Ok(Ok(answer)) = timeout_at(self.deadline, sending).await {
                 let mut body = answer.into_body();
                 let _ = timeout_at(self.deadline, body.gather(KEPT_BYTES_MAX)).await;
@@ -384,13 +390,13 @@ impl Attempt {
                     )
                 }
                 Ok(Err(Unanswered::NotSent(back, why))) => {
-                    // It was certainly not carried out.
+                    // The request was never sent, so another host can safely receive it.
                     (request, problem) = (*back, why);
                     continue;
                 }
                 Ok(Err(Unanswered::Full(of_what))) => {
                     sheet.add(worker, UpstreamCounter::RequestPendingOverflow, 1);
-                    let text = format!("it has as many {of_what} as it may have");
+                    let text = format!("the limit of {of_what} has been reached");
                     return Err(Failure::new(Cause::Overflow, text));
                 }
                 Ok(Err(Unanswered::Lost(why))) => {
@@ -400,7 +406,7 @@ impl Attempt {
                 Err(_) => {
                     sheet.add(worker, UpstreamCounter::RequestTimeout, 1);
                     let text = format!(
-                        "host {}: no answer within {:?}",
+                        "host {}: no response within {:?}",
                         host.address,
                         until - began
                     );
@@ -411,7 +417,7 @@ impl Attempt {
             let Some(kept) = kept.filter(|_| in_time) else {
                 return Err(failure);
             };
-            // One repetition of a request at a time.
+            // A request holds at most one retry permit.
             drop(retrying.take());
             retrying = self.cluster.take(Resource::Retries);
             if retrying.is_none() {
@@ -426,7 +432,7 @@ impl Attempt {
                 .add(worker, UpstreamCounter::RequestRetry, 1);
             attempts_left -= 1;
             (request, problem) = (kept, failure.text.into_owned());
-            // With only one host, it is that one again.
+            // Once all hosts have been tried, allow them again.
             if self.tried.len() >= self.cluster.members().hosts.len() {
                 self.tried.clear();
             }
@@ -443,7 +449,7 @@ fn copy_of(request: &Request<ProxyBody>) -> Option<Request<ProxyBody>> {
     Some(copy)
 }
 
-/// The request for the host: same method and version, maybe another path.
+/// Builds the upstream request with the same method and version, applying path and host rewrites.
 fn build(
     parts: &Parts,
     headers: &HeaderMap,
@@ -508,7 +514,7 @@ fn set_host(request: &mut Request<ProxyBody>, name: &str) {
 
 fn forwarded_headers(parts: &Parts, options: &HeaderOptions) -> HeaderMap {
     let mut headers = parts.headers.clone();
-    // gRPC's hosts want to hear that trailers are understood.
+    // gRPC servers require `TE: trailers`.
     let trailers = headers.get(header::TE).is_some_and(|te| te == "trailers");
     remove_connection_headers(&mut headers);
     if trailers && parts.version == Version::HTTP_2 {
@@ -518,7 +524,7 @@ fn forwarded_headers(parts: &Parts, options: &HeaderOptions) -> HeaderMap {
     headers
 }
 
-/// What concerns one connection only (RFC 9110, 7.6.1).
+/// Removes hop-by-hop headers (RFC 9110, 7.6.1).
 fn remove_connection_headers(headers: &mut HeaderMap) {
     if let Some(named) = headers.remove(header::CONNECTION)
         && let Ok(named) = named.to_str()

@@ -1,4 +1,5 @@
-//! HTTP/1, HTTP/2 and gRPC, whose bytes hyper moves. Bodies stream through; only what may have to be sent twice is kept.
+//! Proxying of HTTP/1, HTTP/2 and gRPC, based on hyper. Bodies are streamed, and buffered only when
+//! filters, retries or mirroring need them.
 
 mod body;
 mod exchange;
@@ -10,7 +11,7 @@ mod serve;
 pub(crate) use pool::Pool;
 pub(crate) use serve::serve;
 
-/// Runs what hyper wants to run beside a connection on the connection's own worker.
+/// Executor that runs hyper's background tasks on the connection's worker thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OnWorker;
 

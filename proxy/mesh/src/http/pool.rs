@@ -13,22 +13,22 @@ use super::body::ProxyBody;
 use crate::cluster::{Cluster, Host, Permit, Resource};
 use crate::worker::Worker;
 
-/// Idle connections that a worker keeps to one host.
+/// Maximum number of idle connections per worker and host.
 const IDLE_MAX: usize = 256;
 
-/// By the host's number.
+/// A map keyed by host ID.
 type ByHost<T> = RefCell<HashMap<usize, (Arc<Host>, T)>>;
 
-/// The connections of a worker that speak HTTP, by host.
+/// A worker's upstream HTTP connections, by host.
 #[derive(Default)]
 pub(crate) struct Pool {
-    /// Those that nobody uses. Each has one request at a time.
+    /// Idle HTTP/1 connections. Each carries one request at a time.
     idle: ByHost<Vec<http1::SendRequest<ProxyBody>>>,
-    /// One for all requests.
+    /// One HTTP/2 connection per host, shared by all requests.
     shared: ByHost<http2::SendRequest<ProxyBody>>,
 }
 
-/// A connection in use.
+/// An HTTP/1 connection that is checked out of the pool.
 pub(crate) struct Lease {
     worker: Rc<Worker>,
     host: Arc<Host>,
@@ -36,7 +36,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// The next request may have it.
+    /// Returns the connection to the pool.
     pub(super) fn give_back(self) {
         let mut idle = self.worker.http.idle.borrow_mut();
         if self.host.has_left() || self.sender.is_closed() {
@@ -50,18 +50,18 @@ impl Lease {
     }
 }
 
-/// What became of a request that got no answer.
+/// Reason why a request received no response.
 pub(super) enum Unanswered {
-    /// Not a byte was sent: another host may have it.
+    /// The request was not sent, so it can be passed to another host.
     NotSent(Box<Request<ProxyBody>>, String),
-    /// The cluster has as many connections, or requests that wait for one, as it may have.
+    /// The cluster's limit of connections or of pending requests was reached.
     Full(&'static str),
-    /// Nobody knows whether it was carried out.
+    /// The request may or may not have been executed.
     Lost(String),
 }
 
 impl Pool {
-    /// Keeps no connections to hosts that their clusters have no more.
+    /// Drops closed connections and connections to removed hosts.
     pub(crate) fn sweep(&self) {
         self.idle.borrow_mut().retain(|_, (host, idle)| {
             idle.retain(|sender| !sender.is_closed());
@@ -86,7 +86,7 @@ impl Pool {
     }
 }
 
-/// Why there is no new connection.
+/// Reason why a connection could not be established.
 enum NoConnection {
     Failed(String),
     Full(&'static str),
@@ -101,14 +101,14 @@ impl NoConnection {
     }
 }
 
-/// A connection, and its place among those that the cluster may have.
+/// Connects to a host and returns the connection with its circuit breaker permit.
 async fn dial(
     cluster: &Arc<Cluster>,
     host: &Host,
     alpn: &[&[u8]],
 ) -> Result<(TokioIo<diwan_net::Socket>, Permit), NoConnection> {
     let waits = cluster.take(Resource::PendingRequests);
-    let _waits = waits.ok_or(NoConnection::Full("requests that wait for a connection"))?;
+    let _waits = waits.ok_or(NoConnection::Full("pending requests"))?;
     let place = cluster.take(Resource::Connections);
     let place = place.ok_or(NoConnection::Full("connections"))?;
     match host.connect(cluster, alpn).await {
@@ -145,7 +145,8 @@ async fn send_alone(
                 Err(problem) => return Err(problem.for_request(request)),
             },
         };
-        // It is, unless the host has closed it or the end of the last answer has just come.
+        // An idle connection is ready, unless the host closed it or the last response has only just
+        // ended.
         if sender.ready().await.is_err() && was_idle {
             continue;
         }
@@ -193,7 +194,7 @@ async fn connect(
         .await
         .map_err(|error| failed(host, &error))?;
     tokio::task::spawn_local(async move {
-        // Whoever waits for an answer learns of the error.
+        // The pending request receives the error itself.
         let _ = connection.await;
         drop(place);
     });
@@ -234,7 +235,7 @@ async fn send_shared(
                     worker.http.shared.borrow_mut().remove(&host.id);
                 }
                 match back {
-                    // It was used before: the next attempt is on a new one.
+                    // The cached connection was stale, so retry on a new one.
                     Some(back) if was_there => request = back,
                     back => return Err(unanswered(host, back, error.into_error())),
                 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::request::Request;
 
-/// The head of an HTTP request, as routes and filters look at it.
+/// View of an HTTP request head for routes and filters.
 pub(super) struct HttpRequest<'a> {
     pub(super) parts: &'a Parts,
     pub(super) peer: SocketAddr,

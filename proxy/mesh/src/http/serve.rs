@@ -18,12 +18,12 @@ use super::exchange::Exchange;
 use crate::config::{Http, Listener};
 use crate::worker::Worker;
 
-/// The head of a request must come within this.
+/// Timeout for receiving a request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// A connection that is closed may finish what it has begun for so long.
+/// Time that a closing connection gets to finish its in-flight requests.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves a connection until it ends.
+/// Serves an HTTP connection until it closes.
 pub(crate) fn serve(
     worker: Rc<Worker>,
     listener: Arc<Listener>,
@@ -58,7 +58,7 @@ pub(crate) fn serve(
             let mut served = pin!(served);
             let mut reason = run(served.as_mut(), &connection, idle_timeout, true).await;
             if matches!(reason, Err(CloseReason::Drained)) {
-                // The caller hears with GOAWAY that it has to connect again, and still gets what it has asked for.
+                // GOAWAY tells the caller to reconnect, while in-flight requests still complete.
                 served.as_mut().graceful_shutdown();
                 reason = run(served.as_mut(), &connection, idle_timeout, false).await;
             }
@@ -75,14 +75,15 @@ pub(crate) fn serve(
             .serve_connection(socket, service);
         match run(Pin::new(&mut served), &connection, idle_timeout, false).await {
             Ok(ended) => reason_of(ended),
-            // Nothing of it is under way but what hyper has read of the next request.
+            // No request is in flight. Hand over any bytes of the next request that hyper has
+            // buffered.
             Err(CloseReason::Released) => {
                 let parts = served.into_parts();
                 parts.io.into_inner().release(parts.read_buf.to_vec())
             }
             Err(reason) => {
                 Pin::new(&mut served).graceful_shutdown();
-                // What it has begun gets its answer.
+                // Let the in-flight request finish.
                 let _ = timeout(FINISH_TIMEOUT, served).await;
                 reason
             }
@@ -90,7 +91,8 @@ pub(crate) fn serve(
     })
 }
 
-/// Drives a connection until it ends; or until somebody wants that, or nothing happens on it, with the reason.
+/// Drives a connection until it closes. Returns early with a reason if it must be drained or
+/// released, or is idle for too long.
 async fn run<C: Future<Output = hyper::Result<()>>>(
     mut served: Pin<&mut C>,
     connection: &Connection,

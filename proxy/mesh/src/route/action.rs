@@ -7,34 +7,34 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, hash_of};
 use crate::request::Request;
 
-/// What becomes of a request.
+/// The action that a route applies to a request.
 #[derive(Debug)]
 pub(crate) enum Action {
     Forward(Box<Forward>),
     Redirect(Redirect),
-    /// An answer of the proxy's own.
+    /// Responds directly from the proxy.
     Direct {
         status: u16,
         body: String,
     },
 }
 
-/// A request is passed on.
+/// Settings for forwarding a request to a cluster.
 #[derive(Debug)]
 pub(crate) struct Forward {
     pub(crate) targets: Targets,
-    /// Until the answer is there; 60 s if the file says nothing (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
+    /// Response timeout. The default is 60 s (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
     pub(crate) timeout: Duration,
     pub(crate) retry: Option<RetryPolicy>,
     pub(crate) rewrite: Rewrite,
     pub(crate) request_headers: HeaderOptions,
     pub(crate) response_headers: Arc<HeaderOptions>,
-    /// The header or address whose hash picks the host.
+    /// Request attribute whose hash selects the host.
     pub(crate) hash: Option<HashKey>,
     pub(crate) mirror: Option<Mirror>,
 }
 
-/// What a hash is made of.
+/// The request attribute used for hash-based load balancing.
 #[derive(Debug)]
 pub(crate) enum HashKey {
     Header(String),
@@ -60,7 +60,7 @@ impl HashKey {
     }
 }
 
-/// The clusters of a route, by weight.
+/// The target clusters of a route, with their weights.
 #[derive(Debug)]
 pub(crate) enum Targets {
     One(Target),
@@ -70,13 +70,13 @@ pub(crate) enum Targets {
     },
 }
 
-/// A cluster, and which part of its hosts.
+/// A cluster and the subset of its hosts that a route uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
-    /// None if there is no cluster of that name.
+    /// The cluster, or `None` if it does not exist.
     pub(crate) cluster: Option<Arc<Cluster>>,
-    /// Which group of the cluster's hosts: see [`Cluster::group`].
+    /// Index of the cluster's host group; see [`Cluster::group`].
     pub(crate) group: usize,
 }
 
@@ -91,13 +91,13 @@ impl Targets {
                     left = left.saturating_sub(*weight);
                     found
                 });
-                // The weights add up to the total.
+                // A part is always found, because the weights add up to the total.
                 &found.unwrap_or(&parts[0]).1
             }
         }
     }
 
-    /// The clusters with their shares in percent.
+    /// Returns the clusters with their shares in percent.
     pub(crate) fn shares(&self) -> Vec<(u32, &Target)> {
         match self {
             Self::One(target) => vec![(100, target)],
@@ -118,14 +118,14 @@ impl Targets {
     }
 }
 
-/// When an attempt that may have been carried out is made again.
+/// Policy for retrying a request that may already have been executed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetryPolicy {
-    /// Attempts after the first.
+    /// Maximum number of retries.
     pub(crate) count: u32,
-    /// Of one attempt.
+    /// Timeout of each attempt.
     pub(crate) timeout: Option<Duration>,
-    /// Instead of every code from 500 on.
+    /// Status codes that trigger a retry. If empty, all codes from 500 do.
     pub(crate) codes: Vec<u16>,
 }
 
@@ -139,21 +139,21 @@ impl RetryPolicy {
     }
 }
 
-/// Another path and host for the upstream.
+/// Path and host rewrites for the upstream request.
 #[derive(Debug, Default)]
 pub(crate) struct Rewrite {
-    /// The prefix that matched and what stands there instead.
+    /// The matched prefix and its replacement.
     pub(crate) prefix: Option<(String, String)>,
     pub(crate) regex: Option<(Regex, String)>,
     pub(crate) host: Option<String>,
-    /// The name of the chosen host.
+    /// Whether to set the `Host` header to the selected host's name.
     pub(crate) auto_host: bool,
-    /// The value of a header.
+    /// Name of the header whose value becomes the `Host` header.
     pub(crate) auto_host_header: Option<String>,
 }
 
 impl Rewrite {
-    /// The path for the upstream, if it is another one.
+    /// Returns the rewritten path, or `None` if no rewrite applies.
     pub(crate) fn path(&self, path: &str) -> Option<String> {
         if let Some((prefix, instead)) = &self.prefix {
             let rest = path.strip_prefix(prefix.as_str())?;
@@ -172,10 +172,10 @@ pub(crate) struct Redirect {
     pub(crate) scheme: Option<String>,
 }
 
-/// Headers that are added and removed on the way.
+/// Headers to add and remove while forwarding.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct HeaderOptions {
-    /// Name, value, and whether one that is there stays beside it.
+    /// Name, value, and whether to append instead of replacing an existing header.
     pub(crate) add: Vec<(String, String, bool)>,
     pub(crate) remove: Vec<String>,
 }
@@ -185,7 +185,7 @@ impl HeaderOptions {
         self.add.is_empty() && self.remove.is_empty()
     }
 
-    /// What stands nearer to the route is applied first.
+    /// Appends the options of an outer scope, so that those closest to the route apply first.
     pub(crate) fn and(mut self, outer: &Self) -> Self {
         self.add.extend(outer.add.iter().cloned());
         self.remove.extend(outer.remove.iter().cloned());
@@ -193,7 +193,7 @@ impl HeaderOptions {
     }
 }
 
-/// Copies of requests for another cluster.
+/// Settings for mirroring requests to another cluster.
 #[derive(Debug)]
 pub(crate) struct Mirror {
     pub(crate) target: Target,

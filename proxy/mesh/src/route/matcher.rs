@@ -2,7 +2,7 @@ use regex_lite::Regex;
 
 use crate::request::Request;
 
-/// What a request must look like. A rule without a path is for calls: one with a path never matches them.
+/// The match conditions of a route. A route with a path condition never matches RPC calls.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     pub(crate) path: Option<PathMatch>,
@@ -24,7 +24,8 @@ pub(crate) struct HeaderMatch {
 
 #[derive(Debug)]
 pub(crate) enum Pattern {
-    /// `.*` for a service: every call, also one whose service cannot be read.
+    /// The service pattern `.*`, which matches every call, even one whose service cannot be
+    /// decoded.
     Any,
     Text(String),
     Regex(Regex),
@@ -35,7 +36,7 @@ impl Matcher {
         self.mismatch(request).is_none()
     }
 
-    /// The first condition that does not hold, in words that are made only for who asks.
+    /// Returns the first condition that fails. The caller formats it only if needed.
     pub(crate) fn mismatch(&self, request: &dyn Request) -> Option<Mismatch<'_>> {
         if let Some(wanted) = &self.path
             && !request.path().is_some_and(|path| wanted.matches(path))
@@ -46,7 +47,7 @@ impl Matcher {
         if let Some(header) = headers.find(|header| !header.matches(request)) {
             return Some(Mismatch::Header(header));
         }
-        // Without any condition there is nothing that it was meant for.
+        // A route without any condition matches nothing.
         (self.path.is_none() && self.headers.is_empty()).then_some(Mismatch::Empty)
     }
 }

@@ -1,4 +1,4 @@
-//! Which cluster a request goes to: virtual host by authority, then the first route that matches.
+//! Request routing: selects a virtual host by authority, then its first matching route.
 
 mod action;
 mod matcher;
@@ -25,26 +25,27 @@ pub(crate) struct Router {
 #[derive(Debug)]
 pub(crate) struct VirtualHost {
     pub(crate) name: String,
-    /// In lower case.
+    /// Domain patterns, in lower case.
     pub(crate) domains: Vec<String>,
     pub(crate) routes: Vec<Arc<Route>>,
 }
 
-/// A rule and what becomes of the requests that it matches.
+/// Match conditions and the action for requests that satisfy them.
 #[derive(Debug)]
 pub(crate) struct Route {
-    /// Where it stands, for `diwan mesh why`.
+    /// Position of the route in the configuration, shown by `diwan mesh why`.
     pub(crate) name: String,
     pub(crate) matcher: Matcher,
     pub(crate) action: Action,
-    /// What this route says instead of the listener, by the filter's type.
+    /// Per-route overrides of the listener's filters, by filter type.
     pub(crate) filters: Vec<(String, Arc<dyn Filter>)>,
 }
 
 impl Router {
-    /// The virtual host of an authority: exact, then the longest `*.suffix`, then `*`.
+    /// Returns the virtual host for an authority: an exact match, else the longest `*.suffix`, else
+    /// `*`.
     pub(crate) fn host(&self, authority: Option<&str>) -> Option<&VirtualHost> {
-        // Nearly every configuration has one for all.
+        // Fast path for the common case of a single catch-all virtual host.
         if let [only] = self.hosts.as_slice()
             && let [domain] = only.domains.as_slice()
             && domain == "*"
@@ -52,7 +53,7 @@ impl Router {
             return Some(only);
         }
         let authority = authority.unwrap_or_default().to_ascii_lowercase();
-        // With its port, if a domain names one, else without.
+        // A domain matches the authority with or without its port.
         let bare = match authority.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
             _ => &authority,
@@ -69,7 +70,7 @@ impl Router {
             let ranks = host.domains.iter().filter_map(|domain| rank(domain));
             Some((ranks.max()?, host))
         });
-        // The first of equals, as they stand in the file.
+        // On a tie, the first virtual host in the file wins.
         best.reduce(|best, next| if next.0 > best.0 { next } else { best })
             .map(|(_, host)| host)
     }

@@ -1,4 +1,4 @@
-//! Routers as they stand in a file.
+//! Parsing of the router configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::filter;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// What the rules of a file refer to.
+/// The objects that routes refer to by name.
 struct Context<'c> {
     clusters: &'c Clusters,
 }
@@ -78,7 +78,10 @@ impl Context<'_> {
             .map(|domain| domain.to_ascii_lowercase())
             .collect();
         if domains.is_empty() {
-            section.error("domains", "is missing: name hosts, or \"*\" for all");
+            section.error(
+                "domains",
+                "is missing: list the host names, or \"*\" for all",
+            );
         }
         let [request, response] = read_headers(section);
         let outer = [request.and(&outer[0]), response.and(&outer[1])];
@@ -93,7 +96,7 @@ impl Context<'_> {
         {
             section.warn(
                 "per_filter_config",
-                "has no effect here: name it at each route",
+                "has no effect on a virtual host: set it on each route",
             );
         }
         VirtualHost {
@@ -111,7 +114,7 @@ impl Context<'_> {
     ) -> Option<Route> {
         let found = section.section("match");
         let matcher = found.as_ref().and_then(read_matcher)?;
-        // What only this machine's control plane looks at.
+        // Route metadata is only used by a control plane.
         section.not_needed(&["metadata"]);
         let filters = section.section("per_filter_config");
         let filters = filters.map(|filters| filters.named_sections());
@@ -164,7 +167,7 @@ impl Context<'_> {
         if cluster.is_none() {
             section.warn(
                 key,
-                format!("there is no cluster {name:?}: requests are answered 404"),
+                format!("unknown cluster {name:?}: requests will fail with 404"),
             );
         }
         Some(Target {
@@ -196,7 +199,10 @@ impl Context<'_> {
             let parts: Vec<(u32, Target)> = parts.collect();
             let total = parts.iter().map(|(weight, _)| weight).sum();
             if total == 0 {
-                section.error("weighted_clusters", "have no weight");
+                section.error(
+                    "weighted_clusters",
+                    "the total weight must be greater than 0",
+                );
                 return None;
             }
             Targets::Weighted { total, parts }
@@ -277,7 +283,7 @@ fn read_regex(section: &Section<'_>, key: &str, text: &str) -> Option<Regex> {
     match Regex::new(text) {
         Ok(regex) => Some(regex),
         Err(error) => {
-            section.error(key, format!("{text:?} is no regular expression: {error}"));
+            section.error(key, format!("invalid regular expression {text:?}: {error}"));
             None
         }
     }
@@ -297,7 +303,8 @@ fn read_matcher(section: &Section<'_>) -> Option<Matcher> {
         let name = header.required("name")?.to_owned();
         let value = header.text("value").unwrap_or_default();
         let regex = header.flag("regex");
-        // A service is compared whole, whatever `regex` says (`mosn/mosn:pkg/router/rpc_rule.go`).
+        // A service name is compared exactly, regardless of `regex`
+        // (`mosn/mosn:pkg/router/rpc_rule.go`).
         let is_service = name.eq_ignore_ascii_case("service");
         let value = match value {
             ".*" if is_service => Pattern::Any,

@@ -10,14 +10,15 @@ use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
 use crate::route::HeaderOptions;
 
-/// Bolt. A server answers all frames of a connection in the version of the first, so that versions share no connection.
+/// Codec for Bolt. A server responds to all frames of a connection in the version of the first one,
+/// so versions do not share connections.
 #[derive(Debug)]
 pub(super) struct Bolt {
     pub(super) is_v2: bool,
 }
 
-/// The header under which an error says what happened: the protocol has a place for texts only inside serialized exceptions,
-/// and the original's clients read neither on a failure that is not the server's.
+/// Header that carries the proxy's error message. Bolt has a message field only inside serialized
+/// exceptions, and SOFABolt clients read neither for failures that are not the server's.
 const ERROR_HEADER: &str = "error";
 
 impl Bolt {
@@ -107,7 +108,7 @@ impl Codec for Bolt {
             && first != self.protocol()
         {
             return Err(format!(
-                "byte 0: protocol {first} on a connection of {}",
+                "byte 0: unexpected protocol code {first} on a {} connection",
                 self.name()
             ));
         }
@@ -127,7 +128,7 @@ impl Codec for Bolt {
 
     fn header<'a>(&self, frame: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
         let mut found = None;
-        // The last of equal names counts, as in the original's map; they are compared as MOSN does, in their own case.
+        // The last duplicate wins, as in SOFABolt's map. Names are case-sensitive, as in MOSN.
         for (key, value) in header_map(frame)?.raw().map_while(Result::ok) {
             if key == name.as_bytes() {
                 found = Some(value);
@@ -170,7 +171,8 @@ impl Codec for Bolt {
     fn set_id(&self, frame: &mut [u8], id: u64) {
         let at = self.id_at();
         frame[at..at + 4].copy_from_slice(&(id as u32).to_be_bytes());
-        // Form 2 of version 2 with bit 0 of its switches ends with a checksum over all before it.
+        // A Bolt v2 frame of version 2 with switch bit 0 set ends with a CRC32 of all preceding
+        // bytes.
         if self.is_v2 && frame[1] == 2 && frame[11] & 1 != 0 {
             let (checked, crc) = frame.split_at_mut(frame.len() - 4);
             crc.copy_from_slice(&crc32fast::hash(checked).to_be_bytes());
@@ -180,7 +182,7 @@ impl Codec for Bolt {
     fn write_failure(&self, out: &mut Vec<u8>, to: ReplyTo, failure: &Failure) {
         let status = match failure.cause {
             Cause::NoRoute | Cause::NoHost => Status::NoProcessor,
-            // No processor would mean that nothing was done.
+            // `NoProcessor` would wrongly imply that the request was not executed.
             Cause::Lost => Status::ConnectionClosed,
             Cause::Timeout => Status::Timeout,
             Cause::Overflow => Status::ServerThreadPoolBusy,
@@ -189,10 +191,10 @@ impl Codec for Bolt {
             Cause::Internal | Cause::Status(_) => Status::Unknown,
         };
         let mut frame = FrameWriter::begin(out, head_for(to).response(status), b"");
-        // A header block holds 32 KiB.
+        // Truncate the message, because a header block is limited to 32 KiB.
         let text = &failure.text[..failure.text.floor_char_boundary(1024)];
         frame.header(|out| write_entry(out, ERROR_HEADER, text));
-        // No part of it is too long.
+        // This cannot fail, because no part exceeds its size limit.
         let _ = frame.finish();
     }
 
@@ -219,7 +221,7 @@ impl Codec for Bolt {
     }
 
     fn write_go_away(&self, _: &mut Vec<u8>) {
-        // MOSN has a command of its own for it, which the original's clients do not know.
+        // MOSN has its own go-away command, but SOFABolt clients do not support it.
     }
 
     fn has_go_away(&self) -> bool {
@@ -227,7 +229,8 @@ impl Codec for Bolt {
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        // As the original's client (`sofastack/sofa-bolt:com/alipay/remoting/config/Configs.java`).
+        // The default of SOFABolt's client
+        // (`sofastack/sofa-bolt:com/alipay/remoting/config/Configs.java`).
         Duration::from_secs(15)
     }
 }

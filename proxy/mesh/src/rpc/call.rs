@@ -24,35 +24,36 @@ use crate::route::{HeaderOptions, RetryPolicy};
 use crate::span;
 use crate::worker::Worker;
 
-/// A caller that leaves so much unread is given up: answers to requests that it sent long ago must not fill the memory.
+/// Maximum size of a caller's unread responses, in bytes. Beyond it, the connection is closed to
+/// bound memory use.
 const UNREAD_BYTES_MAX: usize = 128 << 20;
-/// Larger requests are not kept to be made again.
+/// Maximum size of a request that is buffered for retries, in bytes.
 const RETRY_BYTES_MAX: usize = 1 << 20;
-/// Names of services that a connection remembers.
+/// Maximum number of service names cached per connection.
 const SERVICES_MAX: usize = 16;
 
-/// A caller's connection as its requests see it.
+/// State of a caller's connection that its calls share.
 pub(crate) struct Caller {
     pub(crate) connection: Rc<Connection>,
     pub(crate) codec: &'static dyn Codec,
     pub(crate) worker: Rc<Worker>,
     pub(crate) sheet: Arc<ShardedMetrics>,
     gone: Cell<bool>,
-    /// Where answers go once another process has the connection.
+    /// Destination of responses after the connection has been handed over to another process.
     elsewhere: RefCell<Option<Elsewhere>>,
-    /// Hosts that do not keep up with what this caller sends them.
+    /// Number of active pauses caused by hosts that cannot keep up with this caller.
     pauses: Cell<u32>,
     services: RefCell<Vec<Rc<str>>>,
 }
 
-/// The way to another process.
+/// Channel for responses to a connection that another process has taken over.
 struct Elsewhere {
-    /// Under which it knows the connection.
+    /// ID of the connection in the handover protocol.
     number: u64,
     answers: UnboundedSender<Vec<u8>>,
 }
 
-/// Numbers of connections that answers follow.
+/// Counter for the IDs of handed-over connections that have pending responses.
 static NEXT_MOVED: AtomicU64 = AtomicU64::new(1);
 
 impl Caller {
@@ -82,7 +83,8 @@ impl Caller {
         self.gone.set(true);
     }
 
-    /// Another process gets the connection. All that is still to be written to it comes out here.
+    /// Prepares the connection for handover. All further responses are sent to the returned
+    /// channel.
     pub(crate) fn leave_answers(&self) -> LateAnswers {
         let (answers, to_write) = unbounded_channel();
         let number = NEXT_MOVED.fetch_add(1, Relaxed);
@@ -90,12 +92,12 @@ impl Caller {
         LateAnswers { number, to_write }
     }
 
-    /// Whether another process has the connection.
+    /// Returns whether the connection has been handed over to another process.
     pub(crate) fn is_elsewhere(&self) -> bool {
         self.elsewhere.borrow().is_some()
     }
 
-    /// Nothing more is read from it until [`resume`](Self::resume) was called as often.
+    /// Stops reading from the caller until each pause is matched by a [`resume`](Self::resume).
     pub(crate) fn pause(&self) {
         self.pauses.set(self.pauses.get() + 1);
         self.connection.set_paused(true);
@@ -106,7 +108,7 @@ impl Caller {
         self.connection.set_paused(self.pauses.get() > 0);
     }
 
-    /// The name of a service, shared by all calls of it.
+    /// Interns a service name, so that its calls share one allocation.
     pub(crate) fn service(&self, name: &str) -> Rc<str> {
         let mut services = self.services.borrow_mut();
         if let Some(known) = services.iter().find(|known| ***known == *name) {
@@ -124,7 +126,7 @@ impl Caller {
         if let Some(elsewhere) = &*self.elsewhere.borrow() {
             let mut answer = Vec::new();
             append(&mut answer);
-            // The other process may have ended, too.
+            // The receiver may be gone if the other process has exited.
             let _ = elsewhere.answers.send(answer);
             return;
         }
@@ -139,35 +141,36 @@ impl Caller {
     }
 }
 
-/// A request that is owed an answer. It gets exactly one, however it ends.
+/// An in-flight RPC request. Its caller receives exactly one response, regardless of the outcome.
 pub(crate) struct Call {
-    /// None for a copy, whose answer nobody wants.
+    /// The caller, or `None` for a one-way or mirrored request.
     caller: Option<Rc<Caller>>,
     pub(crate) service: Rc<str>,
     reply_to: ReplyTo,
     began: Instant,
-    /// From then on; none for a request that is never answered.
+    /// Timeout measured from `began`. Zero for a one-way request.
     pub(crate) timeout: Duration,
     pub(crate) timer: Option<Key>,
-    /// Which hosts of the cluster may have it.
+    /// Index of the cluster's host group that may serve the request.
     pub(crate) group: usize,
-    /// What picks the host, if the route wants the same one for the same callers.
+    /// Hash that selects the host, if the route has a hash policy.
     pub(crate) hash: Option<u64>,
-    /// What changes in its answer.
+    /// Header changes to apply to the response.
     pub(crate) answer_headers: Option<Arc<HeaderOptions>>,
     tried: SmallVec<[usize; 2]>,
     again: Option<Box<RetryState>>,
-    /// A host has had it and gave no answer.
+    /// Whether an earlier attempt may have executed the request.
     may_be_done: bool,
-    /// Its place among the requests that the cluster may have at a time.
+    /// Circuit breaker permit for the cluster's request limit.
     place: Option<Permit>,
     pub(crate) log: Option<Box<Entry>>,
-    /// Its place in its trace.
+    /// Trace span of the request.
     pub(crate) span: Option<Arc<SpanContext>>,
     answered: bool,
 }
 
-/// What it takes to make a request again that may have been carried out: only for routes that ask for it.
+/// State for retrying a request that may have been executed. Kept only for routes with a retry
+/// policy.
 struct RetryState {
     frame: Rc<[u8]>,
     policy: RetryPolicy,
@@ -201,7 +204,7 @@ impl Call {
         }
     }
 
-    /// A request whose answer is thrown away: one that wants none, or a copy of another.
+    /// Creates a one-way or mirrored call, whose response is discarded.
     pub(crate) fn unanswered(service: Rc<str>, began: Instant) -> Self {
         Self {
             caller: None,
@@ -227,12 +230,12 @@ impl Call {
         self.caller.as_ref()
     }
 
-    /// Whether no answer will ever come.
+    /// Returns whether the request expects no response.
     pub(crate) fn is_oneway(&self) -> bool {
         self.timeout.is_zero()
     }
 
-    /// It was sent, and that is all there is to it.
+    /// Completes a one-way request after it has been sent.
     pub(crate) fn sent(mut self) {
         self.answered = true;
         if self.span.is_some() {
@@ -240,7 +243,8 @@ impl Call {
         }
     }
 
-    /// What another process needs to pass its answer on, if it has the caller.
+    /// Returns the state that another process needs to forward the response, if it has taken over
+    /// the caller.
     pub(super) fn due(&self, id: u32, now: Instant) -> Option<DueAnswer> {
         let elsewhere = self.caller.as_ref()?.elsewhere.borrow();
         Some(DueAnswer {
@@ -254,7 +258,7 @@ impl Call {
         })
     }
 
-    /// Another process passes its answer on, and counts it.
+    /// Completes the call locally. The new process forwards and counts its response.
     pub(super) fn moved(mut self) {
         self.answered = true;
         if let Some(log) = self.log.take() {
@@ -280,7 +284,7 @@ impl Call {
         self.began
     }
 
-    /// Sends it for the first time.
+    /// Sends the first attempt of the request.
     pub(crate) fn send(
         mut self,
         worker: &Rc<Worker>,
@@ -295,7 +299,7 @@ impl Call {
                 .sheet
                 .add(worker.index, UpstreamCounter::RequestPendingOverflow, 1);
             let text = format!(
-                "{}: cluster {} has as many requests as it may have",
+                "{}: cluster {} has reached its limit of concurrent requests",
                 self.service, cluster.name
             );
             return self.fail(Failure::new(Cause::Overflow, text));
@@ -311,7 +315,8 @@ impl Call {
         self.send_to_next(worker, codec, cluster, frame, "no host is healthy");
     }
 
-    /// Sends it to a host that has not had it yet; `problem` is why the last one could not take it.
+    /// Sends the request to a host that has not been tried. `problem` describes the previous
+    /// failure and is reported if no host is left.
     pub(crate) fn send_to_next(
         mut self,
         worker: &Rc<Worker>,
@@ -348,7 +353,8 @@ impl Call {
         self.again.is_some()
     }
 
-    /// Makes it again on another host, if its route wants that after this failure; gives it back otherwise.
+    /// Retries the request if the route's policy allows it for this failure. Otherwise returns the
+    /// call.
     pub(crate) fn send_again(
         mut self,
         worker: &Rc<Worker>,
@@ -376,7 +382,7 @@ impl Call {
             .add(worker.index, UpstreamCounter::RequestRetry, 1);
         again.attempts_left -= 1;
         again.place = Some(place);
-        // With only one host, it is that one again.
+        // Once all hosts have been tried, allow them again.
         let choice = Choice {
             tick: tick(self.began.into_std()),
             tried: &self.tried,
@@ -396,7 +402,7 @@ impl Call {
         None
     }
 
-    /// Passes the answer on.
+    /// Forwards the host's response to the caller.
     pub(crate) fn answer(mut self, frame: &[u8], code: u16, now: Instant) {
         if let Some(log) = &mut self.log {
             log.bytes_sent = frame.len() as u64;
@@ -413,7 +419,7 @@ impl Call {
         self.finish(code, None, now);
     }
 
-    /// Answers for the host.
+    /// Sends an error response to the caller.
     pub(crate) fn fail(mut self, failure: Failure) {
         self.fail_in_place(&failure);
     }
@@ -456,7 +462,10 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if !self.answered {
-            let text = format!("{}: the proxy lost this request", self.service);
+            let text = format!(
+                "{}: internal error: the proxy dropped the request",
+                self.service
+            );
             self.fail_in_place(&Failure::new(Cause::Internal, text));
         }
     }

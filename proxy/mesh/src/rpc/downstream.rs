@@ -23,19 +23,20 @@ use crate::worker::{Worker, random_percent};
 pub(crate) struct Downstream {
     caller: Rc<Caller>,
     listener: Arc<Listener>,
-    /// The snapshot that the listener is from.
+    /// ID of the configuration snapshot that `listener` belongs to.
     snapshot_id: u64,
-    /// Whether it was told that the proxy stops.
+    /// Whether the go-away frame has been sent.
     told_to_leave: bool,
-    /// Requests that came while the proxy stops, in a protocol that cannot say so beforehand.
+    /// Requests received during shutdown in a protocol that has no go-away frame.
     held: Vec<ReplyTo>,
     held_since: Option<Instant>,
 }
 
-/// A caller that says how long it waits gives up by itself then, in its own words; it is answered only if it has not.
+/// Grace period added to a caller's own timeout, so that the caller normally times out first with
+/// its own error.
 const AFTER_CALLER: Duration = Duration::from_millis(100);
 
-/// For so long a refusal is held back at most; see [`Downstream::refuse`].
+/// Maximum time for which a rejection is delayed; see [`Downstream::refuse`].
 const HOLD: Duration = Duration::from_secs(1);
 
 impl Downstream {
@@ -55,7 +56,8 @@ impl Downstream {
         }
     }
 
-    /// A turn sees one configuration, the newest. Between turns none is kept from ending.
+    /// Switches to the newest configuration for one batch of input. No snapshot is held between
+    /// batches.
     fn refresh(&mut self) -> Arc<Snapshot> {
         let snapshot = self.caller.worker.snapshot();
         if snapshot.id != self.snapshot_id {
@@ -87,9 +89,10 @@ impl Downstream {
         self.caller.connection.is_draining() && !self.caller.codec.has_go_away()
     }
 
-    /// To be answered as overload, on which the original's clients go to another server. They do so at once, and would come
-    /// back by chance: so the answer is held until the connection closes with it, when every caller waits and nothing is on
-    /// its way any more.
+    /// Queues a "busy" response, which makes SOFARPC clients try another server.
+    ///
+    /// They retry immediately and might select this proxy again. The response is therefore delayed
+    /// until the connection closes, when all callers are waiting and no request is in transit.
     fn refuse(&mut self, head: &Head) {
         self.held.push(head.reply_to);
         self.held_since.get_or_insert(self.caller.connection.now());
@@ -99,7 +102,7 @@ impl Downstream {
         self.held_since = None;
         let failure = Failure::new(
             Cause::Overflow,
-            "the proxy stops: another one may take the request",
+            "the proxy is shutting down; retry on another server",
         );
         for reply_to in self.held.drain(..) {
             self.caller.connection.write(|outbox| {
@@ -118,7 +121,7 @@ impl Downstream {
         let service = caller.service(
             service
                 .as_deref()
-                .unwrap_or("a call of an unreadable service"),
+                .unwrap_or("a call with an undecodable service name"),
         );
         let mut call = if head.kind == FrameKind::Request {
             let mut call = Call::new(caller, head, service);
@@ -132,7 +135,10 @@ impl Downstream {
         };
         call.span = span::of(&request);
         if !caller.connection.has_room() {
-            let text = format!("{}: too many requests of one caller", call.service);
+            let text = format!(
+                "{}: too many concurrent requests from one caller",
+                call.service
+            );
             return call.fail(Failure::new(Cause::Overflow, text));
         }
         let router = self.listener.router(snapshot);
@@ -180,7 +186,7 @@ impl Downstream {
     }
 }
 
-/// A request that a filter keeps while others go on.
+/// A request that is waiting for an asynchronous filter.
 struct Waiting {
     caller: Rc<Caller>,
     call: Call,
@@ -227,7 +233,7 @@ impl Waiting {
     }
 }
 
-/// Does with a request what its route says.
+/// Applies a route's action to a request.
 fn follow(
     caller: &Rc<Caller>,
     call: Call,
@@ -246,7 +252,7 @@ fn follow(
         }
         Some(Action::Redirect(_)) => {
             let text = format!(
-                "{}: its route is a redirect, which is for HTTP",
+                "{}: the route is a redirect, which only HTTP supports",
                 call.service
             );
             return refuse(call, Cause::NoRoute, text);
@@ -261,7 +267,7 @@ fn follow(
     }
     let target = forward.targets.pick(|| random() as u32);
     let Some(cluster) = &target.cluster else {
-        let text = format!("{}: there is no cluster {}", call.service, target.name);
+        let text = format!("{}: unknown cluster {}", call.service, target.name);
         return refuse(call, Cause::NoRoute, text);
     };
     let mut call = call;
@@ -276,7 +282,10 @@ fn follow(
             .max(Duration::from_millis(1));
     }
     let Some(cluster) = cluster.for_service(&call.service) else {
-        let text = format!("{}: too many services were asked for", call.service);
+        let text = format!(
+            "{}: the limit of registry services per cluster has been reached",
+            call.service
+        );
         return refuse(call, Cause::NoRoute, text);
     };
     let (worker, codec) = (&caller.worker, caller.codec);
@@ -289,7 +298,7 @@ fn follow(
     if cluster.is_known() {
         return call.send(worker, codec, &cluster, frame, forward.retry.as_ref());
     }
-    // The first calls of a service wait for the registry's answer.
+    // The first calls of a service wait for its provider list from the registry.
     let (worker, cluster) = (worker.clone(), Arc::clone(&cluster));
     let (frame, retry) = (frame.to_vec(), forward.retry.clone());
     tokio::task::spawn_local(async move {

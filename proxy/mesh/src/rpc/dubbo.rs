@@ -32,7 +32,7 @@ fn head_of(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
             version: 0,
             switch: 0,
         },
-        // The caller's own timeout stands behind the arguments, and it keeps it itself.
+        // Dubbo's timeout is an attachment after the arguments, and the caller enforces it itself.
         timeout: None,
         code: match status {
             20 => 200,
@@ -86,7 +86,7 @@ impl Codec for Dubbo {
         }
     }
 
-    /// The four words at the front by MOSN's names for them; everything else is looked for in the attachments.
+    /// Returns one of the four leading body fields under MOSN's name for it, or else an attachment.
     fn header<'a>(&self, frame: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
         let body = body_of(frame)?;
         match name {
@@ -159,7 +159,8 @@ impl Codec for Dubbo {
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        // As the original's client; either side closes after three minutes of silence.
+        // The default of Dubbo's client. Either side closes the connection after three idle
+        // minutes.
         Duration::from_secs(60)
     }
 }

@@ -1,4 +1,5 @@
-//! Answers that were due when another process took the place of this one, and had not come when it had to end.
+//! Forwarding of responses that were still pending when the previous process exited after a hot
+//! upgrade.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +18,7 @@ use super::{Codec, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
 use crate::route::HeaderOptions;
 
-/// A connection to a host, on its way to the process that has the callers.
+/// An upstream connection and its pending calls, as handed over to the new process.
 #[derive(Debug)]
 pub(crate) struct DueAnswers {
     pub(crate) codec: &'static dyn Codec,
@@ -25,12 +26,12 @@ pub(crate) struct DueAnswers {
     pub(crate) connection: Released,
 }
 
-/// One of them.
+/// A call whose response is pending on a handed-over upstream connection.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct DueAnswer {
-    /// Under which the host was asked.
+    /// Request ID on the upstream connection.
     pub(crate) id: u32,
-    /// The number under which the caller's connection has moved.
+    /// Handover ID of the caller's connection.
     pub(crate) caller: u64,
     pub(crate) reply_to: ReplyTo,
     pub(crate) service: String,
@@ -39,11 +40,11 @@ pub(crate) struct DueAnswer {
     pub(crate) headers: HeaderOptions,
 }
 
-/// Where answers are written for the callers of moved connections, by their numbers.
+/// Response channels of handed-over caller connections, by handover ID.
 pub(crate) type Callers = BTreeMap<u64, UnboundedSender<Vec<u8>>>;
 
 impl DueAnswers {
-    /// Passes on what the host answers, until nothing is due any more.
+    /// Forwards the host's responses until no call is pending.
     pub(crate) async fn pass_on(self, callers: Callers) {
         let now = Instant::now();
         let calls = self.calls.into_iter().map(|call| {
@@ -72,7 +73,7 @@ impl DueAnswers {
 
 struct DueSession {
     codec: &'static dyn Codec,
-    /// By the host's ids, with when they began.
+    /// Pending calls and their start times, by upstream request ID.
     calls: BTreeMap<u32, (Instant, DueAnswer)>,
     callers: Callers,
     connection: Option<Rc<Connection>>,
@@ -109,7 +110,7 @@ impl DueSession {
         let record = crate::calls::record(began, began.elapsed(), outcome);
         crate::calls::ended(&call.service, &record);
         if let Some(caller) = self.callers.get(&call.caller) {
-            // It may have gone meanwhile.
+            // The caller may have disconnected.
             let _ = caller.send(answer);
         }
     }
@@ -127,7 +128,7 @@ impl Session for DueSession {
                     connection.write(|outbox| codec.write_heartbeat_answer(outbox.buffer(), frame))
                 }
                 (_, Err(bytes)) => {
-                    let problem = format!("its answer of {bytes} bytes is too large");
+                    let problem = format!("the response of {bytes} bytes is too large");
                     if let Ok(id) = u32::try_from(head.reply_to.id) {
                         self.fail(id, Cause::Codec, &problem);
                     }
@@ -147,7 +148,7 @@ impl Session for DueSession {
             .map(|(id, _)| *id)
             .collect();
         for id in late {
-            self.fail(id, Cause::Timeout, "no answer in time");
+            self.fail(id, Cause::Timeout, "no response within the timeout");
         }
         let deadlines = self.calls.values();
         let next = deadlines.map(|(began, call)| *began + call.timeout).min();
@@ -162,7 +163,7 @@ impl Session for DueSession {
     }
 
     fn closed(&mut self, reason: &CloseReason) {
-        let problem = format!("the connection was lost before the answer came: {reason}");
+        let problem = format!("the connection was lost before the response arrived: {reason}");
         for id in self.calls.keys().copied().collect::<Vec<_>>() {
             self.fail(id, Cause::Lost, &problem);
         }

@@ -1,14 +1,15 @@
-/// Requests that wait for their answers on one connection. Ids count up and are used again only after all others, so that an
-/// answer that comes too late or twice finds nobody; the place of a request follows from its id.
+/// The requests that await a response on one connection, in slots indexed by request ID.
+///
+/// IDs are reused only after wrapping around, so a late or duplicate response matches no request.
 #[derive(Debug)]
 pub(crate) struct InFlight<T> {
-    /// A power of two of them.
+    /// Slots, whose number is a power of two.
     slots: Vec<Option<(u32, T)>>,
     next: u32,
     len: usize,
 }
 
-/// Slots of a connection with next to nothing to do.
+/// Initial number of slots.
 const SLOTS_MIN: usize = 8;
 
 impl<T> Default for InFlight<T> {
@@ -26,7 +27,7 @@ impl<T> InFlight<T> {
         self.len == 0
     }
 
-    /// Takes a request in and says under which id it goes out.
+    /// Stores a request and returns the ID under which it is sent.
     pub(crate) fn insert(&mut self, request: T) -> u32 {
         if self.len * 2 >= self.slots.len() {
             self.grow();
@@ -35,7 +36,7 @@ impl<T> InFlight<T> {
             let id = self.next;
             self.next = self.next.wrapping_add(1);
             let index = self.index(id);
-            // A slow request keeps its place: the id that would need it is left out.
+            // Skip an ID whose slot is still occupied by a slow request.
             if self.slots[index].is_none() {
                 self.slots[index] = Some((id, request));
                 self.len += 1;
@@ -44,7 +45,7 @@ impl<T> InFlight<T> {
         }
     }
 
-    /// An id for what is never answered.
+    /// Allocates an ID without storing a request.
     pub(crate) fn skip_id(&mut self) -> u32 {
         let id = self.next;
         self.next = self.next.wrapping_add(1);
@@ -69,7 +70,7 @@ impl<T> InFlight<T> {
         slot.take().map(|(_, request)| request)
     }
 
-    /// All of them with their ids, in the order in which they came.
+    /// Removes all requests and returns them with their IDs, oldest first.
     pub(crate) fn drain(&mut self) -> Vec<(u32, T)> {
         self.len = 0;
         let slots = std::mem::take(&mut self.slots);
@@ -88,7 +89,7 @@ impl<T> InFlight<T> {
         let old = std::mem::take(&mut self.slots);
         self.slots.resize_with(count, || None);
         for (id, request) in old.into_iter().flatten() {
-            // Ids that differ in the lower bits before differ in more of them now.
+            // IDs that had different slots cannot collide, because the new index uses more bits.
             let index = self.index(id);
             self.slots[index] = Some((id, request));
         }
@@ -113,7 +114,7 @@ mod tests {
             random = random
                 .wrapping_mul(6364136223846793005)
                 .wrapping_add(1442695040888963407);
-            // Up and down between a few and several hundred.
+            // The number of requests varies between a few and several hundred.
             if random >> 40 & 511 >= model.len() as u64 {
                 let id = in_flight.insert(number);
                 assert_eq!(model.insert(id, number), None, "{id} is in use");

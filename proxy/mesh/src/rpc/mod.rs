@@ -1,8 +1,9 @@
-//! Calls: protocols whose frames carry an id, so that the requests of many callers share one connection to a host.
+//! Proxying of RPC protocols whose frames carry a request ID, which lets many callers share one
+//! upstream connection.
 //!
-//! A frame's head and the keys that routes ask for are read where it lies; its bytes are copied once, from the receive buffer
-//! into the other side's outbox, and its id is changed there. [`Downstream`] is a caller's connection, [`Upstream`] one to a
-//! host; both live on one worker.
+//! Frame headers and routing keys are read in place. A frame is copied once, from the receive
+//! buffer to the other side's output buffer, where its ID is rewritten. [`Downstream`] is a
+//! caller's connection and [`Upstream`] is a connection to a host. Both run on the same worker.
 
 mod bolt;
 mod call;
@@ -25,7 +26,7 @@ pub(crate) const BOLT_V2: &dyn Codec = &bolt::Bolt { is_v2: true };
 pub(crate) const DUBBO: &dyn Codec = &dubbo::Dubbo;
 pub(crate) const CODECS: [&dyn Codec; 3] = [BOLT, BOLT_V2, DUBBO];
 
-/// The codec with that name in a configuration.
+/// Returns the codec with this configuration name.
 pub(crate) fn codec(name: &str) -> Option<&'static dyn Codec> {
     CODECS.into_iter().find(|codec| codec.name() == name)
 }

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 use super::Codec;
 use crate::request::Request;
 
-/// A request's frame, as routes and filters look at it.
+/// View of an RPC request frame for routes and filters.
 pub(crate) struct FrameRequest<'a> {
     codec: &'static dyn Codec,
     frame: &'a [u8],
     peer: SocketAddr,
     moment: Instant,
-    /// What nearly every route asks for.
+    /// Cached service name, which almost every route reads.
     service: OnceCell<Option<Cow<'a, str>>>,
 }
 

@@ -18,31 +18,31 @@ use crate::metrics::Upstream as Counter;
 use crate::upgrade::Moving;
 use crate::worker::Worker;
 
-/// While so much waits for a host, whoever sends it more is not read from.
+/// Size of a host's unsent output above which its callers are paused, in bytes.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// Calls that wait for a connection to be made, in bytes.
+/// Maximum total size of the calls queued while connecting, in bytes.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Heartbeats without an answer after which a host is taken to be gone.
+/// Number of missed heartbeats after which the connection is considered dead.
 const HEARTBEATS_MAX: u32 = 3;
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connection to a host, shared by all callers of this worker, from its first dial to its end.
+/// An RPC connection to a host, shared by all callers on this worker.
 pub(crate) struct Upstream {
     worker: Rc<Worker>,
     pub(crate) host: Arc<Host>,
     pub(crate) codec: &'static dyn Codec,
-    /// As the configuration has it now.
+    /// The host's cluster in the current configuration.
     cluster: RefCell<Arc<Cluster>>,
     state: RefCell<State>,
     in_flight: RefCell<InFlight<Call>>,
-    /// Who is not read from until the host has caught up.
+    /// Callers that are paused until the host catches up.
     paused: RefCell<Vec<Rc<Caller>>>,
-    /// It ends with its last answer.
+    /// Whether the connection closes after its last response.
     leaving: Cell<bool>,
 }
 
 enum State {
-    /// Requests under their ids, with their places among those that may wait.
+    /// Connecting, with the queued requests, their IDs and their pending-request permits.
     Connecting {
         queue: Vec<(u32, Vec<u8>, Permit)>,
         bytes: usize,
@@ -102,7 +102,7 @@ impl Upstream {
                     missed: 0,
                 };
                 let reason = socket.run(|_| Box::new(session)).await;
-                tracing::debug!(host = %host.address, %reason, "connection to a host ended");
+                tracing::debug!(host = %host.address, %reason, "upstream connection closed");
             }
         }
     }
@@ -118,7 +118,7 @@ impl Upstream {
                 .borrow_mut()
                 .get_mut(id)
                 .map(|call| call.is_oneway());
-            // One whose time was up meanwhile is not worth sending.
+            // Skip requests that timed out while connecting.
             if is_oneway.is_some() {
                 connection.write(|outbox| outbox.push(frame));
             }
@@ -132,7 +132,7 @@ impl Upstream {
         self.close_if_done();
     }
 
-    /// No connection: nothing was sent, so that every request can go to another host.
+    /// Handles a failed connect. No request was sent, so all of them can move to another host.
     fn refused(self: &Rc<Self>, reason: &CloseReason) {
         let is_news = self.host.avoid();
         self.worker.forget(self);
@@ -142,7 +142,7 @@ impl Upstream {
         let cluster = self.cluster.borrow().clone();
         let problem = format!("host {}: {reason}", self.host.address);
         if is_news {
-            tracing::warn!(cluster = %cluster.name, %problem, "no connection");
+            tracing::warn!(cluster = %cluster.name, %problem, "failed to connect to an upstream host");
         }
         for (id, frame, place) in queue {
             drop(place);
@@ -154,7 +154,7 @@ impl Upstream {
         }
     }
 
-    /// The cluster has as many connections as it may have.
+    /// Fails the queued calls because the cluster has reached its connection limit.
     fn has_no_connection(self: &Rc<Self>, cluster: &Cluster) {
         self.worker.forget(self);
         self.state.replace(State::Closed);
@@ -163,14 +163,14 @@ impl Upstream {
             self.call_ended(&mut call, Instant::now());
             self.count(Counter::RequestPendingOverflow);
             let text = format!(
-                "{}: cluster {} has as many connections as it may have",
+                "{}: cluster {} has reached its limit of connections",
                 call.service, cluster.name
             );
             call.fail(Failure::new(Cause::Overflow, text));
         }
     }
 
-    /// Sends a request, now or as soon as there is a connection.
+    /// Sends a request, or queues it until the connection is established.
     pub(crate) fn send(self: &Rc<Self>, call: Call, frame: &[u8]) {
         let state = &mut *self.state.borrow_mut();
         let waits = match state {
@@ -182,7 +182,7 @@ impl Upstream {
         if matches!(state, State::Connecting { .. }) && waits.is_none() {
             self.count(Counter::RequestPendingOverflow);
             let text = format!(
-                "{}: too many requests wait for a connection to {}",
+                "{}: too many requests are waiting for a connection to {}",
                 call.service, self.host.address
             );
             return call.fail(Failure::new(Cause::Overflow, text));
@@ -228,12 +228,12 @@ impl Upstream {
                 *bytes += frame.len();
                 queue.extend(waits.map(|place| (id, frame, place)));
             }
-            // It is forgotten by the worker before it is closed.
+            // Unreachable, because the worker removes an upstream before it is closed.
             State::Closed => {}
         }
     }
 
-    /// What has to be done for every request that is no longer under way here.
+    /// Cancels the timer and updates the metrics of a call that has left this connection.
     fn call_ended(&self, call: &mut Call, now: Instant) {
         if let Some(timer) = call.timer.take() {
             self.worker.timers.cancel(timer);
@@ -261,7 +261,7 @@ impl Upstream {
         });
         if call.may_be_sent_again() {
             let cluster = self.cluster.borrow().clone();
-            let problem = "the host answers with an error";
+            let problem = "the host returned an error";
             match call.send_again(&self.worker, self.codec, &cluster, head.code, problem) {
                 Some(back) => call = back,
                 None => return,
@@ -270,7 +270,7 @@ impl Upstream {
         call.answer(frame, head.code, now);
     }
 
-    /// A request did not get its answer from here.
+    /// Retries or fails a call that received no response on this connection.
     fn give_up(&self, mut call: Call, cause: Cause, problem: &str) {
         self.call_ended(&mut call, Instant::now());
         let cluster = self.cluster.borrow().clone();
@@ -282,19 +282,19 @@ impl Upstream {
         }
     }
 
-    /// The time of a request is up.
+    /// Handles the timeout of a request.
     pub(crate) fn time_out(&self, id: u32) {
         let call = self.in_flight.borrow_mut().remove(id);
         if let Some(call) = call {
             self.count(Counter::RequestTimeout);
-            let problem = format!("no answer within {:?}", call.timeout);
+            let problem = format!("no response within {:?}", call.timeout);
             self.give_up(call, Cause::Timeout, &problem);
             self.close_if_done();
         }
     }
 
-    /// Another process takes the place of this one, which ends: it gets the connection, to pass the answers on to the callers that it
-    /// has. Who cannot be served there gets an answer that says so.
+    /// Hands this connection over to the new process, which forwards the responses to the callers
+    /// that it has taken over. All other calls fail with an error.
     pub(crate) async fn move_calls(self: Rc<Self>, to: Sender<Moving>) {
         self.worker.forget(&self);
         let (one, mut released) = unbounded_channel();
@@ -310,7 +310,8 @@ impl Upstream {
         let calls = self.in_flight.borrow_mut().drain();
         let due = calls.iter().filter_map(|(id, call)| call.due(*id, now));
         let due = due.collect();
-        // The other process has to know of them before it hears that nothing more comes from here.
+        // Send the pending calls before completing them, so that the new process has them before it
+        // sees the end of their response channels.
         let is_elsewhere = connection.is_some_and(|connection| {
             let due = DueAnswers {
                 codec: self.codec,
@@ -324,13 +325,13 @@ impl Upstream {
                 self.call_ended(&mut call, now);
                 call.moved();
             } else {
-                let problem = "its answer had not come when the proxy was replaced";
+                let problem = "no response arrived before the proxy was replaced";
                 self.give_up(call, Cause::Timeout, problem);
             }
         }
     }
 
-    /// Takes no new requests and ends with its last answer.
+    /// Stops accepting requests and closes the connection after the last response.
     pub(crate) fn leave(&self) {
         self.leaving.set(true);
         self.close_if_done();
@@ -352,11 +353,11 @@ impl Upstream {
     }
 }
 
-/// The protocol on the connection of an [`Upstream`].
+/// Protocol session on the connection of an [`Upstream`].
 struct UpstreamSession {
     upstream: Rc<Upstream>,
     connection: Rc<Connection>,
-    /// When the host was asked whether it is there.
+    /// Time at which the outstanding heartbeat was sent.
     asked: Option<Instant>,
     missed: u32,
 }
@@ -380,8 +381,8 @@ impl UpstreamSession {
                 upstream.leave();
             }
             FrameKind::Request => {
-                // Nobody knows which of the callers behind this connection is meant.
-                let text = "a host cannot call its callers through the proxy";
+                // The connection is shared, so the intended caller cannot be determined.
+                let text = "the proxy does not support requests from a server to its callers";
                 let failure = Failure::new(Cause::NoRoute, text);
                 self.connection.write(|outbox| {
                     upstream
@@ -407,7 +408,7 @@ impl Session for UpstreamSession {
                     let id = u32::try_from(head.reply_to.id).ok();
                     let call = id.and_then(|id| self.upstream.in_flight.borrow_mut().remove(id));
                     if let Some(call) = call {
-                        let problem = format!("its answer of {bytes} bytes is too large");
+                        let problem = format!("the response of {bytes} bytes is too large");
                         self.upstream.give_up(call, Cause::Codec, &problem);
                     }
                 }
@@ -466,7 +467,7 @@ impl Session for UpstreamSession {
             (false, true) => Counter::ConnectionLocalClose,
             (false, false) => Counter::LocalCloseWithActive,
         });
-        let problem = format!("the connection was lost before the answer came: {reason}");
+        let problem = format!("the connection was lost before the response arrived: {reason}");
         for (_, call) in calls {
             upstream.count(Counter::RequestRemoteReset);
             upstream.give_up(call, Cause::Lost, &problem);

@@ -1,5 +1,7 @@
-//! Filters in a process of their own, as MOSN has them (`mosn/mosn:pkg/plugin`): the child says on its first line where it listens,
-//! and is asked over gRPC. It may be written in any language, and takes nothing with it when it dies.
+//! Out-of-process filters, compatible with MOSN's plugins (`mosn/mosn:pkg/plugin`).
+//!
+//! The child process prints its address on its first line and is called over gRPC. It can be
+//! written in any language, and its crash does not affect the proxy.
 
 mod message;
 mod process;
@@ -17,12 +19,13 @@ use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
-/// `demo_plugin`: MOSN's own demonstration, the program `checker`. `plugin`: the same with any program.
+/// A filter that calls a plugin process. `demo_plugin` runs MOSN's example `checker`, and `plugin`
+/// runs any command.
 pub(super) struct Plugin {
     process: Arc<Process>,
     timeout: Duration,
     phase: Phase,
-    /// Whether requests pass when the child cannot be asked.
+    /// Whether requests are allowed when the plugin call fails.
     allow_on_failure: bool,
 }
 
@@ -34,7 +37,7 @@ impl fmt::Debug for Plugin {
     }
 }
 
-/// `mosn/mosn:examples/codes/mosn-extensions/plugin/filter/filter.go`
+/// Default call timeout, as in `mosn/mosn:examples/codes/mosn-extensions/plugin/filter/filter.go`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 impl Plugin {
@@ -97,19 +100,18 @@ impl Filter for Plugin {
         let (target, headers) = (request.target(), request.headers());
         Verdict::Wait(Box::pin(async move {
             match question::ask(&process, &headers, timeout).await {
-                // The demonstration's answer for no; everything else goes on.
+                // MOSN's example plugin returns -1 to reject. Any other status allows the request.
                 Ok(-1) => {
-                    let text =
-                        format!("{target}: the plugin {} does not let it pass", process.name);
+                    let text = format!("{target}: rejected by plugin {}", process.name);
                     Verdict::Refuse(Failure::new(Cause::Denied, text))
                 }
                 Ok(_) => Verdict::Continue,
                 Err(problem) => {
-                    tracing::warn!(plugin = %process.name, %problem, "the plugin does not answer");
+                    tracing::warn!(plugin = %process.name, %problem, "plugin call failed");
                     if allow {
                         return Verdict::Continue;
                     }
-                    let text = format!("{target}: the plugin {}: {problem}", process.name);
+                    let text = format!("{target}: plugin {} failed: {problem}", process.name);
                     Verdict::Refuse(Failure::new(Cause::Internal, text))
                 }
             }

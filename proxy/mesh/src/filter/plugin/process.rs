@@ -7,18 +7,19 @@ use std::{env, thread};
 
 use tokio::sync::watch;
 
-/// The first line must come within this (`hashicorp/go-plugin:client.go`, StartTimeout).
+/// Timeout for the plugin to print its handshake line (`hashicorp/go-plugin:client.go`,
+/// StartTimeout).
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before a child that died is started again, at first and at most.
+/// Initial and maximum backoff before a plugin that exited is restarted.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// A program that is started when it is first needed, and again when it has ended.
+/// A plugin process, started on first use and restarted after it exits.
 pub(crate) struct Process {
     pub(crate) name: String,
     args: Vec<String>,
     state: Mutex<State>,
-    /// Where it listens.
+    /// Status of the process, including its listen address.
     address: watch::Sender<Status>,
 }
 
@@ -26,12 +27,12 @@ pub(crate) struct Process {
 pub(super) enum Status {
     Stopped,
     Starting,
-    /// Differs from life to life.
+    /// The process is listening. The address changes with each restart.
     Running(Address),
     Failed(String),
 }
 
-/// `tcp` or `unix`, and the address.
+/// The TCP or Unix socket address of one incarnation of a plugin.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Address {
     pub(super) is_unix: bool,
@@ -44,7 +45,7 @@ struct State {
     life: u64,
     pause: Duration,
     not_before: Option<Instant>,
-    /// Whether the administration keeps it from being asked.
+    /// Whether the plugin has been disabled through the admin API.
     is_disabled: bool,
 }
 
@@ -68,10 +69,10 @@ impl Process {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where it listens, once it does.
+    /// Starts the plugin if necessary and waits for its listen address.
     pub(super) async fn address(self: &Arc<Self>) -> Result<Address, String> {
         if self.lock().is_disabled {
-            return Err("it is disabled".into());
+            return Err("the plugin is disabled".into());
         }
         self.start_if_needed();
         let mut status = self.address.subscribe();
@@ -82,7 +83,7 @@ impl Process {
                 Status::Stopped | Status::Starting => {}
             }
             if status.changed().await.is_err() {
-                return Err("it was given up".into());
+                return Err("the plugin was shut down".into());
             }
         }
     }
@@ -117,7 +118,8 @@ impl Process {
                     let Some(output) = output else { return };
                     let mut output = BufReader::new(output);
                     let first = read_line(&mut output);
-                    // The guard against a child that says nothing is below: it is killed, and this line ends.
+                    // If the child prints nothing, the timeout thread below kills it, which ends
+                    // the read above.
                     if let Some(process) = process.upgrade() {
                         process.on_first_line(life, first.as_deref());
                     }
@@ -143,7 +145,7 @@ impl Process {
     }
 
     fn spawn(&self) -> Result<Child, String> {
-        // Found beside this program, as MOSN finds its own.
+        // Like MOSN, prefer a plugin in the directory of the proxy's executable.
         let beside = env::current_exe()
             .ok()
             .and_then(|exe| Some(exe.parent()?.join(&self.name)));
@@ -165,7 +167,8 @@ impl Process {
         child.map_err(|error| format!("{}: {error}", program.display()))
     }
 
-    /// `CORE-VERSION|PLUGIN-VERSION|tcp or unix|ADDRESS|grpc`, maybe with a certificate behind it.
+    /// Parses the handshake line `CORE-VERSION|PLUGIN-VERSION|tcp or unix|ADDRESS|grpc`, which may
+    /// be followed by a certificate.
     fn on_first_line(&self, life: u64, line: Option<&str>) {
         let mut state = self.lock();
         if state.life != life {
@@ -183,7 +186,7 @@ impl Process {
             }
             _ => {
                 let line = line.unwrap_or("nothing");
-                Status::Failed(format!("its first line is no address: {line}"))
+                Status::Failed(format!("invalid plugin handshake line: {line}"))
             }
         };
         let failed = matches!(status, Status::Failed(_));
@@ -201,21 +204,21 @@ impl Process {
         }
         let code = state.child.take().and_then(|mut child| child.wait().ok());
         let code = code.map_or_else(|| "?".to_owned(), |code| code.to_string());
-        tracing::warn!(plugin = %self.name, %code, "the plugin ended: it is started again when it is needed");
+        tracing::warn!(plugin = %self.name, %code, "plugin exited; it will be restarted on the next request");
         if !matches!(*self.address.borrow(), Status::Failed(_)) {
             self.address
-                .send_replace(Status::Failed(format!("it ended: {code}")));
+                .send_replace(Status::Failed(format!("the plugin exited: {code}")));
         }
     }
 
-    /// Whether it may be asked, and whether it runs.
+    /// Returns whether the plugin is enabled, and whether it is running.
     pub(crate) fn status(&self) -> (bool, bool) {
         let is_enabled = !self.lock().is_disabled;
         let runs = matches!(*self.address.borrow(), Status::Running(_));
         (is_enabled, is_enabled && runs)
     }
 
-    /// Starts it, without the pause after its last end.
+    /// Enables and starts the plugin, skipping any restart backoff.
     pub(crate) fn enable(self: &Arc<Self>) {
         {
             let mut state = self.lock();
@@ -224,7 +227,7 @@ impl Process {
         self.start_if_needed();
     }
 
-    /// Ends it; it is not asked until it is enabled.
+    /// Kills the plugin and prevents calls to it until it is enabled.
     pub(crate) fn disable(&self) {
         self.lock().is_disabled = true;
         self.kill();
@@ -232,7 +235,7 @@ impl Process {
 
     pub(crate) fn kill(&self) {
         if let Some(child) = &mut self.lock().child {
-            // It has ended by itself if that fails.
+            // An error means that the child has already exited.
             let _ = child.kill();
         }
     }
@@ -248,7 +251,7 @@ impl Drop for Process {
     }
 }
 
-/// A line, or the beginning of a very long one.
+/// Reads a line, up to a maximum length.
 fn read_line(output: &mut BufReader<impl Read>) -> Option<String> {
     let mut line = Vec::new();
     let count = output

@@ -20,21 +20,21 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 type Connections = HashMap<usize, (u64, SendRequest<Full<Bytes>>)>;
 
 thread_local! {
-    /// This worker's connections to plugins, with the life of the process that they belong to.
+    /// This worker's plugin connections, each with the incarnation of its process.
     static CONNECTIONS: RefCell<Connections> = RefCell::default();
 }
 
-/// The status that a plugin gives to a request with these headers.
+/// Calls a plugin with a request's headers and returns its status.
 pub(super) async fn ask(
     process: &Arc<Process>,
     headers: &[(String, String)],
     within: Duration,
 ) -> Result<i32, String> {
-    // The first one waits for the program to start, as long as that may take.
+    // The call timeout does not cover the time that the plugin takes to start.
     let address = process.address().await?;
     match timeout(within, call(process, &address, headers)).await {
         Ok(answer) => answer,
-        Err(_) => Err(format!("no answer within {within:?}")),
+        Err(_) => Err(format!("no response within {within:?}")),
     }
 }
 
@@ -83,7 +83,7 @@ async fn call(
             String::from_utf8_lossy(status.as_bytes())
         ));
     }
-    message::status(&body.to_bytes()).ok_or_else(|| "its answer cannot be read".to_owned())
+    message::status(&body.to_bytes()).ok_or_else(|| "the plugin's response is malformed".to_owned())
 }
 
 async fn connect(address: &Address) -> Result<SendRequest<Full<Bytes>>, String> {
@@ -105,7 +105,7 @@ where
         .await
         .map_err(|error| error.to_string())?;
     tokio::task::spawn_local(async move {
-        // Whoever asks over it learns that it has ended.
+        // Pending calls receive the connection's error themselves.
         let _ = connection.await;
     });
     Ok(sender)
