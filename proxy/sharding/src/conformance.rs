@@ -1,4 +1,4 @@
-//! What ShardingSphere's own tests expect: see tests/data/README.md.
+//! Conformance tests derived from ShardingSphere's own test cases; see tests/data/README.md.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ fn key(kind: &str, value: &str) -> Key {
     }
 }
 
-/// `[3..5)`, as Guava writes ranges.
+/// Parses a range in Guava's notation, such as `[3..5)`.
 fn range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
     let inner = &text[1..text.len() - 1];
     let (low, high) = inner.split_once("..").unwrap();
@@ -98,7 +98,7 @@ fn algorithms_answer_as_the_originals() {
                     .filter(|&at| found[at])
                     .map(|at| &*targets[at])
                     .collect();
-                // Where the original gives up, all targets are asked.
+                // Where ShardingSphere fails, Diwan queries all targets.
                 let wanted: Vec<String> = match error {
                     Some(_) => targets.iter().map(ToString::to_string).collect(),
                     None => result.items().iter().map(text).collect(),
@@ -107,7 +107,7 @@ fn algorithms_answer_as_the_originals() {
                 continue;
             }
             if text(java) == "null" {
-                // NULL is no key at all here.
+                // NULL cannot be represented as a key here.
                 assert_eq!(error.as_deref(), Some("NullShardingValueException"));
                 continue;
             }
@@ -198,19 +198,21 @@ fn value(node: &Node) -> Value {
     }
 }
 
-const COUNT: &str = "one database says that the values are too few (1136)";
-const LIMIT: &str = "one database takes the LIMIT once, not once a shard";
-const JOIN: &str = "one database joins rows of different shards, too: ON has no shard key";
+const COUNT: &str = "a single database rejects the row for too few values (1136)";
+const LIMIT: &str = "a single database applies LIMIT once, not per shard";
+const JOIN: &str =
+    "ON has no shard key, so a single database would also join rows of different shards";
 
-/// Where one database would answer otherwise: the end of the case's name, and why.
+/// Cases that deliberately differ from ShardingSphere to match a single database, as name suffix
+/// and reason.
 const OTHERWISE: [(&str, &str); 14] = [
     (
         "create_view_with_sharding_table",
-        "not served yet: a view of a sharded table",
+        "a view of a sharded table is not supported yet",
     ),
     (
         "show_tables_with_pattern_matching_filter",
-        "the pattern is about t_account, not about t_account_0",
+        "the pattern applies to t_account, not to t_account_0",
     ),
     ("values_without_columns_without_id_for_literals", COUNT),
     ("values_without_columns_without_id_for_parameters", COUNT),
@@ -249,7 +251,7 @@ const OTHERWISE: [(&str, &str); 14] = [
     ),
     (
         "select_with_case_when_then_in_group_by_item_and_order_by_item",
-        "texts have the order of their collation",
+        "strings are ordered by their collation",
     ),
 ];
 
@@ -317,7 +319,7 @@ fn statements_read_as_shardingsphere_writes_them() {
             (true, None) => {}
             (false, Some(at)) => used[at] = true,
             (true, Some(at)) => differing.push(format!(
-                "{id} is as it should be, though '{}'",
+                "{id} now matches, but is listed as an exception: '{}'",
                 OTHERWISE[at].1
             )),
             (false, None) => differing.push(format!(

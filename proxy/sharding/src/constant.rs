@@ -1,4 +1,4 @@
-//! Constants of a statement, and which keys they are.
+//! Constants in a statement, and their conversion to shard keys.
 
 use jiff::civil::{Date, DateTime};
 
@@ -8,31 +8,31 @@ use crate::schema::{Class, Column};
 use crate::syntax::{Expression, ExpressionKind};
 use crate::{Context, Value};
 
-/// Above this a DOUBLE no longer tells whole numbers apart.
+/// Magnitude above which a DOUBLE cannot represent every integer (2^53).
 const DOUBLE_WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// A constant.
+/// The value of a literal or parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Literal {
     Null,
     Integer(i128),
-    /// The digits, and how many of them stand behind the point.
+    /// A decimal as its unscaled value and scale.
     Decimal(i128, u32),
     Double(f64),
     Text(Vec<u8>),
 }
 
-/// Which rows have a value in a key column.
+/// The shard key values that can equal a constant.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reach {
     Key(Key),
-    /// None.
+    /// No key value can equal the constant.
     Nothing,
-    /// It cannot be told.
+    /// The matching keys cannot be determined, so any shard may match.
     Anything,
 }
 
-/// A statement's constants.
+/// Resolves the literals and parameters of a statement.
 #[derive(Clone, Copy)]
 pub(crate) struct Constants<'a> {
     pub lexed: &'a Lexed<'a>,
@@ -41,7 +41,7 @@ pub(crate) struct Constants<'a> {
 }
 
 impl Constants<'_> {
-    /// The value of a constant expression.
+    /// Returns the value of a constant expression.
     pub(crate) fn value(&self, expression: &Expression) -> Option<Literal> {
         let (at, is_negative) = match expression.kind {
             ExpressionKind::Constant(at) => (at, false),
@@ -88,7 +88,8 @@ impl Constants<'_> {
 }
 
 impl Constants<'_> {
-    /// A text that is UTF-8, by the client's collation or by `_latin1` before it. Others mean other letters.
+    /// Returns a string literal if it is ASCII, or is UTF-8 according to its introducer or the
+    /// client's collation. Other encodings cannot be interpreted.
     fn text(&self, text: Vec<u8>, introducer: Option<&[u8]>) -> Option<Literal> {
         let is_utf8 = match introducer {
             Some(name) => name.to_ascii_lowercase().starts_with(b"_utf8"),
@@ -98,8 +99,8 @@ impl Constants<'_> {
     }
 }
 
-/// Collations of utf8mb3 and utf8mb4; 0 if the session has not said.
-/// Source: information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8
+/// Returns whether a collation belongs to utf8mb3 or utf8mb4. 0 means that the session has not
+/// specified one. Source: information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8
 fn is_utf8(collation: u16) -> bool {
     matches!(
         collation,
@@ -108,7 +109,7 @@ fn is_utf8(collation: u16) -> bool {
 }
 
 impl Literal {
-    /// The whole number that it is: a driver may send 10 as 10.0 or '10'.
+    /// Returns the integer value, if there is one. A driver may send 10 as 10.0 or '10'.
     pub(crate) fn whole(&self) -> Option<i128> {
         match whole(self) {
             Reach::Key(Key::Int(value)) => Some(i128::from(value)),
@@ -119,7 +120,7 @@ impl Literal {
     }
 }
 
-/// `-12`, `1.50`
+/// Parses a number such as `-12` or `1.50`.
 fn decimal(text: &[u8]) -> Option<Literal> {
     let text = std::str::from_utf8(text).ok()?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -135,7 +136,7 @@ fn decimal(text: &[u8]) -> Option<Literal> {
     })
 }
 
-/// A whole number, if the literal is one.
+/// Determines which integer key equals a literal.
 fn whole(literal: &Literal) -> Reach {
     let value = match literal {
         Literal::Null => None,
@@ -148,7 +149,7 @@ fn whole(literal: &Literal) -> Reach {
             return Reach::Anything;
         }
         Literal::Double(value) => (value.fract() == 0.0).then_some(*value as i128),
-        // '7abc' equals 7, with a warning.
+        // A non-numeric string can still match: the server compares '7abc' as 7, with a warning.
         Literal::Text(text) => match decimal(text.trim_ascii()) {
             Some(number) => return whole(&number),
             None => return Reach::Anything,
@@ -157,7 +158,8 @@ fn whole(literal: &Literal) -> Reach {
     value.map_or(Reach::Nothing, |value| Reach::Key(Key::integer(value)))
 }
 
-/// Which key a value is in a column, whose type decides: 7, 7.0 and '7' are one number.
+/// Converts a literal to a key according to the column's type. For a numeric column, 7, 7.0 and '7'
+/// are the same key.
 pub(crate) fn reach(literal: &Literal, column: Option<&Column>, wants_text: bool) -> Reach {
     if *literal == Literal::Null {
         return Reach::Nothing;
@@ -223,7 +225,8 @@ pub(crate) fn reach(literal: &Literal, column: Option<&Column>, wants_text: bool
             } else {
                 text.trim_ascii_end()
             };
-            // Letters have other cases, and other alphabets have letters that count as the same.
+            // Under an inexact collation, letters also equal their case and accent variants, which
+            // may hash to other shards.
             let has_variants = |byte: &u8| !byte.is_ascii_graphic() || byte.is_ascii_alphabetic();
             match std::str::from_utf8(text) {
                 Ok(text) if *is_exact || !text.as_bytes().iter().any(has_variants) => {
@@ -253,12 +256,12 @@ pub(crate) fn reach(literal: &Literal, column: Option<&Column>, wants_text: bool
                 Some(time) => Reach::Key(Key::Time(time)),
             }
         }
-        // A number beside a text is compared as a number: '07' equals 7.
+        // A string column is compared with a number numerically, so both '07' and '7' equal 7.
         _ => Reach::Anything,
     }
 }
 
-/// `2026-12-21`, `2026-12-21 02:19:18.5`
+/// Parses a date such as `2026-12-21` or a datetime such as `2026-12-21 02:19:18.5`.
 fn time(text: &str, has_clock: bool) -> Option<DateTime> {
     let text = text.trim();
     if let Ok(date) = text.parse::<Date>() {
@@ -269,7 +272,7 @@ fn time(text: &str, has_clock: bool) -> Option<DateTime> {
     (has_clock || is_midnight).then_some(time)
 }
 
-/// What a value is in a key column once it is written there.
+/// Returns the key that a column holds after `literal` has been written to it.
 pub(crate) fn written(
     literal: &Literal,
     column: Option<&Column>,
@@ -279,21 +282,21 @@ pub(crate) fn written(
         (Some(Class::Text { is_unpadded, .. }), literal) => {
             let text = match literal {
                 Literal::Text(text) => std::str::from_utf8(text)
-                    .map_err(|_| "is no UTF-8")?
+                    .map_err(|_| "is not valid UTF-8")?
                     .to_owned(),
                 Literal::Integer(value) => value.to_string(),
                 Literal::Double(value) if value.fract() == 0.0 && value.abs() < 1e15 => {
                     format!("{value:.0}")
                 }
-                _ => return Err("is no text"),
+                _ => return Err("is not a string"),
             };
             if text.ends_with(' ') && !is_unpadded {
-                return Err("ends with a space, which comparisons do not see");
+                return Err("ends with a space, which comparisons ignore");
             }
             text
         }
         (Some(Class::Time { digits, .. }), Literal::Text(text)) if is_rounded(text, *digits) => {
-            return Err("has more digits than the column, which rounds it");
+            return Err("has more fractional digits than the column and would be rounded");
         }
         _ => {
             return match reach(literal, column, wants_text) {
@@ -306,7 +309,7 @@ pub(crate) fn written(
     Ok(Key::Text(text))
 }
 
-/// Whether a second's fraction has digits that a column does not keep.
+/// Returns whether fractional seconds have more significant digits than the column stores.
 fn is_rounded(text: &[u8], digits: u8) -> bool {
     let fraction = text
         .iter()

@@ -1,4 +1,5 @@
-//! Any bytes may come as a statement, as a rule or as a row: that must never panic, and never take long.
+//! Fuzz target. Arbitrary bytes as a statement, rule or row must never cause a panic or a long run
+//! time.
 
 use std::sync::LazyLock;
 
@@ -27,7 +28,7 @@ const RULES: &str = "rules:
 - !BROADCAST {tables: [t_c]}
 ";
 
-/// A planner for small tables in two sources.
+/// Returns a planner for a few small tables in two data sources.
 fn planner(rules: &str) -> Option<Planner> {
     let root = parse(rules, true).ok()?;
     let rules: Vec<&Node> = root.get("rules")?.items().iter().collect();
@@ -51,7 +52,8 @@ fn planner(rules: &str) -> Option<Planner> {
     Some(Planner::new(rules, options))
 }
 
-/// Takes bytes as each of these things. The first one says in what mode they are read.
+/// Feeds the input to the planner, the rule parser and the merger. The first byte selects the SQL
+/// mode and collation.
 pub fn fuzz_all(data: &[u8]) {
     let (&mode, sql) = data.split_first().unwrap_or((&0, data));
     let context = Context {
@@ -85,7 +87,7 @@ pub fn fuzz_all(data: &[u8]) {
     let _ = Column::read(sql, mode & 8 != 0).map(|column| column.write());
 }
 
-/// Gives a merger rows that are any bytes.
+/// Feeds arbitrary bytes to a merger as rows.
 fn merge_rows(merge: &crate::RowMerge, parts: usize, data: &[u8]) {
     let kinds = [8, 246, 253, 12, 5, 11];
     let column = |at: usize| Column {
@@ -100,7 +102,7 @@ fn merge_rows(merge: &crate::RowMerge, parts: usize, data: &[u8]) {
             continue;
         };
         let mut rows = data.chunks(11);
-        // Each step takes a row, ends a part or gives a row of one that was taken.
+        // Each step consumes a row, ends a part or emits a row, which bounds the number of steps.
         for _ in 0..2 * data.len() + 4 * parts + 100 {
             match merger.step() {
                 Ok(Step::Need(part)) => match rows.next() {
@@ -115,7 +117,7 @@ fn merge_rows(merge: &crate::RowMerge, parts: usize, data: &[u8]) {
     }
 }
 
-/// Inputs to begin with.
+/// Returns the seed inputs.
 pub fn seeds() -> Vec<Vec<u8>> {
     let cases = include_str!("../tests/data/rewrite.jsonl")
         .lines()

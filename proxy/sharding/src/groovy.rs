@@ -1,5 +1,6 @@
-//! The part of Groovy that stands in ShardingSphere's expressions: `ds_${0..1}.t_${['a', 'b']}`, `t_${id % 4}`.
-//! Source for the meaning of numbers: apache/groovy:src/main/java/org/codehaus/groovy/runtime/typehandling
+//! The subset of Groovy used in ShardingSphere's inline expressions, such as
+//! `ds_${0..1}.t_${['a', 'b']}` and `t_${id % 4}`. Source for the numeric semantics:
+//! apache/groovy:src/main/java/org/codehaus/groovy/runtime/typehandling
 
 mod evaluate;
 mod parse;
@@ -8,7 +9,7 @@ use crate::key::Key;
 
 pub(crate) use parse::Expression;
 
-/// Text with expressions in it.
+/// A string with embedded expressions.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Template {
     pieces: Vec<Piece>,
@@ -20,7 +21,7 @@ enum Piece {
     Expression(Expression),
 }
 
-/// What an expression gives.
+/// The result of an expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     Null,
@@ -29,16 +30,16 @@ pub(crate) enum Value {
     List(Vec<Value>),
 }
 
-/// Names that one expression may expand to.
+/// Maximum number of names that one expression may expand to.
 const NAMES_MAX: usize = 100_000;
 
 impl Template {
-    /// Reads `text${..}text$->{..}`.
+    /// Parses a template of the form `text${..}text$->{..}`.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut rest = text;
         while let Some(at) = rest.find("${").or_else(|| rest.find("$->{")) {
-            // The nearer of the two forms.
+            // Use whichever of the two markers comes first.
             let at = rest.find("$->{").map_or(at, |other| at.min(other));
             if at > 0 {
                 pieces.push(Piece::Text(rest[..at].to_owned()));
@@ -55,7 +56,7 @@ impl Template {
         Ok(Self { pieces })
     }
 
-    /// The text for some variables.
+    /// Evaluates the template with the given variables.
     pub(crate) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<String, String> {
         let mut text = String::new();
         for piece in &self.pieces {
@@ -69,7 +70,8 @@ impl Template {
         Ok(text)
     }
 
-    /// Every text that lists in it make, the first expression changing slowest.
+    /// Expands the template to the Cartesian product of its lists. The first expression varies
+    /// slowest.
     fn expand(&self) -> Result<Vec<String>, String> {
         let mut texts = vec![String::new()];
         for piece in &self.pieces {
@@ -81,7 +83,9 @@ impl Template {
                 },
             };
             if texts.len().saturating_mul(choices.len()) > NAMES_MAX {
-                return Err(format!("more than {NAMES_MAX} names"));
+                return Err(format!(
+                    "the expression expands to more than {NAMES_MAX} names"
+                ));
             }
             texts = texts
                 .iter()
@@ -91,8 +95,8 @@ impl Template {
         Ok(texts)
     }
 
-    /// Whether two templates say the same once `prefix` is taken off their text and `column` is the same column.
-    /// `uses` gives both, for each.
+    /// Returns whether two templates are equal apart from their name prefix and key column. `uses`
+    /// holds the prefix and column of each.
     pub(crate) fn is_alike(&self, other: &Self, uses: [(&str, &str); 2]) -> bool {
         let plain = |template: &Self, (prefix, column): (&str, &str)| -> Vec<Piece> {
             let pieces = template.pieces.iter().enumerate();
@@ -112,7 +116,7 @@ impl Template {
         plain(self, uses[0]) == plain(other, uses[1])
     }
 
-    /// Whether an expression in it names a variable.
+    /// Returns whether the template refers to a variable.
     pub(crate) fn has_variable(&self, name: &str) -> bool {
         self.pieces.iter().any(|piece| match piece {
             Piece::Text(_) => false,
@@ -121,7 +125,7 @@ impl Template {
     }
 }
 
-/// What a list of names such as `ds_${0..1}.t_${0..3}, ds_2.t_9` means.
+/// Expands a list of names such as `ds_${0..1}.t_${0..3}, ds_2.t_9`.
 pub(crate) fn expand(text: &str) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     for part in split(text) {
@@ -131,13 +135,15 @@ pub(crate) fn expand(text: &str) -> Result<Vec<String>, String> {
         }
         names.extend(Template::read(part)?.expand()?);
         if names.len() > NAMES_MAX {
-            return Err(format!("more than {NAMES_MAX} names"));
+            return Err(format!(
+                "the expression expands to more than {NAMES_MAX} names"
+            ));
         }
     }
     Ok(names)
 }
 
-/// At the commas outside of braces.
+/// Splits a list at the commas outside of braces.
 fn split(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut depth, mut from) = (0u32, 0);

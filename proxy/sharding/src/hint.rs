@@ -1,5 +1,5 @@
-//! `/* SHARDINGSPHERE_HINT: key=value, .. */`
-//! Source: apache/shardingsphere:infra/common/src/main/java/org/apache/shardingsphere/infra/hint/SQLHintUtils.java
+//! Parsing of routing hints of the form `/* SHARDINGSPHERE_HINT: key=value, .. */`. Source:
+//! apache/shardingsphere:infra/common/src/main/java/org/apache/shardingsphere/infra/hint/SQLHintUtils.java
 
 use std::sync::Arc;
 
@@ -7,26 +7,30 @@ use crate::Rejection;
 use crate::key::Key;
 use crate::lexer::Lexed;
 
-/// What comments say about where a statement goes.
+/// The routing hints in a statement's comments.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hint<'a> {
-    /// The names of all sources.
+    /// Names of all data sources.
     pub sources: &'a [Arc<str>],
-    /// DATA_SOURCE_NAME
+    /// Index of the data source selected by DATA_SOURCE_NAME.
     pub source: Option<usize>,
-    /// SKIP_SQL_REWRITE
+    /// Whether SKIP_SQL_REWRITE disables rewriting.
     pub as_written: bool,
-    /// DISABLE_AUDIT_NAMES: an UPDATE or DELETE may be about all rows.
+    /// Whether DISABLE_AUDIT_NAMES allows an UPDATE or DELETE of all rows.
     pub allows_all: bool,
-    /// WRITE_ROUTE_ONLY
+    /// Whether WRITE_ROUTE_ONLY routes the statement to the primary.
     pub to_primary: bool,
-    /// The table in lower case, or none for all; whether the value is for the source.
+    /// Hinted shard keys: the lower-case table name (`None` for all tables), whether the key
+    /// selects the database, and the key.
     values: Vec<(Option<String>, bool, [Key; 1])>,
 }
 
 impl<'a> Hint<'a> {
+    /// Parses the hints of a statement.
+    ///
     /// # Errors
-    /// A key is not known, or names no data source.
+    ///
+    /// Fails if a hint key or a data source name is unknown.
     pub(crate) fn read(lexed: &Lexed<'_>, sources: &'a [Arc<str>]) -> Result<Self, Rejection> {
         let mut hint = Self {
             sources,
@@ -58,7 +62,7 @@ impl<'a> Hint<'a> {
         match name.to_ascii_uppercase().replace('_', "").as_str() {
             "DATASOURCENAME" => match self.sources.iter().position(|source| **source == *value) {
                 Some(at) => self.source = Some(at),
-                None => return refuse(format!("there is no data source '{value}'")),
+                None => return refuse(format!("unknown data source '{value}'")),
             },
             "SKIPSQLREWRITE" => self.as_written = is_true,
             "DISABLEAUDITNAMES" => self.allows_all = !value.is_empty(),
@@ -72,12 +76,13 @@ impl<'a> Hint<'a> {
                 };
                 self.values.push((table, is_source, [key]));
             }
-            _ => return refuse(format!("{key} is not known")),
+            _ => return refuse(format!("unknown key {key}")),
         }
         Ok(())
     }
 
-    /// The value for a table's source, or for its table there. At most one.
+    /// Returns the hinted key, if any, that selects a table's database (`is_source`) or its
+    /// physical table.
     pub(crate) fn values(&self, table: &str, is_source: bool) -> &[Key] {
         let own = table.to_lowercase();
         let mut values = self.values.iter().filter(|value| value.1 == is_source);

@@ -1,4 +1,5 @@
-//! Values of shard keys, as Java has them: ShardingSphere's algorithms depend on a value's type, its text and its hash.
+//! Shard key values with Java semantics, because ShardingSphere's algorithms depend on a value's
+//! type, string form and hash code.
 
 use std::fmt;
 
@@ -7,24 +8,24 @@ use jiff::civil::DateTime;
 /// A value with its Java type.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Key {
-    /// Integer
+    /// A Java `Integer`.
     Int(i32),
-    /// Long
+    /// A Java `Long`.
     Long(i64),
-    /// BigInteger
+    /// A Java `BigInteger`.
     Big(i128),
-    /// Double
+    /// A Java `Double`.
     Double(f64),
-    /// BigDecimal: the digits, and how many of them stand behind the point.
+    /// A Java `BigDecimal`, as its unscaled value and scale.
     Decimal(i128, u32),
-    /// String
+    /// A Java `String`.
     Text(String),
-    /// LocalDateTime
+    /// A Java `LocalDateTime`.
     Time(DateTime),
 }
 
 impl Key {
-    /// As ShardingSphere reads a literal: the smallest type that holds it.
+    /// Returns an integer as the narrowest type that holds it, as ShardingSphere does for literals.
     pub(crate) fn integer(value: i128) -> Self {
         match (i32::try_from(value), i64::try_from(value)) {
             (Ok(value), _) => Self::Int(value),
@@ -33,7 +34,7 @@ impl Key {
         }
     }
 
-    /// `hashCode()`
+    /// Returns the result of Java's `hashCode()`.
     pub(crate) fn hash(&self) -> i32 {
         match self {
             Self::Int(value) => *value,
@@ -50,7 +51,7 @@ impl Key {
         }
     }
 
-    /// `longValue()` of numbers.
+    /// Returns the result of Java's `longValue()`, or `None` if the key is not a number.
     pub(crate) fn long(&self) -> Option<i64> {
         match self {
             Self::Int(value) => Some(i64::from(*value)),
@@ -63,7 +64,7 @@ impl Key {
     }
 }
 
-/// A decimal's digits before the point.
+/// Returns the integer part of a decimal.
 pub(crate) fn whole(digits: i128, scale: u32) -> i128 {
     10i128
         .checked_pow(scale)
@@ -74,7 +75,8 @@ fn hash_long(value: i64) -> i32 {
     (value ^ ((value as u64) >> 32) as i64) as i32
 }
 
-/// Over the magnitude's 32-bit words, then with the sign.
+/// Computes `BigInteger.hashCode()`: a hash of the magnitude's 32-bit words, multiplied by the
+/// sign.
 fn hash_big(value: i128) -> i32 {
     let magnitude = value.unsigned_abs();
     let words = (0..4).rev().map(|word| (magnitude >> (32 * word)) as u32);
@@ -93,7 +95,7 @@ fn hash_time(time: DateTime) -> i32 {
     date ^ hash_long(seconds * 1_000_000_000 + i64::from(time.subsec_nanosecond()))
 }
 
-/// `toString()`
+/// Formats the key like Java's `toString()`.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

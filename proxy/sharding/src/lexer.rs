@@ -1,36 +1,36 @@
-//! MySQL's tokens with their places: a statement is bytes in the client's encoding, and what is not replaced stays as it was written.
-//! Source: MariaDB/server:sql/sql_lex.cc
+//! MySQL lexer. Tokens refer to byte ranges of the statement in the client's encoding, so that
+//! rewriting preserves all other text. Source: MariaDB/server:sql/sql_lex.cc
 
 use std::ops::Range;
 
 use crate::{Context, Rejection};
 
-/// What one statement may have: each takes 12 bytes.
+/// Maximum number of tokens in a statement. Each token takes 12 bytes.
 const TOKENS_MAX: usize = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
-    /// A keyword or a name without quotes.
+    /// A keyword or an unquoted identifier.
     Word,
-    /// A name in quotes.
+    /// A quoted identifier.
     Name,
-    /// '..'
+    /// A string literal.
     Text,
-    /// 12
+    /// An integer literal, such as `12`.
     Integer,
-    /// 1.2
+    /// A decimal literal, such as `1.2`.
     Decimal,
-    /// 1e2
+    /// A literal with an exponent, such as `1e2`.
     Float,
-    /// 0x1F, x'1F', b'1'
+    /// A hexadecimal or bit literal, such as `0x1F`, `x'1F'` or `b'1'`.
     Bits,
-    /// ?
+    /// A `?` placeholder.
     Parameter,
-    /// @name
+    /// A user variable: `@name`.
     UserVariable,
-    /// @@name
+    /// A system variable: `@@name`.
     SystemVariable,
-    /// Everything else.
+    /// An operator or punctuation.
     Sign,
 }
 
@@ -46,13 +46,14 @@ pub(crate) struct Token {
 pub(crate) struct Lexed<'a> {
     pub sql: &'a [u8],
     pub tokens: Vec<Token>,
-    /// The tokens that are parameters.
+    /// Indexes of the `?` tokens.
     pub parameters: Vec<usize>,
-    /// `/* SHARDINGSPHERE_HINT: .. */`
+    /// Byte ranges of the `/* SHARDINGSPHERE_HINT: .. */` comments.
     pub hints: Vec<Range<usize>>,
-    /// `/*!80000 ..*/`: MySQL reads it, MariaDB does not.
+    /// Whether the statement has an executable comment, such as `/*!80000 ..*/`, that MySQL and
+    /// MariaDB treat differently.
     pub is_ambiguous: bool,
-    /// Where the statement ends: before the `;` and what follows it.
+    /// Byte offset of the statement's end, before any `;`.
     pub end: usize,
 }
 
@@ -62,7 +63,8 @@ impl Token {
     }
 }
 
-/// Collations whose characters may have a second byte that looks like a backslash: big5, sjis, gbk, cp932, gb18030.
+/// Collations in which a character's second byte can look like a backslash: big5, sjis, gbk, cp932
+/// and gb18030.
 const TWO_BYTES: [u16; 19] = [
     1, 84, 1025, 1108, 13, 88, 1037, 1112, 28, 87, 1052, 1111, 95, 96, 1119, 1120, 248, 249, 250,
 ];
@@ -73,13 +75,13 @@ struct Lexer<'a> {
     has_backslashes: bool,
     has_ansi_quotes: bool,
     is_two_bytes: bool,
-    /// Inside of `/*! .. */`, whose end is no token.
+    /// Whether the lexer is inside `/*! .. */`, whose terminator produces no token.
     conditional: bool,
     lexed: Lexed<'a>,
 }
 
 impl<'a> Lexed<'a> {
-    /// Reads the first statement; what is after its `;` is not looked at.
+    /// Tokenises the first statement and ignores everything after its `;`.
     pub(crate) fn read(sql: &'a [u8], context: &Context) -> Result<Self, Rejection> {
         let mut lexer = Lexer {
             sql,
@@ -114,13 +116,13 @@ impl<'a> Lexed<'a> {
         self.tokens.get(at).map(|token| token.kind)
     }
 
-    /// Whether a token is this keyword, or this sign.
+    /// Returns whether the token at `at` is this keyword or symbol, ignoring case.
     pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         matches!(self.kind(at), Some(Kind::Word | Kind::Sign))
             && self.text(at).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// The bytes of tokens `from` to `to`, the last not included.
+    /// Returns the byte range of the tokens `from..to`.
     pub(crate) fn bytes(&self, from: usize, to: usize) -> Range<usize> {
         let start = self
             .tokens
@@ -133,7 +135,7 @@ impl<'a> Lexed<'a> {
         start..end
     }
 
-    /// A name without its quotes.
+    /// Returns an identifier without its quotes.
     pub(crate) fn name(&self, at: usize) -> String {
         let text = self.text(at);
         match self.kind(at) {
@@ -154,7 +156,7 @@ impl<'a> Lexed<'a> {
         }
     }
 
-    /// A string's value: quotes and escapes are taken off.
+    /// Returns the value of a string literal, with quotes and escapes resolved.
     pub(crate) fn string(&self, at: usize, context: &Context) -> Vec<u8> {
         let text = self.text(at);
         let Some((&quote, rest)) = text.split_first() else {
@@ -186,12 +188,12 @@ impl<'a> Lexed<'a> {
         value
     }
 
-    /// The number of a `?`.
+    /// Returns the parameter index of a `?` token.
     pub(crate) fn parameter(&self, at: usize) -> Option<usize> {
         self.parameters.binary_search(&at).ok()
     }
 
-    /// A refusal that shows what stands at a token.
+    /// Returns a syntax error that quotes the statement from token `at`.
     pub(crate) fn syntax(&self, at: usize) -> Rejection {
         let start = self.bytes(at, at).start;
         let near = String::from_utf8_lossy(&self.sql[start..self.end.max(start)]);
@@ -201,7 +203,7 @@ impl<'a> Lexed<'a> {
             .filter(|&&byte| byte == b'\n')
             .count()
             + 1;
-        let text = "You have an error in your SQL syntax, or it is not understood here";
+        let text = "You have an error in your SQL syntax, or the proxy does not support it";
         Rejection::syntax(format!("{text}, near '{near}' at line {line}"))
     }
 }
@@ -216,7 +218,7 @@ impl Lexer<'_> {
     }
 
     fn open(&self, what: &str, start: usize) -> Rejection {
-        Rejection::syntax(format!("{what} that begins at byte {start} has no end"))
+        Rejection::syntax(format!("unterminated {what} starting at byte {start}"))
     }
 
     fn push(&mut self, kind: Kind, start: usize) -> Result<(), Rejection> {
@@ -226,8 +228,8 @@ impl Lexer<'_> {
         }
         if tokens.len() >= TOKENS_MAX {
             return Err(Rejection::unsupported(
-                format!("the statement has more than {TOKENS_MAX} words"),
-                "Split it",
+                format!("the statement has more than {TOKENS_MAX} tokens"),
+                "Split it into smaller statements",
             ));
         }
         tokens.push(Token {
@@ -278,7 +280,7 @@ impl Lexer<'_> {
                     ];
                     let rest = &self.sql[start..];
                     let sign = signs.iter().find(|sign| rest.starts_with(sign));
-                    // `.*` is two signs: a name may follow a point.
+                    // `.*` forms two tokens, like a dot followed by a name.
                     self.at += sign
                         .filter(|sign| **sign != b".*")
                         .map_or(1, |sign| sign.len());
@@ -288,13 +290,14 @@ impl Lexer<'_> {
             self.push(kind, start)?;
         }
         if self.conditional {
-            Err(self.open("a comment", 0))
+            Err(self.open("comment", 0))
         } else {
             Ok(())
         }
     }
 
-    /// Whether a point at this place belongs to `table.column`: it touches what is before it.
+    /// Returns whether a dot at the current position directly follows an identifier, as in
+    /// `table.column`.
     fn is_after_name(&self) -> bool {
         self.lexed.tokens.last().is_some_and(|last| {
             last.range().end == self.at && matches!(last.kind, Kind::Word | Kind::Name)
@@ -323,7 +326,7 @@ impl Lexer<'_> {
             .or_else(|| rest.strip_prefix(b"/*M!"));
         if let Some(code) = code {
             if self.conditional {
-                return Err(self.open("a comment in a comment", self.at));
+                return Err(self.open("nested executable comment", self.at));
             }
             let digits = code
                 .iter()
@@ -341,7 +344,7 @@ impl Lexer<'_> {
             return Ok(true);
         }
         let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
-        let end = end.ok_or_else(|| self.open("a comment", self.at))? + 4;
+        let end = end.ok_or_else(|| self.open("comment", self.at))? + 4;
         let text = rest[2..end].trim_ascii_start();
         if text.len() > 20 && text[..20].eq_ignore_ascii_case(b"SHARDINGSPHERE_HINT:") {
             self.lexed.hints.push(self.at..self.at + end);
@@ -367,10 +370,10 @@ impl Lexer<'_> {
                 self.character();
             }
         }
-        Err(self.open("a quote", start))
+        Err(self.open("quoted string", start))
     }
 
-    /// Goes over one character.
+    /// Advances by one character, which may have two bytes.
     fn character(&mut self) {
         let is_lead = self.is_two_bytes && self.peek(0) >= 0x81 && self.peek(1) >= 0x40;
         self.at += if is_lead { 2 } else { 1 };
@@ -396,7 +399,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// A number, or a name that begins with digits.
+    /// Lexes a number, or an identifier that starts with digits.
     fn number(&mut self) -> Result<Kind, Rejection> {
         let start = self.at;
         let after_point = self
@@ -464,9 +467,12 @@ impl Lexer<'_> {
     }
 }
 
-/// The statements of a text that may hold several (CLIENT_MULTI_STATEMENTS), without their `;`. Empty ones are left out.
+/// Splits a multi-statement query (CLIENT_MULTI_STATEMENTS) into its non-empty statements, without
+/// their `;`.
+///
 /// # Errors
-/// A quote or a comment has no end.
+///
+/// Fails if a quote or comment is unterminated.
 pub fn statements<'a>(sql: &'a [u8], context: &Context) -> Result<Vec<&'a [u8]>, Rejection> {
     let mut found = Vec::new();
     let mut rest = sql;

@@ -1,8 +1,12 @@
-//! ShardingSphere's rules: where a statement goes, how it reads there, and how the answers become one.
+//! SQL routing, rewriting and result merging according to ShardingSphere's rules.
 //!
-//! Pure code: [`Rules`] are read from a configuration, a [`Planner`] turns each statement into a [`Plan`], and a [`Merger`] turns the
-//! rows of its parts into the rows of one answer. Sockets, transactions and sessions are the caller's. What is not proven to equal the
-//! answer of one database is a [`Rejection`].
+//! [`Rules`] are parsed from a configuration. A [`Planner`] turns each statement into a [`Plan`],
+//! and a [`Merger`] combines the rows of the plan's parts into one result set. A statement is
+//! rejected with a [`Rejection`] unless its result is guaranteed to equal that of a single
+//! database.
+//!
+//! The crate performs no I/O; the caller handles sockets, transactions and sessions. Start reading
+//! at `plan.rs`, then `planner/mod.rs`.
 
 mod algorithm;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the planner gives to whoever runs statements: the seam between this crate and a proxy with sockets.
+//! The planner's output types, which form the interface between this crate and the proxy that
+//! executes statements.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,206 +9,215 @@ use crate::merge::RowMerge;
 /// A parameter of a prepared statement, or one that the planner adds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// NULL
+    /// SQL NULL.
     Null,
-    /// TINY to LONGLONG, signed or not.
+    /// An integer from TINY to LONGLONG, signed or unsigned.
     Integer(i128),
-    /// FLOAT and DOUBLE.
+    /// A FLOAT or DOUBLE.
     Double(f64),
-    /// Strings, blobs, DECIMAL, and points in time as `2026-12-21 02:19:18.000001` or `-12:00:00`.
+    /// A string, blob, DECIMAL, or temporal value such as `2026-12-21 02:19:18.000001` or
+    /// `-12:00:00`.
     Text(Vec<u8>),
 }
 
-/// What a session has set that changes what a statement means.
+/// Session state that affects the meaning of a statement.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
-    /// `sql_mode` has ANSI_QUOTES: "x" is a name.
+    /// Whether `sql_mode` includes ANSI_QUOTES, which makes "x" an identifier.
     pub ansi_quotes: bool,
-    /// `sql_mode` has NO_BACKSLASH_ESCAPES.
+    /// Whether `sql_mode` includes NO_BACKSLASH_ESCAPES.
     pub no_backslash_escapes: bool,
-    /// The collation of `character_set_client`: 45 is utf8mb4_general_ci.
+    /// Collation ID of `character_set_client`, such as 45 for utf8mb4_general_ci.
     pub collation: u16,
-    /// What LAST_INSERT_ID() and `@@last_insert_id` are. The proxy takes it from [`Plan::generated_key`], or from the server's OK.
+    /// Value of LAST_INSERT_ID() and `@@last_insert_id`. The proxy updates it from
+    /// [`Plan::generated_key`] or from the server's OK packet.
     pub last_insert_id: u64,
-    /// What CONNECTION_ID() is: the proxy's number, not a server's.
+    /// Value of CONNECTION_ID(): the proxy's session ID, not a server's.
     pub connection_id: u64,
-    /// Milliseconds since 1970, for generated keys and for INTERVAL without an end.
+    /// Current time in milliseconds since the Unix epoch, used for generated keys.
     pub now_ms: u64,
 }
 
-/// What is to be done for one statement.
+/// The execution plan of one statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// The work.
+    /// The action to execute.
     pub action: Action,
-    /// What it does to data.
+    /// The kind of data access.
     pub access: Access,
-    /// The connection it runs on has something afterwards that other connections lack: a user variable, a temporary table, GET_LOCK.
-    /// A session that saw this keeps its connection to that source.
+    /// Whether the statement leaves state on its connection, such as a user variable, a temporary
+    /// table or GET_LOCK. The session must then keep that connection.
     pub pins_connection: bool,
-    /// The first key that the planner made for an INSERT: what the OK packet says, and LAST_INSERT_ID() from then on.
+    /// The first key generated for an INSERT. It is reported in the OK packet and by
+    /// LAST_INSERT_ID().
     pub generated_key: Option<u64>,
-    /// Tables are others afterwards: read the schema again and give it to [`crate::Planner::set_schema`].
+    /// Whether the statement changes the schema. If so, reload it and pass it to
+    /// [`crate::Planner::set_schema`].
     pub changes_schema: bool,
 }
 
-/// Who does the work.
+/// The work that executes a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// The proxy itself.
+    /// A command that the proxy's session executes itself.
     Session(Command),
-    /// Servers.
+    /// Statements to run on database servers.
     Run {
-        /// What each is asked. Never empty; several may go to one source. Their order is that of the answer where `merge` says so.
+        /// The statements to run. Never empty, and several may use the same data source. Their
+        /// order matters if `merge` depends on it.
         parts: Vec<Part>,
-        /// How the answers become one.
+        /// Strategy for combining the responses.
         merge: Merge,
     },
 }
 
-/// What one source is asked.
+/// A rewritten statement for one data source.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part {
-    /// The key in `dataSources`.
+    /// Name of the data source, as in `dataSources`.
     pub source: Arc<str>,
-    /// In the client's own encoding.
+    /// SQL text in the client's encoding.
     pub sql: Vec<u8>,
-    /// One for each `?` of `sql`.
+    /// One argument for each `?` in `sql`.
     pub parameters: Vec<Argument>,
 }
 
-/// What stands for a `?` of a part.
+/// The value for a `?` placeholder of a part.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Argument {
-    /// The client's parameter with this number, from 0, as it came.
+    /// The client's parameter with this zero-based index, unchanged.
     Client(usize),
-    /// One that the planner made.
+    /// A value generated by the planner.
     New(Value),
 }
 
-/// What a statement does to data.
+/// The kind of data access of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Nothing: a replica may answer.
+    /// A plain read, which a replica may serve.
     Read,
-    /// SELECT .. FOR UPDATE and the like: to the primary, inside the transaction.
+    /// A locking read such as SELECT .. FOR UPDATE, which runs on the primary inside the
+    /// transaction.
     Lock,
-    /// INSERT, UPDATE, DELETE and the like.
+    /// A write such as INSERT, UPDATE or DELETE.
     Write,
-    /// DDL: MySQL commits before and after it.
+    /// DDL, before and after which MySQL commits implicitly.
     Define,
 }
 
-/// How the answers of several parts become one.
+/// Strategy for combining the responses of a statement's parts.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Merge {
-    /// There is one part, and its answer goes to the client as it is.
+    /// The response of the only part is forwarded unchanged.
     Pass,
-    /// OK packets: affected rows and warnings are added up.
+    /// The affected rows and warnings of the OK packets are added up.
     Sum,
-    /// Each part does the same with its own copy: the first answer stands for all once all are OK.
+    /// Each part applies the same change to its own copy. Once all succeed, the first response is
+    /// returned.
     Same,
-    /// Result sets, by a [`crate::Merger`].
+    /// The result sets are combined by a [`crate::Merger`].
     Rows(Arc<RowMerge>),
 }
 
-/// Statements about the session, which belong to the proxy.
+/// A statement that the proxy's session executes itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// BEGIN, START TRANSACTION.
+    /// `BEGIN` or `START TRANSACTION`.
     Begin {
-        /// READ ONLY
+        /// Whether `READ ONLY` was specified.
         read_only: bool,
-        /// WITH CONSISTENT SNAPSHOT
+        /// Whether `WITH CONSISTENT SNAPSHOT` was specified.
         snapshot: bool,
     },
-    /// COMMIT
+    /// The `COMMIT` statement.
     Commit {
-        /// AND CHAIN
+        /// Whether `AND CHAIN` was specified.
         chain: bool,
-        /// RELEASE
+        /// Whether `RELEASE` was specified.
         release: bool,
     },
-    /// ROLLBACK
+    /// The `ROLLBACK` statement.
     Rollback {
-        /// AND CHAIN
+        /// Whether `AND CHAIN` was specified.
         chain: bool,
-        /// RELEASE
+        /// Whether `RELEASE` was specified.
         release: bool,
     },
-    /// SAVEPOINT name
+    /// `SAVEPOINT`, with the savepoint's name.
     Savepoint(Vec<u8>),
-    /// ROLLBACK TO name
+    /// `ROLLBACK TO`, with the savepoint's name.
     RollbackTo(Vec<u8>),
-    /// RELEASE SAVEPOINT name
+    /// `RELEASE SAVEPOINT`, with the savepoint's name.
     ReleaseSavepoint(Vec<u8>),
-    /// SET, in order.
+    /// `SET`, with its assignments in order.
     Set(Vec<Assignment>),
-    /// USE name
+    /// `USE`, with the database name.
     Use(Vec<u8>),
-    /// KILL id
+    /// The `KILL` statement.
     Kill {
-        /// The proxy's number of a connection.
+        /// The proxy's ID of the session to kill.
         id: u64,
-        /// KILL QUERY: the connection stays.
+        /// Whether this is `KILL QUERY`, which keeps the connection open.
         query: bool,
     },
-    /// SHOW DATABASES
+    /// The `SHOW DATABASES` statement.
     ShowDatabases,
-    /// SHOW PROCESSLIST
+    /// The `SHOW PROCESSLIST` statement.
     ShowProcesses,
-    /// SHOW WARNINGS, SHOW ERRORS: of the statement before, from the connections that ran it.
+    /// `SHOW WARNINGS` or `SHOW ERRORS`, which report on the previous statement.
     ShowDiagnostics,
 }
 
-/// `name = value` of a SET.
+/// One `name = value` assignment of a `SET` statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// What is set.
+    /// The variable or setting to change.
     pub target: Target,
-    /// The value's SQL as it was written, without quotes if it is one string.
+    /// SQL text of the value, unquoted if it is a single string literal.
     pub value: Vec<u8>,
-    /// The whole assignment, to be put behind a SET for a server.
+    /// SQL text of the whole assignment, which can be appended to `SET` for a server.
     pub sql: Vec<u8>,
 }
 
-/// What a SET changes.
+/// The target of a `SET` assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// `@name`, in lower case.
+    /// A user variable (`@name`), in lower case.
     User(Vec<u8>),
-    /// A system variable of the session, in lower case.
+    /// A session system variable, in lower case.
     Session(Vec<u8>),
-    /// SET GLOBAL
+    /// A global system variable (`SET GLOBAL`).
     Global(Vec<u8>),
     /// SET NAMES and SET CHARACTER SET.
     Names,
-    /// SET TRANSACTION, SET SESSION TRANSACTION: `value` is what follows.
+    /// `SET TRANSACTION` or `SET SESSION TRANSACTION`. The assignment's `value` holds the
+    /// characteristics.
     Transaction {
-        /// For all that follow, not only for the next.
+        /// Whether the setting applies to all later transactions instead of only the next one.
         session: bool,
     },
 }
 
-/// What the answer to COM_STMT_PREPARE needs.
+/// Information needed for the response to COM_STMT_PREPARE.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Prepared {
-    /// How many `?` there are.
+    /// Number of `?` placeholders.
     pub parameters: usize,
-    /// A source prepares this to say which columns will come. None: no columns, or the proxy answers itself.
+    /// Data source and statement to prepare in order to obtain the result columns. `None` if there
+    /// are no columns or the proxy serves the statement itself.
     pub describe: Option<(Arc<str>, Vec<u8>)>,
 }
 
-/// A statement that is not run. It says what would make it possible.
+/// Error for a statement that cannot be executed, with a suggested remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Rejection {
-    /// MySQL's number of the error.
+    /// MySQL error number.
     pub number: u16,
-    /// The SQL state.
+    /// SQLSTATE code.
     pub state: [u8; 5],
-    /// What is in the way.
+    /// Description of the problem.
     pub reason: String,
-    /// What would make it possible. May be empty.
+    /// Suggested remedy. May be empty.
     pub remedy: String,
 }
 
@@ -223,12 +233,13 @@ impl fmt::Display for Rejection {
 }
 
 impl Rejection {
-    /// The statement has a meaning, but its answer would not be that of one database: 1235 42000 (ER_NOT_SUPPORTED_YET).
+    /// Returns error 1235 42000 (ER_NOT_SUPPORTED_YET), for a valid statement whose result could
+    /// differ from that of a single database.
     pub fn unsupported(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::new(1235, b"42000", reason, remedy)
     }
 
-    /// The statement cannot be read: 1064 42000 (ER_PARSE_ERROR).
+    /// Returns error 1064 42000 (ER_PARSE_ERROR), for a statement that cannot be parsed.
     pub fn syntax(reason: impl Into<String>) -> Self {
         Self::new(1064, b"42000", reason, "")
     }

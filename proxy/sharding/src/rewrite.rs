@@ -1,4 +1,4 @@
-//! A statement for one shard is the client's with some tokens replaced, byte for byte.
+//! Statement rewriting. A shard's statement is the client's text with some byte ranges replaced.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use crate::lexer::Lexed;
 use crate::names::{MemberKind, Names, TableLocation};
 use crate::{Argument, Value};
 
-/// Bytes of the statement and what stands there instead.
+/// A byte range of the statement and its replacement.
 #[derive(Clone, Debug)]
 pub(crate) struct Edit {
     pub range: Range<usize>,
@@ -17,15 +17,15 @@ pub(crate) struct Edit {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Bit {
     Text(String),
-    /// A part of the statement once more, its tables' names as they are in the shard.
+    /// A copy of a range of the statement, with physical table names substituted.
     Copy(Range<usize>),
-    /// A parameter.
+    /// A placeholder with a generated parameter value.
     Value(Value),
-    /// A table's name in the shard, in this quote if there is one.
+    /// A member's physical table name, with an optional quote character.
     Table(usize, Option<u8>),
 }
 
-/// A statement for a shard.
+/// A rewritten statement and its parameters.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Written {
     pub sql: Vec<u8>,
@@ -34,13 +34,13 @@ pub(crate) struct Written {
 
 pub(crate) struct Rewriter<'a> {
     lexed: &'a Lexed<'a>,
-    /// Tables' names.
+    /// Edits of table names only.
     tables: Vec<Edit>,
-    /// Everything, in order.
+    /// All edits, sorted by position.
     edits: Vec<Edit>,
 }
 
-/// The table that a member is in a shard.
+/// Function that returns a member's physical table name in a shard.
 pub(crate) type Tables<'a> = &'a dyn Fn(usize) -> Option<Arc<str>>;
 
 impl Edit {
@@ -50,7 +50,8 @@ impl Edit {
     }
 }
 
-/// Puts tables' real names where the statement names them, and takes the clients' name of the database away.
+/// Returns the edits that substitute physical table names and remove the logical database
+/// qualifier.
 pub(crate) fn table_edits(names: &Names<'_, '_>) -> Vec<Edit> {
     let lexed = names.lexed;
     let edit = |mention: &crate::names::Mention| {
@@ -100,10 +101,10 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// The statement between two bytes for a shard.
+    /// Rewrites a byte range of the statement for a shard.
     pub(crate) fn write(&self, range: Range<usize>, tables: Tables<'_>) -> Written {
         let mut written = Written::default();
-        // Where a hint stood there is only a space.
+        // Skip a leading hint together with the whitespace after it.
         let start = match self.lexed.hints.first() {
             Some(hint) if self.lexed.sql[..hint.start].trim_ascii().is_empty() => {
                 let spaces = self.lexed.sql[hint.end..].iter();
@@ -116,7 +117,7 @@ impl<'a> Rewriter<'a> {
         written
     }
 
-    /// A part of it, behind what is written already.
+    /// Appends a rewritten byte range to `written`.
     pub(crate) fn write_range(
         &self,
         range: Range<usize>,
@@ -134,7 +135,7 @@ impl<'a> Rewriter<'a> {
             .iter()
             .take_while(|edit| edit.range.start <= range.end);
         for edit in edits {
-            // What lies in something that was replaced is gone with it.
+            // Skip edits that lie inside an already replaced range.
             if edit.range.start < at || edit.range.end > range.end {
                 continue;
             }
@@ -158,7 +159,7 @@ impl<'a> Rewriter<'a> {
         self.plain(at..range.end, written);
     }
 
-    /// Copies bytes and the parameters among them.
+    /// Copies a byte range unchanged, along with its parameters.
     fn plain(&self, range: Range<usize>, written: &mut Written) {
         written.sql.extend(&self.lexed.sql[range.clone()]);
         let start = |&token: &usize| self.lexed.tokens[token].range().start;
@@ -178,7 +179,7 @@ fn write_name(name: &str, quote: Option<u8>, out: &mut Vec<u8>) {
     let quote = quote.or((!is_plain).then_some(b'`'));
     out.extend(quote);
     for byte in name.bytes() {
-        // A quote in a name stands there twice.
+        // Escape a quote inside a name by doubling it.
         out.extend(quote.filter(|&quote| quote == byte));
         out.push(byte);
     }

@@ -1,6 +1,7 @@
-//! Which nodes of a sharded table may hold the rows that a statement is about.
+//! Routing of a statement to the data nodes of a sharded table.
 //!
-//! For reading, too many nodes are slow but right; so whatever cannot be told means all of them. A row that is written has one place.
+//! For reads, extra nodes are slow but correct, so any uncertainty selects all nodes. An inserted
+//! row must resolve to exactly one node.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use crate::rules::{ShardedTable, Strategy};
 use crate::schema::Column;
 use crate::syntax::{Comparison, Expression, ExpressionKind};
 
-/// Combinations of values that are looked at for one statement.
+/// Maximum number of key value combinations evaluated per statement.
 const COMBINATIONS_MAX: usize = 10_000;
 
-/// Where the rows of a table are that a statement speaks of.
+/// Router for one sharded table in one statement.
 pub(crate) struct Route<'a, 'f> {
     pub table: &'a ShardedTable,
     pub hint: &'a Hint<'a>,
     pub constants: Constants<'a>,
-    /// The definition of a key column, if it is known.
+    /// Function that returns the definition of a key column, if it is known.
     pub column: &'f dyn Fn(&str) -> Option<&'a Column>,
 }
 
-/// What is known of a column: the reaches of its values, or its ends.
+/// The constraints on a key column: sets of possible values, and lower and upper bounds.
 #[derive(Default)]
 struct Known {
     values: Vec<Vec<Reach>>,
@@ -36,7 +37,7 @@ struct Known {
 }
 
 impl Route<'_, '_> {
-    /// The nodes where rows may be, given what is known of each key column.
+    /// Marks the nodes that may hold matching rows, given the constraints on each key column.
     pub(crate) fn nodes<'s>(&self, limits: &dyn Fn(&str) -> Vec<Limit<'s>>) -> Vec<bool> {
         let table = self.table;
         let mut found = vec![false; table.nodes.len()];
@@ -150,7 +151,7 @@ impl Route<'_, '_> {
         }
     }
 
-    /// The node of a row that is written.
+    /// Returns the node for an inserted row.
     pub(crate) fn node(&self, value: &dyn Fn(&str) -> Option<Literal>) -> Result<usize, Rejection> {
         let table = self.table;
         if table.nodes.len() == 1 {
@@ -193,8 +194,8 @@ impl Route<'_, '_> {
         let (keys, algorithm): (Vec<(&str, Key)>, _) = match strategy {
             Strategy::None => {
                 return refuse(
-                    format!("no strategy of {table} says where a row belongs"),
-                    "Give it a databaseStrategy or a tableStrategy",
+                    format!("{table} has no sharding strategy to route the row"),
+                    "Configure a databaseStrategy or tableStrategy for the table",
                 );
             }
             Strategy::Hint(algorithm) => {
@@ -203,7 +204,8 @@ impl Route<'_, '_> {
                     return refuse(
                         format!("{table} is sharded by hints, and the statement has none"),
                         &format!(
-                            "Put /* SHARDINGSPHERE_HINT: {table}.SHARDING_{what}_VALUE=.. */ before it"
+                            "Prefix the statement with /* SHARDINGSPHERE_HINT: \
+                             {table}.SHARDING_{what}_VALUE=.. */"
                         ),
                     );
                 };
@@ -215,20 +217,16 @@ impl Route<'_, '_> {
                 for name in names {
                     let Some(literal) = value(name) else {
                         return refuse(
-                            format!(
-                                "{table}.{name} decides where the row belongs, and has no constant value"
-                            ),
-                            "Write a value or a parameter there",
+                            format!("the shard key {table}.{name} has no constant value"),
+                            "Provide a literal or a parameter",
                         );
                     };
                     match written(&literal, (self.column)(name), wants_text) {
                         Ok(key) => keys.push((&**name, key)),
                         Err(why) => {
                             return refuse(
-                                format!(
-                                    "{table}.{name} decides where the row belongs, and its value {why}"
-                                ),
-                                "Write another value",
+                                format!("the value of the shard key {table}.{name} {why}"),
+                                "Use a different value",
                             );
                         }
                     }
@@ -247,18 +245,18 @@ impl Route<'_, '_> {
         match algorithm.exact(naming, targets, &keys) {
             Ok(Some(at)) => Ok(at),
             Ok(None) => refuse(
-                format!("there is no place in {table} for {}", shown()),
-                "Its data nodes do not have what the algorithm names",
+                format!("{table} has no data node for {}", shown()),
+                "The algorithm's result is not among the table's data nodes",
             ),
             Err(why) => refuse(
                 format!("{table}, {}: {why}", shown()),
-                "Write another value",
+                "Use a different value",
             ),
         }
     }
 }
 
-/// The values of `a = 1 OR a IN (2, 3)`.
+/// Collects the values of a condition such as `a = 1 OR a IN (2, 3)`.
 fn collect(
     branches: &[Expression],
     reach_of: &dyn Fn(&Expression) -> Reach,

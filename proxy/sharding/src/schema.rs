@@ -1,14 +1,14 @@
-//! The tables as their servers have them.
+//! Table metadata read from the database servers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Run this on every source, as text, and give the rows to [`Schema::add`]: once at the start and after each
-/// [`crate::Plan::changes_schema`].
+/// Query for table metadata. Run it on every data source with the text protocol and pass the rows
+/// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].
 pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COLLATION_NAME, IS_NULLABLE, \
      COLUMN_KEY, EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() ORDER BY TABLE_NAME, ORDINAL_POSITION";
 
-/// All tables of all sources.
+/// Metadata of the tables in all data sources.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
     sources: HashMap<Arc<str>, HashMap<String, Table>>,
@@ -24,37 +24,38 @@ pub(crate) struct Column {
     pub name: String,
     pub class: Class,
     pub is_auto_increment: bool,
-    /// `SELECT *` and an INSERT without columns leave it out.
+    /// Whether the column is omitted from `SELECT *` and from an INSERT without a column list.
     pub is_invisible: bool,
 }
 
-/// How values of a column are compared.
+/// Type class of a column, which determines how its values are compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Java has an Integer for it if it is narrow, else a Long.
+    /// An integer type. Java represents narrow ones as Integer and the others as Long.
     Integer {
         is_narrow: bool,
     },
-    /// With so many digits behind the point.
+    /// A decimal type with this scale.
     Decimal(u32),
     Double,
     Text {
-        /// Different bytes are different values, but for spaces at the end.
+        /// Whether the collation compares bytes, apart from trailing spaces.
         is_exact: bool,
-        /// Spaces at the end count.
+        /// Whether trailing spaces are significant (NO PAD).
         is_unpadded: bool,
     },
     Binary,
-    /// DATE if it has no time of day. The digits are those of a second's fraction.
+    /// DATE, or DATETIME and TIMESTAMP if `has_clock` is set. `digits` is the fractional seconds
+    /// precision.
     Time {
         has_clock: bool,
         digits: u8,
     },
-    /// ENUM and SET: by their place in the list.
+    /// ENUM and SET, which sort by position in their definition.
     Listed,
     /// TIME and BIT.
     Plain,
-    /// JSON, UUID and whatever else has an order of its own.
+    /// JSON, UUID and other types with a special sort order.
     Other,
 }
 
@@ -105,7 +106,7 @@ impl Class {
         }
     }
 
-    /// Whether equal values have equal bytes, so that they find the same shard.
+    /// Returns whether equal values have identical bytes and therefore map to the same shard.
     pub(crate) fn is_exact(&self) -> bool {
         !matches!(
             self,
@@ -118,7 +119,8 @@ impl Class {
 }
 
 impl Schema {
-    /// Takes a row of [`SCHEMA_QUERY`]'s answer from a source: its seven values, None for NULL. A row of another shape is left out.
+    /// Adds one row of a data source's [`SCHEMA_QUERY`] result: seven values, with `None` for NULL.
+    /// Rows without a table or column name are ignored.
     pub fn add(&mut self, source: &str, row: &[Option<&[u8]>]) {
         let text = |at: usize| {
             let value = row.get(at).copied().flatten().unwrap_or_default();
@@ -141,7 +143,7 @@ impl Schema {
         table.columns.push(column);
     }
 
-    /// A table of a source, its name in any case.
+    /// Looks up a table in a data source, ignoring case.
     pub(crate) fn table(&self, source: &str, name: &str) -> Option<&Table> {
         self.sources.get(source)?.get(&name.to_lowercase())
     }

@@ -1,4 +1,4 @@
-//! A client of MySQL's protocol that shows packets as they are.
+//! A minimal MySQL client that exposes raw packets.
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use diwan_mysql::{Capabilities, Greeting, Login, Reply, write_packet};
 use diwan_sharding::{Column, Format, Value};
 
-/// Protocol 4.1, with passwords by plugins, and a database.
+/// Capabilities for protocol 4.1, authentication plugins and an initial database.
 const CAPABILITIES: u32 = Capabilities::MYSQL
     | Capabilities::DATABASE
     | Capabilities::PROTOCOL_41
@@ -16,15 +16,15 @@ const QUERY: u8 = 3;
 const PREPARE: u8 = 22;
 const EXECUTE: u8 = 23;
 const CLOSE: u8 = 25;
-/// The statement that was prepared last, whose number nobody has to wait for.
-/// Source: MariaDB/server:sql/sql_prepare.cc, find_prepared_statement
+/// Statement ID that means the most recently prepared statement, so the client need not wait for
+/// the real ID. Source: MariaDB/server:sql/sql_prepare.cc, find_prepared_statement
 const LAST: [u8; 4] = [0xff; 4];
 
 pub struct Client {
     stream: BufReader<TcpStream>,
 }
 
-/// What a server answers.
+/// A server's response to a statement.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QueryResult {
     pub affected: u64,
@@ -32,11 +32,11 @@ pub struct QueryResult {
     pub rows: Vec<Vec<u8>>,
 }
 
-/// An error's number and text.
+/// An error number and message.
 pub type Error = (u16, String);
 
 impl Client {
-    /// Logs in as root, who has no password.
+    /// Logs in as root without a password.
     pub fn connect(port: u16, database: &str) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -75,7 +75,7 @@ impl Client {
         payload
     }
 
-    /// Packets up to the EOF behind them.
+    /// Reads packets up to the next EOF packet.
     fn until_eof(&mut self) -> Result<Vec<Vec<u8>>, Error> {
         let mut packets = Vec::new();
         loop {
@@ -110,7 +110,7 @@ impl Client {
         }
     }
 
-    /// Asks in the form that the answer is to have.
+    /// Runs a statement with the protocol that yields rows in `format`.
     pub fn ask(
         &mut self,
         sql: &[u8],
@@ -121,7 +121,7 @@ impl Client {
         self.hear(format)
     }
 
-    /// Asks, and leaves the answer to [`Self::hear`]. Others can be asked meanwhile.
+    /// Sends a statement without waiting. Call [`Self::hear`] to read the response.
     pub fn tell(&mut self, sql: &[u8], parameters: &[Value], format: Format) {
         if format == Format::Text {
             assert!(parameters.is_empty());
@@ -161,14 +161,14 @@ impl Client {
         self.send(0, &[&prepare, &execute, &[&[CLOSE], &LAST[..]].concat()]);
     }
 
-    /// The next answer.
+    /// Reads the next response.
     pub fn hear(&mut self, format: Format) -> Result<QueryResult, Error> {
         if format == Format::Text {
             return self.answer();
         }
         let prepared = self.packet();
         if prepared[0] == 0xff {
-            // There is nothing to execute either.
+            // The pipelined execute fails as well.
             assert!(self.answer().is_err());
             return Err(error(&prepared));
         }

@@ -1,4 +1,4 @@
-//! The crate as a proxy uses it.
+//! Integration tests that use the crate as a proxy does.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod client;
@@ -11,7 +11,7 @@ mod rules;
 use diwan_document::{Node, parse};
 use diwan_sharding::{Options, Planner, Rules, Schema};
 
-/// A planner for rules that have no problem.
+/// Creates a planner from rules that must produce no diagnostics.
 fn planner(text: &str, sources: &[&str], options: Options) -> Planner {
     let root = parse(text, true).unwrap();
     let rules: Vec<&Node> = root.get("rules").unwrap().items().iter().collect();
@@ -20,7 +20,7 @@ fn planner(text: &str, sources: &[&str], options: Options) -> Planner {
     Planner::new(rules, options)
 }
 
-/// Tables as `name: column kind, column kind`.
+/// Adds tables given as `name: column type; column type`.
 fn schema(source: &str, tables: &[&str], schema: &mut Schema) {
     for table in tables {
         let (table, columns) = table.split_once(": ").unwrap();

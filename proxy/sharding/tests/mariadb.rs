@@ -1,5 +1,6 @@
-//! The same statements to one database and, by plans and merges, to several: the answers must be the same.
-//! `interop/check-sharding` starts the server and runs this.
+//! Differential tests that run each statement on a single database and, through the planner and
+//! merger, on shards. The results must match. `interop/check-sharding` starts the server and runs
+//! these tests.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use crate::random::Random;
 
 const MERGE_BYTES_MAX: usize = 64 << 20;
 
-/// A planner and the databases that its parts go to.
+/// A planner and connections to its data sources.
 struct Shards {
     planner: Planner,
     sources: BTreeMap<String, Client>,
@@ -34,7 +35,7 @@ fn port() -> u16 {
     port.parse().unwrap()
 }
 
-/// Makes databases anew, called `PREFIX_SOURCE`, and one for comparison.
+/// Recreates the shard databases `PREFIX_SOURCE` and an unsharded reference database.
 fn databases(prefix: &str, sources: &[&str]) -> (Client, BTreeMap<String, Client>) {
     let mut root = Client::connect(port(), "mysql");
     let mut make = |name: &str| {
@@ -99,7 +100,7 @@ impl Shards {
         self.planner.set_schema(schema);
     }
 
-    /// Asks all databases before it waits for the first.
+    /// Sends all parts before reading any response.
     fn parts(
         &mut self,
         parts: &[Part],
@@ -178,7 +179,7 @@ impl Shards {
     }
 }
 
-/// The values of a row of the text protocol.
+/// Decodes the values of a text protocol row.
 fn texts(row: &[u8]) -> Vec<Option<String>> {
     let mut values = Vec::new();
     let mut rest = row;
@@ -205,7 +206,7 @@ fn texts(row: &[u8]) -> Vec<Option<String>> {
     values
 }
 
-/// What differs between two answers, or nothing.
+/// Describes the difference between two results, if there is one.
 fn difference(
     plain: &QueryResult,
     other: &QueryResult,
@@ -261,7 +262,7 @@ fn difference(
 #[derive(Default)]
 struct Count {
     equal: u32,
-    /// One database has no answer either.
+    /// Number of statements that also fail on the single database.
     failed: u32,
     refused: BTreeMap<String, u32>,
     wrong: Vec<String>,
@@ -308,7 +309,8 @@ impl Count {
         self
     }
 
-    /// Prints what there was. No answer may be wrong, and for each one that is refused so many are equal.
+    /// Prints the statistics. Asserts that no result is wrong and that there are `equal_min`
+    /// matching results per rejection.
     fn report(self, name: &str, equal_min: u32) {
         let refused: u32 = self.refused.values().sum();
         println!(
@@ -337,7 +339,7 @@ fn text(node: &Node) -> String {
     }
 }
 
-/// ShardingSphere's own queries over its own tables.
+/// Runs ShardingSphere's test queries on its test tables.
 fn scenario(name: &str, rules: &str, tables: &str) {
     let root = parse(rules, true).unwrap();
     let Json::Map(storage) = &root.get("storage").unwrap().value else {
@@ -354,7 +356,7 @@ fn scenario(name: &str, rules: &str, tables: &str) {
                 plain.ask(sql.as_bytes(), &[], Format::Text).is_ok(),
                 "{sql}"
             ),
-            // Rows that only a hint could place are left out on both sides.
+            // Rows that need a hint to be routed are omitted on both sides.
             Err(Failure::Refused(refusal)) => {
                 assert!(refusal.reason.contains("hints"), "{sql}: {refusal}")
             }
@@ -421,7 +423,7 @@ fn shardingspheres_queries_over_tables() {
     );
 }
 
-/// A hundred tables for each one.
+/// Each logical table has a hundred physical tables.
 #[test]
 #[ignore = "needs MARIADB_PORT"]
 fn shardingspheres_queries_over_databases_and_tables() {
@@ -451,7 +453,7 @@ rules:
 - !BROADCAST {tables: [currency]}
 ";
 
-/// The same tables in one source, where `currency` is a table like any other.
+/// Rules for the bank's tables in a single data source, where `currency` is an ordinary table.
 const LOCAL: &str = "
 rules:
 - !SHARDING
@@ -473,7 +475,8 @@ const TABLES: [&str; 3] = [
     "CREATE TABLE currency (code CHAR(3) PRIMARY KEY, rate INT)",
 ];
 
-/// The statement with parameters for the whole numbers of its conditions and limits, each sent in one of the ways of drivers.
+/// Replaces the integers in conditions and limits with parameters, using the various types that
+/// drivers send.
 fn parametrised(sql: &str) -> (String, Vec<Value>) {
     let (mut out, mut parameters) = (String::new(), Vec::new());
     let mut takes = false;
@@ -502,7 +505,8 @@ fn parametrised(sql: &str) -> (String, Vec<Value>) {
     (out, parameters)
 }
 
-/// What a seed decides: tables' rows, changes of them, and queries. `name` keeps its databases apart from those of other worlds.
+/// Runs the rows, changes and queries that one seed generates. `name` is a database prefix that is
+/// unique among concurrent runs.
 fn world(seed: u64, name: &str) -> Count {
     let mut count = Count::default();
     let mut random = Random(seed);
@@ -512,7 +516,7 @@ fn world(seed: u64, name: &str) -> Count {
     };
     let (mut plain, sources) = databases(name, names);
     let mut shards = Shards::new(rules, &format!("{name}_plain"), sources);
-    // As MySQL 8 has it from the start.
+    // ONLY_FULL_GROUP_BY is the default in MySQL 8.
     if seed.is_multiple_of(2) {
         let strict = b"SET sql_mode = CONCAT(@@sql_mode, ',ONLY_FULL_GROUP_BY')";
         for client in shards.sources.values_mut().chain([&mut plain]) {
@@ -585,7 +589,7 @@ fn world(seed: u64, name: &str) -> Count {
     count
 }
 
-/// Of a seed.
+/// Number of statements per seed.
 const STATEMENTS: usize = 1000;
 
 #[test]
@@ -594,7 +598,7 @@ fn random_statements_over_a_bank() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..13".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
     let (next, to) = (AtomicU64::new(from.parse().unwrap()), to.parse().unwrap());
-    // A world waits for its server most of the time.
+    // Use more threads than cores, because each run mostly waits for the server.
     let worlds = 2 * thread::available_parallelism().map_or(1, usize::from);
     let run = |number: usize| {
         let mut count = Count::default();

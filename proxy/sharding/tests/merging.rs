@@ -35,7 +35,7 @@ fn numbers() -> Planner {
     planner(RULES, &sources, options)
 }
 
-/// How the planner merges a statement.
+/// Returns the merge that the planner creates for a statement.
 fn merge(sql: &str) -> Arc<RowMerge> {
     let plan = numbers()
         .plan(sql.as_bytes(), &[], &Context::default())
@@ -63,7 +63,7 @@ const LONGLONG: u8 = 8;
 const NEWDECIMAL: u8 = 246;
 const BLOB: u8 = 252;
 
-/// A row of the text protocol, its values shorter than 251 bytes.
+/// Encodes a text protocol row whose values are shorter than 251 bytes.
 fn row(values: &[&str]) -> Vec<u8> {
     let mut row = Vec::new();
     for value in values {
@@ -78,7 +78,7 @@ fn row(values: &[&str]) -> Vec<u8> {
     row
 }
 
-/// Runs a merge; also the most rows that parts had given beyond those that came out.
+/// Runs a merge. Returns its rows and the maximum number of rows consumed but not yet emitted.
 fn run(
     merge: &RowMerge,
     columns: &[Column],
@@ -158,7 +158,7 @@ fn a_joined_text_is_as_long_as_one_server_makes_it() {
         vec![row(&["NULL"])],
         vec![row(&["3.00"])],
     ];
-    // What MariaDB says of group_concat_max_len = 1024, and of 8.
+    // The column lengths that MariaDB reports for a group_concat_max_len of 1024 and of 8.
     for (length, is_there) in [(16 * 1024, true), (16 * 8, false)] {
         let column = Column {
             length,
@@ -215,7 +215,7 @@ fn memory_is_bounded_and_malformed_rows_are_named() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Sorted parts become one sorted answer, of which the merger never holds more than one row of each part.
+    /// Sorted parts merge into a sorted result, and the merger holds at most one row per part.
     #[test]
     fn sorted_rows_stay_sorted(
         values in prop::collection::vec((0usize..3, -50i32..50), 0..60),
@@ -234,7 +234,7 @@ proptest! {
         prop_assert!(held <= 3 + offset);
     }
 
-    /// Groups of parts become the groups of all, in both ways of grouping.
+    /// Both sorted and unsorted grouping produce the groups of the combined rows.
     #[test]
     fn groups_are_those_of_all_rows(values in prop::collection::vec((0usize..3, 0i32..8, -9i64..9), 0..60)) {
         let mut groups = std::collections::BTreeMap::new();
@@ -257,7 +257,7 @@ proptest! {
         prop_assert_eq!(run(&unsorted, &columns, &parts, 1 << 16).unwrap().0, wanted);
     }
 
-    /// Whatever comes as a statement, a rule or a row, nothing panics.
+    /// Arbitrary bytes as a statement, rule or row cause no panic.
     #[test]
     fn any_bytes_are_borne(seed in 0usize..400, at in 0usize..200, bytes in prop::collection::vec(any::<u8>(), 0..8)) {
         let seeds = diwan_sharding::fuzz::seeds();

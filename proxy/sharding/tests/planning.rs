@@ -88,7 +88,7 @@ fn plan(planner: &Planner, sql: &str, parameters: &[Value]) -> Result<Plan, Reje
     planner.plan(sql.as_bytes(), parameters, &context)
 }
 
-/// `source: statement` for each part.
+/// Formats each part as `source: statement`.
 fn parts(plan: &Plan) -> Vec<String> {
     match &plan.action {
         Action::Run { parts, .. } => parts
@@ -115,7 +115,7 @@ fn the_same_key_finds_one_shard_however_a_driver_sends_it() {
             "{key:?}"
         );
     }
-    // A text that is a number by accident, and none that a number finds.
+    // The server compares '7abc' as the number 7, so all shards are queried.
     let many = plan(&planner, sql, &[Value::Text(b"7abc".to_vec())]).unwrap();
     assert_eq!(parts(&many).len(), 3);
 }
@@ -188,7 +188,7 @@ fn texts_and_times_are_keys_as_their_collation_and_type_say() {
         count("SELECT text FROM log WHERE at > '2026-12-31 23:59:59'"),
         2
     );
-    // As latin1 these bytes are two letters, and not the key of 'ë'.
+    // In latin1, these bytes are two characters and not the key 'ë'.
     let latin1 = Context {
         collation: 8,
         ..Context::default()
@@ -202,10 +202,7 @@ fn texts_and_times_are_keys_as_their_collation_and_type_say() {
         assert_eq!(parts(&plan.unwrap())[0].matches("SELECT").count(), shards);
     }
     let refusal = plan(&planner, "INSERT INTO log VALUES ('2031-01-01', 'a')", &[]).unwrap_err();
-    assert!(
-        refusal.reason.contains("there is no place in log"),
-        "{refusal}"
-    );
+    assert!(refusal.reason.contains("log has no data node"), "{refusal}");
 }
 
 #[test]
@@ -230,19 +227,19 @@ fn joins_run_where_their_rows_lie_together() {
     for (sql, reason) in [
         (
             "SELECT * FROM account a, entry e",
-            "may lie in different shards",
+            "may be in different shards",
         ),
         (
             "SELECT * FROM account a JOIN entry e ON a.id = e.id",
-            "may lie in different shards",
+            "may be in different shards",
         ),
         (
             "SELECT * FROM account a JOIN account b ON a.owner = b.owner",
-            "may lie in different shards",
+            "may be in different shards",
         ),
         (
             "SELECT * FROM currency c LEFT JOIN account a ON a.owner = c.code",
-            "may be missing",
+            "nullable side of an outer join",
         ),
         (
             "SELECT * FROM currency WHERE code IN (SELECT owner FROM account)",
@@ -278,7 +275,7 @@ fn joins_run_where_their_rows_lie_together() {
         ),
         (
             "SELECT CONCAT(COUNT(*), ' rows') FROM account",
-            "an expression of aggregates",
+            "this expression of aggregates",
         ),
         (
             "SELECT owner, COUNT(*) FROM account GROUP BY owner HAVING MAX(owner) > 'a'",
@@ -286,9 +283,9 @@ fn joins_run_where_their_rows_lie_together() {
         ),
         (
             "SELECT STDDEV(balance) FROM account",
-            "an expression of aggregates",
+            "this expression of aggregates",
         ),
-        ("SELECT @a := id FROM account", "a variable or a lock"),
+        ("SELECT @a := id FROM account", "cannot set a user variable"),
     ] {
         let refusal = plan(&planner, sql, &[]).unwrap_err();
         assert!(refusal.to_string().contains(reason), "{sql}: {refusal}");
@@ -312,7 +309,7 @@ fn joins_run_where_their_rows_lie_together() {
             "{found:?}"
         );
     }
-    // Each group lies in one shard.
+    // Each group is contained in one shard.
     let whole = "SELECT account_id, SUM(amount) / COUNT(*) FROM entry GROUP BY account_id HAVING COUNT(*) > 1";
     assert_eq!(parts(&plan(&planner, whole, &[]).unwrap()).len(), 3);
 }
@@ -321,7 +318,7 @@ fn joins_run_where_their_rows_lie_together() {
 fn values_that_count_once_are_counted_over_all_shards() {
     let planner = bank();
     let first = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).remove(0);
-    // A limit is for the answer, not for the values.
+    // LIMIT applies to the merged result, not to the distinct values.
     assert_eq!(
         first("SELECT COUNT(DISTINCT id) c FROM account LIMIT 1"),
         "ds_0: SELECT DISTINCT id c FROM account LIMIT 2147483647"
@@ -338,12 +335,12 @@ fn what_only_looks_like_parts_is_refused() {
     for (sql, reason) in [
         (
             "WITH s AS (SELECT * FROM account) SELECT * FROM s x JOIN s y ON x.owner = y.owner",
-            "s of WITH is read more than once",
+            "expression s is read more than once",
         ),
-        // Each shard has a group of accounts without entries.
+        // Every shard has its own NULL group of accounts without entries.
         (
             "SELECT e.account_id, STDDEV(a.balance) FROM account a LEFT JOIN entry e ON a.id = e.account_id GROUP BY e.account_id",
-            "an expression of aggregates",
+            "this expression of aggregates",
         ),
         (
             "SELECT * FROM (SELECT id, ROW_NUMBER() OVER (ORDER BY id) n FROM account) x WHERE x.id = 5",
@@ -355,19 +352,19 @@ fn what_only_looks_like_parts_is_refused() {
         ),
         (
             "INSERT INTO person (id) SELECT COUNT(*) FROM ticket",
-            "an aggregate of an INSERT .. SELECT",
+            "an aggregate in an INSERT .. SELECT",
         ),
         (
             "DELETE a FROM account a JOIN (SELECT SUM(amount) s FROM entry) e ON a.balance = e.s WHERE a.balance = 0",
-            "may lie in different shards",
+            "may be in different shards",
         ),
         (
             "SELECT DISTINCT SUM(amount) FROM entry GROUP BY account_id ORDER BY account_id",
-            "DISTINCT beside aggregates",
+            "DISTINCT together with aggregates",
         ),
         (
             "SELECT owner, COUNT(*) FROM account",
-            "a value beside aggregates",
+            "a non-aggregated value without GROUP BY",
         ),
         (
             "SELECT balance AS owner, COUNT(*) FROM account GROUP BY owner",
@@ -452,11 +449,11 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
     for (sql, reason) in [
         (
             "INSERT INTO account (owner) VALUES ('a')",
-            "account.id decides where the row belongs, and has no constant value",
+            "the shard key account.id has no constant value",
         ),
         (
             "INSERT INTO account (id, owner) VALUES (NULL, 'a')",
-            "its value is NULL",
+            "the shard key account.id is NULL",
         ),
         (
             "INSERT INTO account VALUES (1, 'a')",
@@ -468,15 +465,15 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
         ),
         (
             "INSERT INTO account SELECT id, name, 0 FROM person",
-            "it is not known in which shard",
+            "cannot determine the shard",
         ),
         (
             "INSERT INTO currency (code) VALUES ('EUR')",
-            "would count id on its own",
+            "its own AUTO_INCREMENT value for id",
         ),
         (
             "INSERT INTO currency VALUES (1, UUID())",
-            "another random value",
+            "a non-deterministic function",
         ),
     ] {
         let refusal = plan(&planner, sql, &[]).unwrap_err();
@@ -520,7 +517,7 @@ fn changes_of_many_rows_are_meant() {
         ),
         (
             "UPDATE currency c JOIN account a ON a.owner = c.code SET c.code = 'x'",
-            "is changed by what is in a",
+            "a broadcast table cannot read a,",
         ),
     ] {
         let refusal = plan(&planner, sql, &[]).unwrap_err();

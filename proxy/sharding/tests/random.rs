@@ -1,6 +1,6 @@
-//! Statements that a seed decides, about the tables of `mariadb::BANK`.
+//! Seeded generator of statements on the tables of `mariadb::BANK`.
 
-/// Numbers that a seed decides.
+/// A seeded pseudo-random number generator.
 pub struct Random(pub u64);
 
 impl Random {
@@ -37,7 +37,7 @@ impl Random {
             "({id}, {}, {}, {}, {}, {}, {}, {}, {opened}, {clock})",
             self.pick(&names),
             self.pick(&names),
-            // Of texts that are equal but for spaces any may stand for all.
+            // A server may return any one of several strings that differ only in trailing spaces.
             self.pick(&names[..14]),
             self.pick(&["'z'", "'b'", "'a'", "NULL"]),
             if self.below(10) == 0 {
@@ -50,12 +50,13 @@ impl Random {
         )
     }
 
-    /// A query whose answer does not depend on how a server goes through its rows, and whether it is ordered.
+    /// Returns a query with a deterministic result, and whether that result is ordered.
     pub fn query(&mut self) -> (String, bool) {
         let plain = [
             "id", "owner", "title", "code", "kind", "balance", "small", "rate", "opened", "clock",
         ];
-        // Of equal texts any may stand for all.
+        // Use only exactly compared values, because a server may return any one of several equal
+        // strings.
         let exact = [
             "id",
             "code",
@@ -141,7 +142,7 @@ impl Random {
             34.. => {
                 let key = self.pick(&exact);
                 let order = self.pick(&["", " ORDER BY 1", " ORDER BY 2 DESC, 1"]);
-                // MariaDB tells an average of 14 / 2 from one of 7 / 1.
+                // MariaDB treats the averages 14 / 2 and 7 / 1 as distinct.
                 let one = if one.starts_with("AVG") { two } else { one };
                 let one = if one.starts_with("AVG") {
                     "MAX(id)"
@@ -246,7 +247,7 @@ impl Random {
         }
     }
 
-    /// Columns and aliases with each other's names, in every clause.
+    /// Returns a query in which aliases shadow column names in every clause.
     fn named(&mut self) -> String {
         let names = ["id", "small", "balance", "opened", "x", "y"];
         let values = [
@@ -283,7 +284,7 @@ impl Random {
             "a.id = 11",
         ]);
         let mut distinct = self.pick(&["", "DISTINCT "]);
-        // MariaDB forgets the offset of a LIMIT where the one row is a constant.
+        // MariaDB ignores the offset of a LIMIT when the only row is constant.
         if [one, two, three] == ["1"; 3] {
             distinct = "";
         }
@@ -300,7 +301,7 @@ impl Random {
             ),
             2 => {
                 let (sum, other) = (self.pick(&sums), self.pick(&sums));
-                // MariaDB 10.11 adds the rows with NULL to the group before them, if there is a DISTINCT and they come last.
+                // With DISTINCT, MariaDB 10.11 adds trailing NULL rows to the preceding group.
                 let one = if one == "-balance" { "balance" } else { one };
                 let having = self.pick(&["", " HAVING COUNT(*) > 2", " HAVING y > 3"]);
                 let order = self.pick(&[
@@ -330,7 +331,7 @@ impl Random {
         }
     }
 
-    /// What looks as if each shard could answer its part, and cannot.
+    /// Returns a query that appears to be computable per shard but is not.
     fn tricky(&mut self) -> String {
         let id = self.below(9);
         let pair = self.pick(&["x.small = y.small", "x.id = y.id", "x.id = y.small"]);
@@ -402,7 +403,8 @@ impl Random {
         format!("{one} {} {two}{more} ORDER BY {order}", sets[0])
     }
 
-    /// Tables joined by anything: either the planner sees that the rows lie together, or it refuses.
+    /// Returns an arbitrary join. The planner must either prove that the rows are colocated or
+    /// reject it.
     fn join(&mut self) -> String {
         let ons = [
             "a.id = e.account_id",
@@ -462,7 +464,7 @@ impl Random {
                 let (table, by) = thirds[self.below(thirds.len() as u64) as usize];
                 format!(" {second} {table} ON {by}")
             }
-            // Inside of the side that may be missing.
+            // Nest a join inside the nullable side.
             _ => {
                 let by = self.pick(&[
                     "b.id = e.account_id",

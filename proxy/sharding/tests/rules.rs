@@ -49,43 +49,43 @@ fn what_cannot_be_honoured_is_named_with_its_line() {
     let cases = [
         (
             "- !SHARDING\n  tables: {}\n  color: red\n",
-            "4: !SHARDING.color is not known",
+            "4: unknown key !SHARDING.color",
         ),
         (
             &*format!("{table}      colour: red\n"),
-            "6: tables.t.colour is not known",
+            "6: unknown key tables.t.colour",
         ),
         (
             "- !SHARDING\n  shardingAlgorithms:\n    own: {type: CLASS_BASED, props: {strategy: STANDARD, algorithmClassName: com.x.Own}}\n",
-            "4: shardingAlgorithms.own: CLASS_BASED: com.x.Own is Java and cannot run here; INLINE may say the same",
+            "4: shardingAlgorithms.own: CLASS_BASED: com.x.Own is Java code and cannot run in Diwan; use an INLINE expression instead",
         ),
         (
             "- !SHARDING\n  shardingAlgorithms:\n    own: {type: MOD, props: {sharding-count: 0}}\n",
-            "4: shardingAlgorithms.own: sharding-count: 0 is not above 0",
+            "4: shardingAlgorithms.own: sharding-count: 0 must be greater than 0",
         ),
         (
             &*format!(
                 "{table}      tableStrategy: {{standard: {{shardingColumn: id, shardingAlgorithmName: x}}}}\n"
             ),
-            "6: tables.t.tableStrategy: there is no algorithm 'x'",
+            "6: tables.t.tableStrategy: unknown algorithm 'x'",
         ),
         (
             "- !SHARDING\n  tables:\n    t: {actualDataNodes: 'ds_7.t'}\n",
-            "4: t: there is no data source 'ds_7'",
+            "4: t: unknown data source 'ds_7'",
         ),
         (
             "- !SHARDING\n  tables:\n    t: {actualDataNodes: 'ds_0.t_${0..'}\n",
-            "4: tables.t.actualDataNodes: a value is expected at ''",
+            "4: tables.t.actualDataNodes: expected a value at ''",
         ),
         (
             "- !SHARDING\n  tables: {a: {actualDataNodes: 'ds_0.a'}, b: {actualDataNodes: 'ds_1.b'}}\n  bindingTables: ['a,b']\n",
-            "4: bindingTables: a and b have other data nodes, so that they cannot be bound",
+            "4: bindingTables: a and b have different data nodes, so they cannot be bound",
         ),
         (
             "- !SINGLE {tables: ['ds_9.t']}\n",
-            "2: !SINGLE: there is no data source 'ds_9'",
+            "2: !SINGLE: unknown data source 'ds_9'",
         ),
-        ("- !SHADOW {}\n", "2: rules: !SHADOW is no rule of sharding"),
+        ("- !SHADOW {}\n", "2: rules: unsupported rule !SHADOW"),
     ];
     for (rules, problem) in cases {
         assert_eq!(

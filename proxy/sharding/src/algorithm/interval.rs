@@ -1,4 +1,4 @@
-//! INTERVAL: a table for each month, week, day and the like.
+//! The INTERVAL algorithm, with one table per time interval, such as a month, week or day.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use jiff::civil::DateTime;
 use super::pattern::Pattern;
 use crate::key::Key;
 
-/// Steps that are walked for one range; beyond them all targets count.
+/// Maximum number of intervals enumerated for a range. Longer ranges are routed to all targets.
 const STEPS_MAX: i64 = 10_000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Interval {
     pub(super) pattern: Pattern,
     pub(super) from: DateTime,
-    /// The last step begins here at the latest. None: there is no last one.
+    /// Latest start of an interval, or `None` if there is no upper bound.
     pub(super) to: Option<DateTime>,
-    /// What a table's name ends with, of the step's beginning.
+    /// Pattern that formats an interval's start as the table name suffix.
     pub(super) suffix: Pattern,
     pub(super) amount: i64,
     pub(super) unit: Unit,
@@ -30,7 +30,7 @@ pub(super) enum Unit {
 }
 
 impl Interval {
-    /// Where a step begins.
+    /// Returns the start of the interval with this index.
     fn step(&self, number: i64) -> Option<DateTime> {
         let amount = number.checked_mul(self.amount)?;
         match self.unit {
@@ -49,13 +49,14 @@ impl Interval {
         }
     }
 
-    /// The step that a time is in. None: before the first.
+    /// Returns the index of the interval that contains `time`, or `None` if it precedes the first
+    /// one.
     fn number(&self, time: DateTime) -> Option<i64> {
         if time < self.from {
             return None;
         }
         let length = match self.unit {
-            // At least so long; what is too far is taken back below.
+            // Use the shortest possible month. The loop below corrects an overestimated index.
             Unit::Months(months) => months * 28 * 86_400,
             Unit::Seconds(seconds) => seconds,
         };
@@ -81,7 +82,7 @@ impl Interval {
             Key::Time(time) => Some(*time),
             key => self.pattern.parse(&key.to_string()),
         };
-        time.ok_or_else(|| format!("'{key}' does not have the form of datetime-pattern"))
+        time.ok_or_else(|| format!("'{key}' does not match datetime-pattern"))
     }
 
     pub(super) fn exact(&self, targets: &[Arc<str>], key: &Key) -> Result<Option<usize>, String> {
@@ -130,7 +131,7 @@ impl Interval {
     }
 }
 
-/// `2026-12-21 02:19:18`, of which a fraction may follow.
+/// Parses a key such as `2026-12-21 02:19:18`, which may be followed by a fraction.
 pub(super) fn moment(key: &Key) -> Option<DateTime> {
     if let Key::Time(time) = key {
         return Some(*time);

@@ -1,5 +1,5 @@
-//! ShardingSphere's sharding algorithms, with the answers of the originals.
-//! Source: apache/shardingsphere:features/sharding/core/src/main/java/org/apache/shardingsphere/sharding/algorithm/sharding
+//! Sharding algorithms that produce the same results as ShardingSphere's. Source:
+//! apache/shardingsphere:features/sharding/core/src/main/java/org/apache/shardingsphere/sharding/algorithm/sharding
 
 mod interval;
 mod pattern;
@@ -12,34 +12,36 @@ use crate::groovy::Template;
 use crate::key::Key;
 use interval::Interval;
 
-/// How a key finds its database or table.
+/// An algorithm that maps a shard key to a database or table.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Algorithm {
-    /// MOD
+    /// MOD: the key modulo the number of shards.
     Modulo {
         count: u32,
-        /// Characters that do not count, at both ends of the key's text.
+        /// Number of characters to ignore at the start and at the end of the key.
         cut: (usize, usize),
-        /// To so many digits.
+        /// Width to which the shard number is zero-padded.
         padding: usize,
     },
-    /// HASH_MOD
+    /// HASH_MOD: the key's Java hash code modulo the number of shards.
     HashModulo { count: u32 },
-    /// VOLUME_RANGE and BOUNDARY_RANGE: a key is in the partition of the boundaries that it has reached.
+    /// VOLUME_RANGE and BOUNDARY_RANGE: the partition is the number of boundaries that do not
+    /// exceed the key.
     Boundaries(Vec<i64>),
-    /// INTERVAL
+    /// INTERVAL: one shard per calendar interval, selected by its name suffix.
     Interval(Box<Interval>),
-    /// AUTO_INTERVAL
+    /// AUTO_INTERVAL: numbered shards that each cover a fixed number of seconds.
     AutoInterval {
         from: jiff::civil::DateTime,
         seconds: i64,
         count: u32,
     },
-    /// INLINE, COMPLEX_INLINE and HINT_INLINE
+    /// INLINE, COMPLEX_INLINE and HINT_INLINE: a Groovy expression that yields the shard's name.
     Inline(Template),
 }
 
-/// How the names of a table's databases, or of its tables, are built: `t_order_07` is the prefix `t_order_` and two digits.
+/// Naming scheme of a table's databases or physical tables. For example, `t_order_07` has the
+/// prefix `t_order_` and two digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Naming {
     pub prefix: String,
@@ -49,7 +51,8 @@ pub(crate) struct Naming {
 type Keys<'a> = &'a [(&'a str, &'a Key)];
 
 impl Naming {
-    /// Of these names; `logical` is what the prefix begins with, if they all do.
+    /// Infers the scheme from `names`. A leading `logical` name is kept in the prefix even if it
+    /// ends in digits.
     pub(crate) fn of(names: &[Arc<str>], logical: &str) -> Self {
         let Some(first) = names.first() else {
             return Self::default();
@@ -75,7 +78,7 @@ impl Naming {
 }
 
 impl Algorithm {
-    /// How many tables there are if the algorithm decides that, as in `autoTables`.
+    /// Returns the number of tables if the algorithm determines it, as needed by `autoTables`.
     pub(crate) fn tables(&self) -> Option<u32> {
         match self {
             Self::Modulo { count, .. }
@@ -86,7 +89,8 @@ impl Algorithm {
         }
     }
 
-    /// The target for the columns' values. None: there is no such target, so that there can be no such row.
+    /// Returns the target for the key values, or `None` if that target does not exist and no row
+    /// can match.
     pub(crate) fn exact(
         &self,
         naming: &Naming,
@@ -101,7 +105,7 @@ impl Algorithm {
             return Ok(found);
         }
         let Some((_, key)) = keys.first() else {
-            return Err("a key is missing".to_owned());
+            return Err("the shard key value is missing".to_owned());
         };
         if let Self::Interval(interval) = self {
             return interval.exact(targets, key);
@@ -114,7 +118,7 @@ impl Algorithm {
         Ok(naming.find(targets, &number))
     }
 
-    /// The targets that may have keys between two.
+    /// Marks the targets that may contain keys within a range.
     pub(crate) fn range(
         &self,
         naming: &Naming,
@@ -164,7 +168,7 @@ impl Algorithm {
         Ok(found)
     }
 
-    /// The number of the partition that a key belongs to.
+    /// Returns the partition number of a key.
     fn partition(&self, key: &Key) -> Result<u64, String> {
         match self {
             Self::Modulo { count, cut, .. } => {
@@ -177,7 +181,7 @@ impl Algorithm {
                 let text = key.to_string();
                 let value: i64 = text
                     .parse()
-                    .map_err(|_| format!("'{text}' is no whole number"))?;
+                    .map_err(|_| format!("'{text}' is not an integer"))?;
                 Ok(boundaries.partition_point(|&boundary| boundary <= value) as u64)
             }
             Self::AutoInterval {
@@ -185,27 +189,31 @@ impl Algorithm {
                 seconds,
                 count,
             } => {
-                let time = interval::moment(key).ok_or_else(|| format!("'{key}' is no time"))?;
+                let time = interval::moment(key)
+                    .ok_or_else(|| format!("'{key}' is not a valid datetime"))?;
                 let since = time.duration_since(*from).as_secs();
-                // The quotient is rounded to two digits before it is rounded up: the original does it by a text.
+                // ShardingSphere formats the quotient with two decimals before it rounds up.
                 let rounded: f64 = format!("{:.2}", since as f64 / *seconds as f64)
                     .parse()
                     .unwrap_or_default();
                 let last = f64::from(*count) - 1.0;
                 Ok(rounded.ceil().clamp(0.0, last) as u64)
             }
-            Self::Interval(_) | Self::Inline(_) => Err("has no numbers".to_owned()),
+            Self::Interval(_) | Self::Inline(_) => {
+                Err("the algorithm has no numbered partitions".to_owned())
+            }
         }
     }
 }
 
-/// Numbers are cut to 64 bits, texts are read whole.
+/// Returns the integer value of a key for MOD. Numbers are truncated to 64 bits, whereas strings
+/// are parsed in full.
 fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
     if cut == (0, 0) {
         let whole_text = || {
             key.to_string()
                 .parse()
-                .map_err(|_| format!("'{key}' is no whole number"))
+                .map_err(|_| format!("'{key}' is not an integer"))
         };
         return key
             .long()
@@ -214,8 +222,9 @@ fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
     let units: Vec<u16> = key.to_string().encode_utf16().collect();
     let end = units.len().saturating_sub(cut.1);
     let part = units.get(cut.0..end).filter(|part| !part.is_empty());
-    let part = part.ok_or_else(|| format!("'{key}' is too short for the offsets"))?;
+    let part =
+        part.ok_or_else(|| format!("'{key}' is too short for start-offset and stop-offset"))?;
     let text = String::from_utf16_lossy(part);
     text.parse()
-        .map_err(|_| format!("'{text}' is no whole number"))
+        .map_err(|_| format!("'{text}' is not an integer"))
 }

@@ -1,8 +1,8 @@
-//! Java's patterns for points in time, as far as numbers go: `yyyy-MM-dd HH:mm:ss.SSS`.
+//! The numeric subset of Java's date-time patterns, such as `yyyy-MM-dd HH:mm:ss.SSS`.
 
 use jiff::civil::DateTime;
 
-/// A pattern, read.
+/// A parsed date-time pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
     text: String,
@@ -12,7 +12,7 @@ pub(super) struct Pattern {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(char),
-    /// A letter and how often it stands there.
+    /// A pattern letter and its repeat count.
     Field(char, usize),
 }
 
@@ -32,7 +32,11 @@ impl Pattern {
                     Some(Piece::Field(last, count)) if *last == letter => *count += 1,
                     _ => pieces.push(Piece::Field(letter, 1)),
                 },
-                letter => return Err(format!("'{letter}' in the pattern '{text}' is not known")),
+                letter => {
+                    return Err(format!(
+                        "unsupported letter '{letter}' in the pattern '{text}'"
+                    ));
+                }
             }
         }
         Ok(Self {
@@ -47,7 +51,8 @@ impl Pattern {
             .any(|piece| matches!(piece, Piece::Field(field, _) if *field == letter))
     }
 
-    /// Reads a text of the pattern's length, of which more may follow; or a shorter one, if it still says the day, or the hour.
+    /// Parses a value, ignoring characters beyond the pattern's length. A shorter value is accepted
+    /// if it still has the pattern's month, day and hour fields.
     pub(super) fn parse(&self, value: &str) -> Option<DateTime> {
         let length = self.text.chars().count();
         let value: String = value.chars().take(length).collect();

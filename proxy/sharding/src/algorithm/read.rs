@@ -1,4 +1,4 @@
-//! An algorithm's `type` and `props`.
+//! Parsing of an algorithm's `type` and `props`.
 
 use super::Algorithm;
 use super::interval::{Interval, Unit, moment};
@@ -6,10 +6,10 @@ use super::pattern::Pattern;
 use crate::groovy::Template;
 use crate::key::Key;
 
-/// Partitions that an algorithm may have.
+/// Maximum number of partitions of an algorithm.
 const PARTITIONS_MAX: i64 = 100_000;
 
-/// The names that each type's properties may have.
+/// The allowed property names of each algorithm type.
 const PROPERTIES: [(&str, &[&str]); 9] = [
     (
         "MOD",
@@ -59,22 +59,25 @@ const PROPERTIES: [(&str, &[&str]); 9] = [
     ("HINT_INLINE", &["algorithm-expression"]),
 ];
 
-/// Properties with their values.
+/// Property names and values.
 type Properties<'a> = &'a [(String, String)];
 
 impl Algorithm {
+    /// Creates an algorithm from its type and properties.
+    ///
     /// # Errors
-    /// The type is not known, a property is missing, wrong or not known.
+    ///
+    /// Fails if the type is unknown, or if a property is missing, invalid or unknown.
     pub(crate) fn read(kind: &str, properties: Properties<'_>) -> Result<Self, String> {
         let kind = kind.to_ascii_uppercase();
         if kind == "CLASS_BASED" {
-            let class = of(properties, "algorithmClassName").unwrap_or("a class");
+            let class = of(properties, "algorithmClassName").unwrap_or("the class");
             return Err(format!(
-                "CLASS_BASED: {class} is Java and cannot run here; INLINE may say the same"
+                "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
             ));
         }
         let known = PROPERTIES.iter().find(|(name, _)| *name == kind);
-        let (_, known) = known.ok_or_else(|| format!("type {kind} is not known"))?;
+        let (_, known) = known.ok_or_else(|| format!("unknown algorithm type {kind}"))?;
         if let Some((name, _)) = properties
             .iter()
             .find(|(name, _)| !known.contains(&&**name))
@@ -85,19 +88,19 @@ impl Algorithm {
             (Some(text), _) => text
                 .trim()
                 .parse()
-                .map_err(|_| format!("{name}: '{text}' is no whole number")),
+                .map_err(|_| format!("{name}: '{text}' is not an integer")),
             (None, Some(default)) => Ok(default),
             (None, None) => Err(format!("{kind} needs {name}")),
         };
         let text = |name: &str| of(properties, name).ok_or_else(|| format!("{kind} needs {name}"));
         let positive = |name: &str, default| match number(name, default)? {
             value if value > 0 => Ok(value),
-            value => Err(format!("{name}: {value} is not above 0")),
+            value => Err(format!("{name}: {value} must be greater than 0")),
         };
         let time = |name: &str| {
             let value = text(name)?;
             moment(&Key::Text(value.to_owned()))
-                .ok_or_else(|| format!("{name}: '{value}' is no time"))
+                .ok_or_else(|| format!("{name}: '{value}' is not a valid datetime"))
         };
         match &*kind {
             "MOD" | "HASH_MOD" => {
@@ -108,7 +111,7 @@ impl Algorithm {
                 }
                 let offset = |name: &str| {
                     usize::try_from(number(name, Some(0))?)
-                        .map_err(|_| format!("{name} is below 0"))
+                        .map_err(|_| format!("{name} must not be negative"))
                 };
                 let padding = match of(properties, "zero-padding") {
                     Some("true") => (count - 1).to_string().len(),
@@ -127,7 +130,7 @@ impl Algorithm {
                 let width = width.ok_or("the range is smaller than sharding-volume")?;
                 let count = width / volume + i64::from(width % volume > 0);
                 if count > PARTITIONS_MAX {
-                    return Err(format!("{count} tables are too many"));
+                    return Err(format!("the range needs too many tables ({count})"));
                 }
                 let mut boundaries: Vec<i64> = (0..count).map(|at| low + at * volume).collect();
                 boundaries.push(high);
@@ -138,7 +141,7 @@ impl Algorithm {
                 let boundaries: Result<Vec<i64>, _> = parts
                     .map(|part| {
                         part.parse()
-                            .map_err(|_| format!("sharding-ranges: '{part}' is no whole number"))
+                            .map_err(|_| format!("sharding-ranges: '{part}' is not an integer"))
                     })
                     .collect();
                 let mut boundaries = boundaries?;
@@ -149,7 +152,7 @@ impl Algorithm {
             "AUTO_INTERVAL" => {
                 let (from, to) = (time("datetime-lower")?, time("datetime-upper")?);
                 let seconds = positive("sharding-seconds", None)?;
-                // The original divides whole numbers here.
+                // ShardingSphere uses integer division here.
                 let count = to.duration_since(from).as_secs() / seconds + 2;
                 match u32::try_from(count) {
                     Ok(count) if count > 0 && i64::from(count) <= PARTITIONS_MAX => {
@@ -159,7 +162,9 @@ impl Algorithm {
                             count,
                         })
                     }
-                    _ => Err(format!("{count} tables are too few or too many")),
+                    _ => Err(format!(
+                        "the time range yields an invalid number of tables ({count})"
+                    )),
                 }
             }
             "INTERVAL" => {
@@ -168,7 +173,7 @@ impl Algorithm {
                     Some(value) => {
                         let time = pattern.parse(value);
                         time.map(Some).ok_or_else(|| {
-                            format!("{name}: '{value}' does not have the form of datetime-pattern")
+                            format!("{name}: '{value}' does not match datetime-pattern")
                         })
                     }
                     None => Ok(None),
@@ -184,7 +189,7 @@ impl Algorithm {
                     "MONTHS" => Unit::Months(1),
                     "YEARS" => Unit::Months(12),
                     "DECADES" => Unit::Months(120),
-                    unit => return Err(format!("datetime-interval-unit: {unit} is not known")),
+                    unit => return Err(format!("datetime-interval-unit: unknown unit {unit}")),
                 };
                 Ok(Self::Interval(Box::new(Interval {
                     from: time("datetime-lower")?.ok_or("INTERVAL needs datetime-lower")?,

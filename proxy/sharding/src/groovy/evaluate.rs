@@ -1,4 +1,5 @@
-//! What expressions give, with Groovy's types: a quotient is a decimal, a remainder keeps the dividend's sign.
+//! Evaluation of expressions with Groovy's semantics: division yields a decimal, and a remainder
+//! has the dividend's sign.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,7 +8,7 @@ use super::parse::Expression;
 use super::{NAMES_MAX, Value};
 use crate::key::{Key, whole};
 
-/// Digits behind the point of a quotient that has no end.
+/// Scale of a quotient that has no exact decimal representation.
 const QUOTIENT_SCALE: u32 = 10;
 
 impl fmt::Display for Value {
@@ -90,7 +91,7 @@ fn is_true(value: &Value) -> bool {
     }
 }
 
-/// Numbers from the narrowest to the widest: an operation has the type of its wider side.
+/// Ranks numeric types from narrowest to widest. An operation has the type of its wider operand.
 fn width(key: &Key) -> Option<u8> {
     match key {
         Key::Int(_) => Some(0),
@@ -118,7 +119,7 @@ fn double(key: &Key) -> f64 {
     }
 }
 
-/// Digits of both at the larger scale.
+/// Returns the unscaled values of both operands at the larger scale, and that scale.
 fn aligned(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
     let parts = |key: &Key| match key {
         Key::Decimal(digits, scale) => (*digits, *scale),
@@ -144,11 +145,11 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
             return match operator {
                 "==" => Ok(Value::Bool(left == right)),
                 "!=" => Ok(Value::Bool(left != right)),
-                _ => Err(format!("{left} {operator} {right} has no meaning")),
+                _ => Err(format!("cannot evaluate {left} {operator} {right}")),
             };
         }
     };
-    let nothing = || format!("{left} {operator} {right} has no meaning");
+    let nothing = || format!("cannot evaluate {left} {operator} {right}");
     match operator {
         "==" | "!=" | "<" | "<=" | ">" | ">=" => {
             let order = compare(&left, &right)?;
@@ -196,7 +197,7 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
                     .ok()
                     .and_then(|right| left.checked_pow(right)),
             };
-            // A power widens, all else overflows as in Java.
+            // Exponentiation widens its result. All other operations overflow as in Java.
             value.map(|value| match (operator, wider) {
                 ("**", _) => Key::integer(value),
                 (_, 0) => Key::Int(value as i32),
@@ -231,7 +232,7 @@ fn decimal(operator: &str, left: &Key, right: &Key) -> Option<Key> {
     Some(Key::Decimal(digits, scale))
 }
 
-/// The exact quotient if it has an end, else 10 digits behind the point.
+/// Returns the exact quotient if it has at most 10 decimals, and otherwise rounds to 10.
 fn divide(left: &Key, right: &Key) -> Option<Key> {
     let (left, right, _) = aligned(left, right)?;
     for scale in 0..=QUOTIENT_SCALE {
@@ -250,7 +251,7 @@ fn divide(left: &Key, right: &Key) -> Option<Key> {
     ))
 }
 
-/// A text of one character counts as that character's number beside a number.
+/// Compares two values. A one-character string is compared with a number by its character code.
 fn compare(left: &Key, right: &Key) -> Result<Ordering, String> {
     let letter = |key: &Key| match key {
         Key::Text(text) if text.chars().count() == 1 => {
@@ -275,11 +276,11 @@ fn compare(left: &Key, right: &Key) -> Result<Ordering, String> {
 
 fn range(left: &Key, right: &Key, is_open: bool) -> Result<Value, String> {
     if width(left).is_none() || width(right).is_none() {
-        return Err(format!("{left}..{right}: only numbers have ranges"));
+        return Err(format!("{left}..{right}: range bounds must be numbers"));
     }
     let (from, to) = (integer(left), integer(right));
     if to.saturating_sub(from).unsigned_abs() > NAMES_MAX as u128 {
-        return Err(format!("{left}..{right} is too long"));
+        return Err(format!("the range {left}..{right} is too long"));
     }
     let item = |value| Value::Key(Key::integer(value));
     let mut items: Vec<Value> = if from <= to {
@@ -295,15 +296,15 @@ fn range(left: &Key, right: &Key, is_open: bool) -> Result<Value, String> {
 
 fn convert(value: Value, kind: &str) -> Result<Value, String> {
     let Value::Key(key) = &value else {
-        return Err(format!("{value} as {kind} has no meaning"));
+        return Err(format!("cannot convert {value} to {kind}"));
     };
     let number = match key {
         Key::Text(text) => Key::integer(
             text.trim()
                 .parse()
-                .map_err(|_| format!("'{text}' is no {kind}"))?,
+                .map_err(|_| format!("cannot convert '{text}' to {kind}"))?,
         ),
-        Key::Time(_) if kind != "String" => return Err(format!("{key} is no {kind}")),
+        Key::Time(_) if kind != "String" => return Err(format!("cannot convert {key} to {kind}")),
         key => key.clone(),
     };
     Ok(Value::Key(match kind {
@@ -312,12 +313,12 @@ fn convert(value: Value, kind: &str) -> Result<Value, String> {
         "BigInteger" => Key::Big(integer(&number)),
         "double" | "Double" => Key::Double(double(&number)),
         "String" => Key::Text(key.to_string()),
-        _ => return Err(format!("the type {kind} is not known")),
+        _ => return Err(format!("unsupported type {kind}")),
     }))
 }
 
 fn call_class(class: &str, name: &str, mut arguments: Vec<Value>) -> Result<Value, String> {
-    let unknown = || format!("{class}.{name} is not known");
+    let unknown = || format!("unsupported method {class}.{name}");
     if (class, name) == ("String", "format") {
         return format_text(&arguments);
     }
@@ -352,12 +353,12 @@ fn call_class(class: &str, name: &str, mut arguments: Vec<Value>) -> Result<Valu
     }
 }
 
-/// `%d`, `%s` and `%02d`.
+/// Implements `String.format` for `%d`, `%s` and zero-padded forms such as `%02d`.
 fn format_text(arguments: &[Value]) -> Result<Value, String> {
     let Some((Value::Key(Key::Text(pattern)), values)) = arguments.split_first() else {
-        return Err("String.format needs a text".to_owned());
+        return Err("String.format needs a format string".to_owned());
     };
-    let unknown = || format!("the format '{pattern}' is not known");
+    let unknown = || format!("unsupported format string '{pattern}'");
     let mut text = String::new();
     let mut values = values.iter();
     let mut parts = pattern.split('%');
@@ -381,9 +382,14 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
 
 fn call(value: Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
     let Value::Key(key) = &value else {
-        return Err(format!("{value} has no {name}()"));
+        return Err(format!("{value} has no method {name}()"));
     };
-    let unknown = || format!("{key} has no {name}() with {} values", arguments.len());
+    let unknown = || {
+        format!(
+            "{key} has no method {name}() with {} arguments",
+            arguments.len()
+        )
+    };
     let text = |text: String| Ok(Value::Key(Key::Text(text)));
     let number = |at: usize| match arguments.get(at) {
         Some(Value::Key(key)) => key.long().and_then(|it| usize::try_from(it).ok()),

@@ -1,9 +1,9 @@
-//! Expressions between `${` and `}`.
+//! Parser for the expressions between `${` and `}`.
 
 use super::Value;
 use crate::key::Key;
 
-/// Expressions inside each other.
+/// Maximum nesting depth of expressions.
 const DEPTH_MAX: u32 = 50;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -12,16 +12,17 @@ pub(crate) enum Expression {
     Variable(String),
     List(Vec<Expression>),
     Unary(char, Box<Expression>),
-    /// By its text: `%`, `==`, `..`.
+    /// A binary operation, identified by its symbol, such as `%`, `==` or `..`.
     Binary(&'static str, Box<Expression>, Box<Expression>),
     Choice(Box<Expression>, Box<Expression>, Box<Expression>),
-    /// `value as type`
+    /// A conversion: `value as type`.
     As(Box<Expression>, String),
-    /// `value.method(..)`; of a class if the value is a variable in upper case, such as `Math`.
+    /// A method call: `value.method(..)`. The call is static if the value is a capitalised name
+    /// such as `Math`.
     Call(Box<Expression>, String, Vec<Expression>),
 }
 
-/// From the loosest to the tightest.
+/// Binary operators, from lowest to highest precedence.
 const OPERATORS: [&[&str]; 8] = [
     &["||"],
     &["&&"],
@@ -34,7 +35,8 @@ const OPERATORS: [&[&str]; 8] = [
 ];
 
 impl Expression {
-    /// Reads up to the closing brace; also how many bytes it took.
+    /// Parses an expression up to its closing brace, and returns it with the number of bytes
+    /// consumed.
     pub(super) fn read(text: &str) -> Result<(Self, usize), String> {
         let mut parser = Parser {
             text,
@@ -45,11 +47,11 @@ impl Expression {
         if parser.takes("}") {
             Ok((expression, parser.at))
         } else {
-            Err(parser.problem("'}' is expected"))
+            Err(parser.problem("expected '}'"))
         }
     }
 
-    /// The same with another name for a variable.
+    /// Returns a copy of the expression with a variable renamed.
     pub(super) fn renamed(&self, from: &str, to: &str) -> Self {
         let again = |it: &Self| Box::new(it.renamed(from, to));
         let all = |items: &[Self]| items.iter().map(|it| it.renamed(from, to)).collect();
@@ -112,7 +114,7 @@ impl<'a> Parser<'a> {
     fn deeper(&mut self) -> Result<(), String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            Err(self.problem("too deep"))
+            Err(self.problem("the expression is nested too deeply"))
         } else {
             Ok(())
         }
@@ -124,7 +126,7 @@ impl<'a> Parser<'a> {
         let expression = if self.takes("?") {
             let left = self.choice()?;
             if !self.takes(":") {
-                return Err(self.problem("':' is expected"));
+                return Err(self.problem("expected ':'"));
             }
             Expression::Choice(
                 Box::new(condition),
@@ -146,7 +148,7 @@ impl<'a> Parser<'a> {
         let mut count = 0;
         loop {
             let operator = operators.iter().copied().find(|sign| {
-                // `*` is not the first half of `**`.
+                // Do not match `*` as the first half of `**`.
                 let is_power = *sign == "*" && self.rest().starts_with("**");
                 !is_power && self.takes(sign)
             });
@@ -155,7 +157,7 @@ impl<'a> Parser<'a> {
             };
             count += 1;
             if count > DEPTH_MAX {
-                return Err(self.problem("too long"));
+                return Err(self.problem("the expression is too long"));
             }
             let right = self.binary(level + 1)?;
             left = Expression::Binary(operator, Box::new(left), Box::new(right));
@@ -183,9 +185,9 @@ impl<'a> Parser<'a> {
                 self.at += 1;
                 let name = self
                     .name()
-                    .ok_or_else(|| self.problem("a method is expected"))?;
+                    .ok_or_else(|| self.problem("expected a method name"))?;
                 if !self.takes("(") {
-                    return Err(self.problem("'(' is expected"));
+                    return Err(self.problem("expected '('"));
                 }
                 let arguments = self.list(")")?;
                 value = Expression::Call(Box::new(value), name, arguments);
@@ -193,20 +195,20 @@ impl<'a> Parser<'a> {
                 self.at += 2;
                 let kind = self
                     .name()
-                    .ok_or_else(|| self.problem("a type is expected"))?;
+                    .ok_or_else(|| self.problem("expected a type name"))?;
                 value = Expression::As(Box::new(value), kind);
             } else {
                 return Ok(value);
             }
         }
-        Err(self.problem("too long"))
+        Err(self.problem("the expression is too long"))
     }
 
     fn list(&mut self, end: &str) -> Result<Vec<Expression>, String> {
         let mut items = Vec::new();
         while !self.takes(end) {
             if !items.is_empty() && !self.takes(",") {
-                return Err(self.problem("',' is expected"));
+                return Err(self.problem("expected ','"));
             }
             items.push(self.choice()?);
         }
@@ -217,7 +219,7 @@ impl<'a> Parser<'a> {
         if self.takes("(") {
             let value = self.choice()?;
             if !self.takes(")") {
-                return Err(self.problem("')' is expected"));
+                return Err(self.problem("expected ')'"));
             }
             // `(long) id` is a cast.
             return match &value {
@@ -235,10 +237,12 @@ impl<'a> Parser<'a> {
                 let rest = &self.text[self.at..];
                 let end = rest
                     .find(quote)
-                    .ok_or_else(|| self.problem("a quote is open"))?;
+                    .ok_or_else(|| self.problem("unterminated string"))?;
                 let text = rest[..end].to_owned();
                 if text.contains(['\\', '$']) {
-                    return Err(self.problem("escapes are not known"));
+                    return Err(
+                        self.problem("escapes and interpolation in strings are not supported")
+                    );
                 }
                 self.at += end + 1;
                 return Ok(constant(Key::Text(text)));
@@ -254,7 +258,7 @@ impl<'a> Parser<'a> {
                 "null" => Expression::Constant(Value::Null),
                 _ => Expression::Variable(name),
             }),
-            None => Err(self.problem("a value is expected")),
+            None => Err(self.problem("expected a value")),
         }
     }
 

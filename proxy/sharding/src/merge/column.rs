@@ -1,41 +1,42 @@
-/// A column's definition as protocol 4.1 sends it.
-/// Source: MariaDB/server:sql/protocol.cc, Protocol::send_result_set_metadata
+/// A column definition in MySQL protocol 4.1. Source: MariaDB/server:sql/protocol.cc,
+/// Protocol::send_result_set_metadata
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Column {
-    /// The database.
+    /// Database name.
     pub schema: Vec<u8>,
-    /// The table's alias.
+    /// Table alias.
     pub table: Vec<u8>,
-    /// The table.
+    /// Physical table name.
     pub original_table: Vec<u8>,
-    /// The column's alias.
+    /// Column alias.
     pub name: Vec<u8>,
-    /// The column.
+    /// Physical column name.
     pub original_name: Vec<u8>,
-    /// MariaDB's extended metadata, if it was agreed on: with its length before it.
+    /// MariaDB's extended metadata with its length prefix, if it was negotiated.
     pub extended: Vec<u8>,
-    /// 63 is binary, as for all numbers.
+    /// Collation ID. 63 is binary, which all numeric columns use.
     pub collation: u16,
-    /// Bytes at most.
+    /// Maximum length of a value, in bytes.
     pub length: u32,
-    /// MYSQL_TYPE_*
+    /// Column type, as a `MYSQL_TYPE_*` code.
     pub kind: u8,
-    /// NOT_NULL is 1, UNSIGNED 32.
+    /// Column flags, such as NOT_NULL (1) and UNSIGNED (32).
     pub flags: u16,
-    /// Digits after the point.
+    /// Number of digits after the decimal point.
     pub decimals: u8,
 }
 
 const UNSIGNED: u16 = 32;
 const DECIMAL: u8 = 246;
-/// TINY, SHORT, INT24, LONG and LONGLONG, the narrowest first.
+/// Type codes of TINY, SHORT, INT24, LONG and LONGLONG, narrowest first.
 const INTEGERS: [u8; 5] = [1, 2, 9, 3, 8];
 const CATALOG: &[u8] = b"def";
-/// Bytes of the numbers at the end.
+/// Length of the fixed-size fields at the end of a definition, in bytes.
 const FIXED_BYTES: u8 = 12;
 
 impl Column {
-    /// Reads a packet's payload. None: it is malformed. `extended` says whether MariaDB's extended metadata was agreed on.
+    /// Parses a packet payload, or returns `None` if it is malformed. `extended` is whether
+    /// MariaDB's extended metadata was negotiated.
     pub fn read(payload: &[u8], extended: bool) -> Option<Self> {
         let mut rest = payload;
         read_text(&mut rest)?;
@@ -61,8 +62,9 @@ impl Column {
         Some(column)
     }
 
-    /// Makes it a column that has the values of another one, too; false if there is none. Whole numbers have the wider type in a UNION, and
-    /// DECIMAL if one of them has no sign.
+    /// Widens this column so that it also holds the values of `other`, or returns false if that is
+    /// impossible. As in a UNION, integers get the wider type, or DECIMAL if their signedness
+    /// differs.
     pub(crate) fn widen(&mut self, other: &Self) -> bool {
         let is_mixed = self.is_integer() && (self.flags ^ other.flags) & UNSIGNED != 0;
         if self.kind == other.kind && self.collation == other.collation && !is_mixed {
@@ -87,7 +89,7 @@ impl Column {
         true
     }
 
-    /// The packet's payload.
+    /// Encodes the definition as a packet payload.
     pub fn write(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         let texts = [
@@ -112,7 +114,7 @@ impl Column {
     }
 }
 
-/// A number that says its own length, then so many bytes. Source: MariaDB/server:sql-common/pack.c
+/// Reads a length-encoded string. Source: MariaDB/server:sql-common/pack.c
 pub(crate) fn read_text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (&first, tail) = rest.split_first()?;
     let (bytes, tail) = match first {

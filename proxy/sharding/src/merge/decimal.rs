@@ -1,28 +1,28 @@
-//! DECIMAL, which has up to 65 digits: more than any integer of Rust.
+//! Arithmetic for SQL DECIMAL values, whose 65 digits exceed Rust's integer types.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// `-12.50` has the digits 1250 and the scale 2.
+/// An arbitrary-precision decimal. For example, `-12.50` has the digits 1250 and scale 2.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Decimal {
     is_negative: bool,
-    /// 0 to 9, the highest first, without zeros before them.
+    /// Decimal digits, most significant first, without leading zeros.
     digits: Vec<u8>,
     scale: usize,
 }
 
-/// Digits of a word in a server's numbers.
+/// Number of decimal digits per word in the server's representation.
 const DIGITS_AT_ONCE: usize = 9;
-/// Digits that AVG adds: `div_precision_increment`.
+/// Number of decimals that division and AVG add: the default `div_precision_increment`.
 pub(crate) const AVERAGE_DIGITS: usize = 4;
-/// What can be divided by in 128 bits.
+/// Maximum number of digits of a divisor, so that long division fits in 128 bits.
 const DIVISOR_DIGITS_MAX: usize = 37;
-/// Longer numbers are none of a server's.
+/// Maximum number of digits accepted. No server produces longer numbers.
 const DIGITS_MAX: usize = 1000;
 
 impl Decimal {
-    /// `-12.50`; None: it is no such text.
+    /// Parses a number such as `-12.50`, or returns `None` if it is malformed.
     pub(crate) fn read(text: &[u8]) -> Option<Self> {
         let (is_negative, text) = match text.split_first()? {
             (b'-', rest) => (true, rest),
@@ -53,7 +53,7 @@ impl Decimal {
         }
     }
 
-    /// Digits at a larger scale, as long as `length` at least.
+    /// Returns the digits at a larger scale, zero-padded to at least `length`.
     fn widened(&self, scale: usize, length: usize) -> Vec<u8> {
         let own = self.digits.len() + scale - self.scale;
         let mut digits = vec![0; length.saturating_sub(own)];
@@ -116,7 +116,7 @@ impl Decimal {
         Self::new(is_negative, digits, self.scale + other.scale)
     }
 
-    /// The same value with so many digits behind the point.
+    /// Returns the value rounded or padded to `scale` decimals.
     pub(crate) fn with_scale(&self, scale: usize) -> Self {
         self.clone().rounded(scale)
     }
@@ -129,9 +129,9 @@ impl Decimal {
         self.digits.is_empty()
     }
 
-    /// The quotient with all digits that a server computes: by nines, and the rest is cut off. None: there is none, or the divisor is
-    /// longer than any that is not made on purpose.
-    /// Source: MariaDB/server:strings/decimal.c, do_div_mod
+    /// Divides with the server's intermediate precision, truncating at a multiple of nine decimals.
+    /// Returns `None` if the divisor is zero or too long. Source: MariaDB/server:strings/decimal.c,
+    /// do_div_mod
     pub(crate) fn divide(&self, by: &Self) -> Option<Self> {
         if by.is_zero() || by.digits.len() > DIVISOR_DIGITS_MAX {
             return None;
@@ -253,7 +253,7 @@ mod tests {
                 "{right} + {left}"
             );
         }
-        // AVG of MariaDB 10.11.
+        // The expected values are AVG results of MariaDB 10.11.
         let quotients = [
             ("2", "3", 4, "0.6667"),
             ("-2", "3", 4, "-0.6667"),

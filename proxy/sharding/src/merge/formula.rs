@@ -1,7 +1,9 @@
-//! Numbers and conditions made of merged aggregates: `SUM(a) / COUNT(*)`, `COALESCE(MAX(id), 0) + 1`, all of HAVING.
+//! Evaluation of expressions over merged aggregates, such as `SUM(a) / COUNT(*)`,
+//! `COALESCE(MAX(id), 0) + 1` and HAVING conditions.
 //!
-//! A server computes with more digits than it shows: a third times 30000 is 10000, not 9999. Comparisons see what is shown.
-//! Source: MariaDB/server:sql/item_func.cc, sql/item_cmpfunc.cc (Arg_comparator::compare_decimal)
+//! A server computes with more digits than it displays, so a third times 30000 is 10000, not 9999.
+//! Comparisons use the displayed precision. Source: MariaDB/server:sql/item_func.cc,
+//! sql/item_cmpfunc.cc (Arg_comparator::compare_decimal)
 
 use std::cmp::Ordering;
 
@@ -11,11 +13,11 @@ use super::{Column, ColumnPosition};
 use crate::Rejection;
 use crate::syntax::Comparison;
 
-/// What a number is made of: of places once it is known where everything stands.
+/// An expression tree. Its leaves `L` become column positions once the select list is final.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Formula<L = ColumnPosition> {
     Value(L),
-    /// As a text, `-1.50` or `1e3`. None is NULL.
+    /// A numeric literal such as `-1.50` or `1e3`, or `None` for NULL.
     Constant(Option<String>),
     Call(Operation, Vec<Self>),
 }
@@ -31,18 +33,18 @@ pub(crate) enum Operation {
     Or,
     Not,
     IsNull,
-    /// IFNULL and COALESCE: the first that is not NULL.
+    /// IFNULL and COALESCE: the first operand that is not NULL.
     First,
-    /// IF and CASE: conditions, each with its value, and the value of all else.
+    /// IF and CASE: pairs of condition and value, followed by the ELSE value.
     Choose,
-    /// To so many digits behind the point.
+    /// ROUND to this number of decimals.
     Round(usize),
 }
 
-/// DECIMAL_MAX_SCALE of MariaDB; MySQL's is 30.
+/// Maximum scale of a DECIMAL in MariaDB (DECIMAL_MAX_SCALE). MySQL's is 30.
 const DECIMALS_MAX: usize = 38;
 
-/// What a server computes with. The widest of two decides for both.
+/// Numeric type of an intermediate value. An operation uses the wider type of its operands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Whole { is_unsigned: bool },
@@ -50,23 +52,24 @@ enum Kind {
     Double,
 }
 
-/// A value while it is computed.
+/// An intermediate value with its type and display precision.
 #[derive(Clone, Debug)]
 pub(super) struct Number {
     value: Sortable,
     kind: Kind,
-    /// Digits behind the point that a server shows; there may be more.
+    /// Number of decimals that a server displays. The value may have more.
     decimals: usize,
 }
 
-/// Where values are, and what their columns say of them. None: a server sent what its column does not have.
+/// Function that reads an operand from a merged row. Returns `None` if the value does not match its
+/// column's type.
 pub(super) type Read<'a> = &'a dyn Fn(&ColumnPosition) -> Option<Number>;
 
 pub(super) fn malformed() -> Rejection {
     Rejection::new(
         2027,
         b"HY000",
-        "a server sent a value that its column does not have",
+        "a server sent a value that does not match its column type",
         "",
     )
 }
@@ -77,7 +80,7 @@ fn out_of_range() -> Rejection {
 }
 
 impl<L> Formula<L> {
-    /// The same of other things.
+    /// Converts the leaves of the formula with `change`.
     pub(crate) fn map<M>(
         self,
         change: &mut dyn FnMut(L) -> Result<M, Rejection>,
@@ -94,7 +97,7 @@ impl<L> Formula<L> {
 }
 
 impl Formula {
-    /// Every place in it.
+    /// Calls `visit` for every column position in the formula.
     pub(crate) fn places(&mut self, visit: &dyn Fn(&mut ColumnPosition)) {
         match self {
             Self::Value(place) => visit(place),
@@ -103,9 +106,11 @@ impl Formula {
         }
     }
 
-    /// What it is for a group.
+    /// Evaluates the formula for a group.
+    ///
     /// # Errors
-    /// A value is malformed, or a whole number too large.
+    ///
+    /// Fails if a value is malformed or an integer overflows.
     pub(super) fn value(&self, read: Read<'_>) -> Result<Number, Rejection> {
         match self {
             Self::Value(place) => read(place).ok_or_else(malformed),
@@ -118,7 +123,7 @@ impl Formula {
         }
     }
 
-    /// Whether a group fulfils it: NULL does not.
+    /// Returns whether the condition is true for a group. NULL counts as false.
     pub(super) fn holds(&self, read: Read<'_>) -> Result<bool, Rejection> {
         Ok(self.value(read)?.truth() == Some(true))
     }
@@ -147,7 +152,8 @@ impl Operation {
                 }))
             }
             (Self::And | Self::Or, _) => {
-                // One that decides, else NULL if there is one.
+                // Three-valued logic: a decisive operand wins; otherwise any NULL makes the result
+                // NULL.
                 let decides = self == Self::Or;
                 let truths = || items.iter().map(Number::truth);
                 Ok(Number::truth_value(match () {
@@ -163,7 +169,7 @@ impl Operation {
                 Ok(Number::of(found, kind, most))
             }
             (Self::Choose, _) => {
-                // Conditions are no values: they do not decide on the kind.
+                // Only the result values determine the type, not the conditions.
                 let values = || {
                     let pairs = items.chunks(2);
                     pairs.filter_map(<[Number]>::last)
@@ -267,7 +273,7 @@ impl Operation {
 }
 
 impl Number {
-    /// A value of a column.
+    /// Wraps a column's value with the column's numeric type and scale.
     pub(super) fn read(column: &Column, value: Sortable) -> Self {
         let kind = match () {
             () if column.is_double() => Kind::Double,
@@ -311,7 +317,7 @@ impl Number {
         }
     }
 
-    /// One of several values, as a value of what all of them are.
+    /// Converts the selected alternative to the common type of all alternatives.
     fn of(found: Option<Self>, kind: Kind, decimals: usize) -> Self {
         let value = found.map_or(Sortable::Null, |found| found.value);
         let value = match (kind, value.decimal()) {
@@ -334,7 +340,7 @@ impl Number {
         }
     }
 
-    /// With the digits that a server shows.
+    /// Returns the value rounded to the precision that a server displays.
     fn shown(&self) -> Sortable {
         match &self.value {
             Sortable::Decimal(value) if value.scale() > self.decimals => {
@@ -378,7 +384,7 @@ impl Sortable {
         }
     }
 
-    /// Numbers by their value.
+    /// Compares two numbers by value, regardless of their types.
     fn compare(&self, other: &Self) -> Ordering {
         match (self.decimal(), other.decimal()) {
             (Some(one), Some(other)) => one.cmp(&other),

@@ -1,4 +1,4 @@
-//! Rows with the same keys become one, their aggregates too.
+//! Merging of rows with equal group keys, including their aggregates.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,19 +12,19 @@ use super::{
 };
 use crate::Rejection;
 
-/// What a value takes beside its bytes.
+/// Estimated memory overhead per stored value, in bytes.
 pub(super) const VALUE_BYTES: usize = 64;
 
-/// Finds the columns of sort keys.
+/// Function that resolves sort keys to column indexes.
 type Find<'a> = &'a dyn Fn(&[SortKey]) -> Result<Vec<Key>, Rejection>;
 
 pub(super) struct Groups {
     grouping: Kind,
     keys: Vec<Key>,
     functions: Vec<Aggregate>,
-    /// Of the parts.
+    /// Column definitions as the shards sent them.
     columns: Vec<Column>,
-    /// The same with what functions give.
+    /// Column definitions after aggregation, which may change their types.
     results: Vec<Column>,
     shown: usize,
     format: Format,
@@ -43,11 +43,12 @@ enum Kind {
     Unsorted,
 }
 
-/// A function whose columns are known.
+/// An aggregate function with resolved column indexes.
 struct Aggregate {
     at: usize,
     function: Function,
-    /// What is looked at: the sort key of a text, or the sum; and the count.
+    /// Index of the input column: the value, its collation weight, or the sum of an average.
+    /// `count` is the count column of an average.
     by: usize,
     count: usize,
 }
@@ -58,17 +59,18 @@ struct Group {
 }
 
 enum Total {
-    /// A sum, or bits.
+    /// A running sum, count or bitwise aggregate.
     Value(Sortable),
-    /// The least or the greatest, by its key.
+    /// The sort key and raw value of the current minimum or maximum.
     Best(Sortable, Option<Vec<u8>>),
     Average(Sortable, i128),
     Distinct(BTreeSet<Sortable>),
     Text(Option<Vec<u8>>),
 }
 
-/// What a server's `group_concat_max_len` is at least: longer texts it cuts off. Columns say how many bytes they have in the widest letters,
-/// of the client's character set and of their own.
+/// Returns a lower bound of the server's `group_concat_max_len`, beyond which it truncates results.
+/// The column length assumes the widest characters of both the client's and the column's character
+/// set.
 fn concat_bytes(column: &Column) -> usize {
     const LETTER_BYTES_MAX: usize = 4;
     let bytes = column.length as usize;
@@ -79,7 +81,7 @@ fn concat_bytes(column: &Column) -> usize {
 }
 
 impl Groups {
-    /// None: rows stay as they are.
+    /// Creates the grouping state, or returns `None` if the merge does not group rows.
     pub(super) fn new(
         merge: &RowMerge,
         columns: &[Column],
@@ -93,8 +95,12 @@ impl Groups {
             Grouping::Sorted(keys) => (Kind::Sorted, &keys[..]),
             Grouping::Unsorted(keys) => (Kind::Unsorted, &keys[..]),
         };
-        let missing =
-            || Rejection::unsupported("a column of an aggregate is not in the answer", "");
+        let missing = || {
+            Rejection::unsupported(
+                "a column needed for an aggregate is missing from the shard's result",
+                "",
+            )
+        };
         let mut results = columns.to_vec();
         let mut functions = Vec::new();
         for (place, function) in &merge.functions {
@@ -122,6 +128,8 @@ impl Groups {
                 kind::NEWDECIMAL
             };
             match function {
+                // For DISTINCT aggregates, the shards return the argument values, so the column
+                // type must be changed to that of the aggregate's result.
                 Function::CountDistinct(_) => results[at] = computed(own, kind::LONGLONG, 0),
                 Function::SumDistinct => results[at] = computed(own, wide, decimals(0)),
                 Function::AverageDistinct => {
@@ -166,11 +174,14 @@ impl Groups {
         }))
     }
 
-    /// Takes a row; gives the row of a group that is whole, and the bytes that are held from now on.
+    /// Adds a row. Returns the row of a completed group, if any, and the number of additional bytes
+    /// held in memory.
     pub(super) fn add(&mut self, row: Row) -> Result<(Option<Vec<u8>>, usize), Rejection> {
         let key = directed(&self.keys, &self.columns, self.format, |at| row.value(at));
         let key = key.ok_or_else(malformed)?;
         if self.grouping == Kind::Sorted {
+            // The input is sorted by the group key, so a new key means that no shard has more rows
+            // of the current group.
             let finished = match self.current.take() {
                 Some((current, mut group)) if current == key => {
                     let bytes = self.absorb(&mut group, &row)?;
@@ -199,7 +210,7 @@ impl Groups {
         Ok((None, bytes))
     }
 
-    /// The next row once all parts have ended.
+    /// Returns the next output row, after all parts have ended.
     pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, Rejection> {
         if self.grouping == Kind::Sorted {
             return match self.current.take() {
@@ -209,12 +220,14 @@ impl Groups {
         }
         if self.finished.is_none() {
             let mut groups: Vec<Group> = std::mem::take(&mut self.all).into_values().collect();
+            // An aggregate query without GROUP BY returns one row even if no shard returns any.
             if groups.is_empty() && self.grouping == Kind::All {
                 groups.push(self.begin());
             }
             let mut rows = Vec::with_capacity(groups.len());
             for group in groups {
                 let values = self.finish(group)?;
+                // HAVING and ORDER BY need the merged aggregates, not a shard's partial ones.
                 if !self.passes(&values)? {
                     continue;
                 }
@@ -237,7 +250,7 @@ impl Groups {
             }
             Function::Concat(_) => Total::Text(None),
             Function::Sum => Total::Value(Sortable::Null),
-            // What they are without rows.
+            // Start with the result that the function has for no rows.
             Function::Count | Function::Or | Function::Xor => Total::Value(Sortable::Integer(0)),
             Function::And => Total::Value(Sortable::Integer(i128::from(u64::MAX))),
         };
@@ -247,7 +260,7 @@ impl Groups {
         }
     }
 
-    /// Adds a row to a group's totals; gives the bytes that they grew by.
+    /// Adds a row to a group's aggregates and returns the number of bytes by which they grew.
     fn absorb(&self, group: &mut Group, row: &Row) -> Result<usize, Rejection> {
         let mut grown = 0;
         for (step, total) in self.functions.iter().zip(&mut group.totals) {
@@ -256,6 +269,7 @@ impl Groups {
                 value.ok_or_else(malformed)
             };
             let value = read(step.by)?;
+            // Aggregates ignore NULL, which is also what a shard returns for an empty SUM or MIN.
             if value == Sortable::Null {
                 continue;
             }
@@ -266,6 +280,7 @@ impl Groups {
                         function => bits(function, sum, &value),
                     }
                 }
+                // Compare by the sort key, but keep the original value for the client.
                 Total::Best(best, kept) => {
                     let is_better = match step.function {
                         Function::Min(_) => value < *best,
@@ -276,12 +291,15 @@ impl Groups {
                         *kept = row.value(step.at).map(<[u8]>::to_vec);
                     }
                 }
+                // An average of averages would weight the shards equally, so add up their sums and
+                // counts and divide once at the end.
                 Total::Average(sum, count) => {
                     *sum = add(sum, &value);
                     if let Sortable::Integer(more) = read(step.count)? {
                         *count += more;
                     }
                 }
+                // The same value can occur in several shards, so per-shard counts cannot be added.
                 Total::Distinct(values) => {
                     let bytes = row.value(step.by).map_or(0, <[u8]>::len) + VALUE_BYTES;
                     grown += if values.insert(value) { bytes } else { 0 };
@@ -302,7 +320,7 @@ impl Groups {
         Ok(grown)
     }
 
-    /// The group's values, in all columns.
+    /// Computes the final values of all columns of a group.
     fn finish(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Rejection> {
         let none = || vec![None; self.columns.len()];
         let mut values = group.row.map_or_else(none, |row| row.values());
@@ -319,10 +337,12 @@ impl Groups {
                 }
             };
             let value = match total {
+                // A single server might have truncated this result, and the exact limit is unknown
+                // here. Reject it instead of returning a different value.
                 Total::Text(Some(text)) if text.len() > concat_bytes(column) => {
                     return Err(Rejection::unsupported(
-                        "a GROUP_CONCAT over several shards is longer than a server may make it",
-                        "Raise group_concat_max_len, or give the shard key a value",
+                        "a GROUP_CONCAT across shards may exceed the server's length limit",
+                        "Increase group_concat_max_len, or add a condition on the shard key",
                     ));
                 }
                 Total::Best(_, value) | Total::Text(value) => {
@@ -347,6 +367,8 @@ impl Groups {
             };
             values[step.at] = column.value(&value, self.format);
         }
+        // An expression such as `SUM(a) / COUNT(*)` cannot be merged from per-shard results, so
+        // recompute it from the merged aggregates.
         for (at, formula) in &self.formulas {
             let value = match formula
                 .value(&|place| self.number(&values, place))?
@@ -368,13 +390,13 @@ impl Groups {
         Ok(values)
     }
 
-    /// The client's row for a group, if HAVING lets it through.
+    /// Returns the client's row for a group, or `None` if HAVING rejects it.
     fn row(&self, group: Group) -> Result<Option<Vec<u8>>, Rejection> {
         let values = self.finish(group)?;
         Ok(self.passes(&values)?.then(|| self.shown(&values)))
     }
 
-    /// A value that a formula needs.
+    /// Reads an operand of a formula from a group's values.
     fn number(&self, values: &[Option<Vec<u8>>], place: &ColumnPosition) -> Option<Number> {
         let at = place.find(&self.results)?;
         let column = &self.results[at];

@@ -1,4 +1,4 @@
-//! Several parts' rows become the rows of one answer.
+//! Merging of the rows of several shards into one result set.
 
 mod column;
 mod decimal;
@@ -18,58 +18,60 @@ use group::Groups;
 use row::Row;
 use value::Sortable;
 
-/// How rows are merged. The planner makes it; a [`Merger`] follows it.
+/// Instructions for merging rows, created by the planner and executed by a [`Merger`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RowMerge {
-    /// Columns at the end that are for merging alone.
+    /// Number of trailing helper columns that are not sent to the client.
     pub(crate) hidden: usize,
-    /// The order that each part's rows have, and the answer's.
+    /// Sort order of each part's rows and of the merged result.
     pub(crate) order: Vec<SortKey>,
     pub(crate) grouping: Grouping,
-    /// What the columns of a group become. Those without a function are the first row's.
+    /// Aggregate function of each column. Other columns use the value of the group's first row.
     pub(crate) functions: Vec<(ColumnPosition, Function)>,
-    /// Columns that are made of other ones once those are merged.
+    /// Columns that are computed from other columns after aggregation.
     pub(crate) formulas: Vec<(ColumnPosition, Formula)>,
-    /// HAVING: what a group must be to count.
+    /// The HAVING condition, applied to merged groups.
     pub(crate) filter: Option<Formula>,
-    /// Of equal rows the first is left, if they are groups, or come from one of the first so many parts.
+    /// Number of leading parts whose rows are deduplicated. Any non-zero value also deduplicates
+    /// groups.
     pub(crate) distinct_parts: usize,
     pub(crate) offset: u64,
     pub(crate) limit: Option<u64>,
-    /// Columns that are called otherwise in the parts.
+    /// Client-visible names of columns that the parts name differently.
     pub(crate) names: Vec<(ColumnPosition, Vec<u8>)>,
-    /// Tables that are called otherwise there: `t_order_0` is `t_order`.
+    /// Pairs of physical and logical table names, such as `t_order_0` and `t_order`.
     pub(crate) tables: Vec<(String, String)>,
-    /// Values are changed so, too; rows are put in order, and no two are the same: SHOW TABLES.
+    /// Whether table names are also replaced in values, with the rows then sorted and deduplicated,
+    /// as for SHOW TABLES.
     pub(crate) renames_values: bool,
-    /// A pattern of LIKE for the first column.
+    /// LIKE pattern that filters the first column.
     pub(crate) like: Option<Vec<u8>>,
 }
 
-/// Which rows become one.
+/// Strategy for combining rows into groups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Grouping {
-    /// None do.
+    /// Rows are not grouped.
     #[default]
     None,
-    /// All: there is one row, whether there are any or none.
+    /// All rows form one group, which yields one row even for empty input.
     All,
-    /// Those with the same keys, which are next to each other in the order.
+    /// Rows with equal keys are adjacent in the sort order, so groups can be streamed.
     Sorted(Vec<SortKey>),
-    /// Those with the same keys. The order is made when all are there.
+    /// Groups are collected in memory and sorted after all rows have arrived.
     Unsorted(Vec<SortKey>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SortKey {
     pub place: ColumnPosition,
-    /// A column with the sort key of the first's collation, if that is a text.
+    /// Helper column with the collation sort key, if the value is a string.
     pub weight: Option<Weight>,
     pub descending: bool,
 }
 
 impl RowMerge {
-    /// Whether the parts' rows are the answer's, in any order.
+    /// Returns whether the parts' rows can simply be concatenated in any order.
     pub(crate) fn is_plain(&self) -> bool {
         let tables = self.tables.clone();
         *self
@@ -80,22 +82,22 @@ impl RowMerge {
     }
 }
 
-/// A column with the sort key of a text in another column.
+/// A helper column that holds the collation sort key of a string column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Weight {
     pub place: ColumnPosition,
-    /// It is right only if spaces at the end of the text do not count.
+    /// Whether the sort key is valid only for collations that ignore trailing spaces.
     pub must_be_padded: bool,
 }
 
-/// A column of the parts' rows.
+/// Position of a column in the parts' rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ColumnPosition {
-    /// Counted from the first.
+    /// Index counted from the first column.
     Start(usize),
-    /// Counted from the last, which is 0.
+    /// Index counted from the last column, which is 0.
     End(usize),
-    /// In what a `*` gives. The table is its alias.
+    /// A column within a `*` expansion, identified by optional table alias and name.
     Name(Option<String>, String),
 }
 
@@ -103,17 +105,18 @@ pub(crate) enum ColumnPosition {
 pub(crate) enum Function {
     Sum,
     Count,
-    /// The second place has the sort key of a text.
+    /// MIN, with the collation sort key column for strings.
     Min(Option<Weight>),
     Max(Option<Weight>),
-    /// The sum and the count.
+    /// AVG, computed from a sum column and a count column.
     Average(ColumnPosition, ColumnPosition),
     And,
     Or,
     Xor,
     /// GROUP_CONCAT with its separator.
     Concat(Vec<u8>),
-    /// Of DISTINCT values, which rows have one by one; the place has the sort key of a text.
+    /// COUNT(DISTINCT), for which the shards return each value as a row. Strings need a collation
+    /// sort key column.
     CountDistinct(Option<Weight>),
     SumDistinct,
     AverageDistinct,
@@ -128,34 +131,35 @@ impl Function {
     }
 }
 
-/// How rows are written: by COM_QUERY or by COM_STMT_EXECUTE.
+/// Row encoding of a result set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Texts.
+    /// The text protocol of COM_QUERY.
     Text,
-    /// Binary.
+    /// The binary protocol of COM_STMT_EXECUTE.
     Binary,
 }
 
-/// What a [`Merger`] wants or has.
+/// The next output or input request of a [`Merger`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The client's next row: a packet's payload.
+    /// The packet payload of the client's next row.
     Row(Vec<u8>),
-    /// Read one row from this part and give it to [`Merger::push`], or say [`Merger::end`]. Others may wait, unread.
+    /// The merger needs the next row of this part. Pass it to [`Merger::push`], or call
+    /// [`Merger::end`] if there is none.
     Need(usize),
-    /// There are no more rows. Parts that have not ended are no longer needed.
+    /// The result is complete. Any remaining rows of the parts are not needed.
     Done,
 }
 
-/// A key with its direction.
+/// A sort value wrapped so that it compares in its sort direction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Directed {
     Ascending(Sortable),
     Descending(Reverse<Sortable>),
 }
 
-/// A sort key whose column is known.
+/// A sort key with a resolved column index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Key {
     at: usize,
@@ -169,7 +173,8 @@ struct Waiting {
 }
 
 impl Ord for Waiting {
-    /// The smallest comes out of a heap first; rows that are equal, in the order of their parts.
+    /// Reverses the order so that the max-heap yields the smallest row. Ties are broken by part
+    /// index.
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (&other.key, other.part).cmp(&(&self.key, self.part))
     }
@@ -189,28 +194,29 @@ impl PartialEq for Waiting {
 
 impl Eq for Waiting {}
 
-/// Merges the result sets of a plan's parts, holding as few rows as the merge allows: for sorted answers one row of each part.
+/// Merges the result sets of a plan's parts, buffering as few rows as possible. A sorted merge
+/// holds one row per part.
 ///
-/// A part may wait long for its turn: let its server be patient (`net_write_timeout`).
+/// A part may stay unread for a long time, so its server needs a sufficient `net_write_timeout`.
 pub struct Merger {
     format: Format,
-    /// What the parts' rows have.
+    /// Column definitions common to all parts, including helper columns.
     sent: Vec<Column>,
-    /// The same for parts whose numbers take other bytes.
+    /// Column definitions of parts whose binary rows must be converted to wider numeric types.
     others: Vec<Option<Vec<Column>>>,
-    /// What the client gets.
+    /// Column definitions sent to the client.
     columns: Vec<Column>,
     order: Vec<Key>,
-    /// Parts that have not ended and have no row here, the next one last.
+    /// Unfinished parts with no buffered row. The last one is read next.
     missing: Vec<usize>,
-    /// The part that a row is expected of.
+    /// The next row of each part, ordered by sort key.
     heap: BinaryHeap<Waiting>,
     ready: Option<(usize, Row)>,
     groups: Option<Groups>,
     names: Vec<(Vec<u8>, Vec<u8>)>,
     renames_values: bool,
     like: Option<Vec<u8>>,
-    /// Rows with renamed values.
+    /// Sorted, deduplicated rows with replaced table names.
     listed: BTreeSet<Vec<Option<Vec<u8>>>>,
     distinct_parts: usize,
     seen: HashSet<Vec<u8>>,
@@ -224,15 +230,18 @@ fn malformed(part: usize) -> Rejection {
     Rejection::new(
         2027,
         b"HY000",
-        format!("part {part} sent a malformed row"),
+        format!("part {part} of the query returned a malformed row"),
         "",
     )
 }
 
 impl Merger {
-    /// `columns` are the definitions that each part has sent, `bytes_max` is what rows may take in memory.
+    /// Creates a merger. `columns` holds each part's column definitions, and `bytes_max` limits the
+    /// memory for buffered rows.
+    ///
     /// # Errors
-    /// The parts' columns differ, or cannot be merged.
+    ///
+    /// Fails if the parts' columns are incompatible or cannot be merged.
     pub fn new(
         merge: &RowMerge,
         columns: &[Vec<Column>],
@@ -245,8 +254,8 @@ impl Merger {
             let is_alike = pairs.all(|(one, other)| one.widen(other));
             if other.len() != first.len() || !is_alike {
                 return Err(Rejection::unsupported(
-                    format!("the answers of part 0 and part {part} have columns of other types"),
-                    "Make them equal",
+                    format!("parts 0 and {part} of the query returned different column types"),
+                    "Use the same column types in all shards and UNION branches",
                 ));
             }
         }
@@ -257,6 +266,8 @@ impl Merger {
         };
         let others = columns.iter().map(other).collect();
         let shown = first.len().saturating_sub(merge.hidden);
+        // Duplicates are detected by comparing row bytes. Reject columns whose collation could make
+        // different bytes equal.
         if merge.distinct_parts > 0 {
             for at in 0..shown {
                 comparable(at, None, &first)?;
@@ -281,7 +292,7 @@ impl Merger {
             keys.iter().map(|key| key.find(&first, shown)).collect()
         };
         let groups = Groups::new(merge, &first, &mut visible, format, &keys)?;
-        // What is grouped in any order is put in order afterwards.
+        // Unsorted groups are sorted after aggregation, so the input order does not matter.
         let order = match merge.grouping {
             Grouping::None | Grouping::Sorted(_) => keys(&merge.order)?,
             Grouping::All | Grouping::Unsorted(_) => Vec::new(),
@@ -312,7 +323,7 @@ impl Merger {
         })
     }
 
-    /// The definitions that the client gets.
+    /// Returns the column definitions to send to the client.
     pub fn columns(&self) -> &[Column] {
         &self.columns
     }
@@ -324,25 +335,29 @@ impl Merger {
                 1038,
                 b"HY001",
                 format!(
-                    "merging the answers takes more than {} bytes",
+                    "merging the results needs more than {} bytes of memory",
                     self.bytes_max
                 ),
-                "Ask for fewer groups or shorter rows, or order by what is grouped",
+                "Select fewer groups or shorter rows, or order by the GROUP BY columns",
             ))
         } else {
             Ok(())
         }
     }
 
-    /// Takes a row of a part: the packet's payload.
+    /// Supplies the packet payload of a part's next row.
+    ///
     /// # Errors
-    /// The row is malformed, or memory is over.
+    ///
+    /// Fails if the row is malformed or the memory limit is exceeded.
     pub fn push(&mut self, part: usize, row: Vec<u8>) -> Result<(), Rejection> {
         let row = match self.others.get(part) {
             Some(Some(columns)) => row::converted(row, columns, &self.sent),
             _ => Row::read(row, &self.sent, self.format),
         };
         let row = row.ok_or_else(|| malformed(part))?;
+        // Without an order, the part stays in `missing`, so the parts are read one after another
+        // and no row is buffered.
         if self.order.is_empty() {
             self.ready = Some((part, row));
             return Ok(());
@@ -355,19 +370,23 @@ impl Merger {
         Ok(())
     }
 
-    /// A part has no more rows.
+    /// Signals that a part has no more rows.
     pub fn end(&mut self, part: usize) {
         self.missing.retain(|&missing| missing != part);
     }
 
-    /// What comes next.
+    /// Advances the merge and returns the next step.
+    ///
     /// # Errors
-    /// Values cannot be merged, such as a sum out of range.
+    ///
+    /// Fails if values cannot be merged, for example if a sum is out of range.
     pub fn step(&mut self) -> Result<Step, Rejection> {
         loop {
             if self.left == Some(0) {
                 return Ok(Step::Done);
             }
+            // K-way merge: the smallest row is known only when every unfinished part has a row in
+            // the heap. After a pop, that row's part must be read again.
             let next = match self.ready.take() {
                 Some(row) => Some(row),
                 None => match self.missing.last() {
@@ -379,6 +398,8 @@ impl Merger {
                     }),
                 },
             };
+            // Renaming changes the order and creates duplicates, so all rows are collected before
+            // the first one is returned.
             if self.renames_values {
                 match next {
                     Some((_, row)) => self.list(&row)?,
@@ -422,8 +443,9 @@ impl Merger {
         }
     }
 
-    /// Whether no equal row came before it, where that matters.
+    /// Returns false if the row is a duplicate that must be removed.
     fn is_first(&mut self, part: usize, row: &[u8]) -> Result<bool, Rejection> {
+        // In a UNION, the parts after the last DISTINCT operator keep their duplicates.
         if part >= self.distinct_parts {
             return Ok(true);
         }
@@ -434,8 +456,10 @@ impl Merger {
         Ok(is_first)
     }
 
-    /// Whether a row is behind the offset.
+    /// Applies OFFSET and LIMIT to one row, and returns whether to emit it.
     fn counts(&mut self) -> bool {
+        // OFFSET can only be applied to the merged rows, because no shard knows how many rows of
+        // other shards precede its own.
         if self.offset > 0 {
             self.offset -= 1;
             return false;
@@ -472,7 +496,8 @@ impl Merger {
     }
 }
 
-/// A value that is a table's name, or the name in quotes in a longer one.
+/// Replaces a physical table name that is either the whole value or quoted within it. Returns
+/// whether it was found.
 fn replace_name(value: &mut Vec<u8>, physical: &[u8], logical: &[u8]) -> bool {
     if value.eq_ignore_ascii_case(physical) {
         *value = logical.to_vec();
@@ -488,10 +513,12 @@ fn replace_name(value: &mut Vec<u8>, physical: &[u8], logical: &[u8]) -> bool {
     found.is_some()
 }
 
-/// `%` stands for anything, `_` for one byte, a backslash before them for themselves.
+/// Matches a LIKE pattern: `%` matches any sequence, `_` matches one byte, and a backslash escapes
+/// them.
 fn is_like(value: &[u8], pattern: &[u8]) -> bool {
     let (mut at, mut by) = (0, 0);
-    // Where the last `%` was, and what it stands for so far.
+    // Backtracking point: the pattern position after the last `%`, and the end of the text that it
+    // has matched.
     let mut again: Option<(usize, usize)> = None;
     while at < value.len() {
         let escaped = pattern.get(by) == Some(&b'\\') && by + 1 < pattern.len();
@@ -513,7 +540,7 @@ fn is_like(value: &[u8], pattern: &[u8]) -> bool {
     pattern[by..].iter().all(|&sign| sign == b'%')
 }
 
-/// A row's key. None: a value is malformed.
+/// Returns a row's sort key, or `None` if a value is malformed.
 pub(crate) fn directed<'v>(
     keys: &[Key],
     columns: &[Column],
@@ -549,7 +576,8 @@ impl ColumnPosition {
 }
 
 impl SortKey {
-    /// Only the first columns are the client's, and have numbers.
+    /// Resolves the key's column. A numeric position may refer only to the client's own columns,
+    /// which are the first `shown`.
     fn find(&self, columns: &[Column], shown: usize) -> Result<Key, Rejection> {
         if let ColumnPosition::Start(at) = self.place
             && at >= shown
@@ -559,8 +587,8 @@ impl SortKey {
         }
         let at = self.place.find(columns).ok_or_else(|| {
             Rejection::unsupported(
-                "a column to order by is not in the answer",
-                "Select it by its name",
+                "an ORDER BY column is missing from the shard's result",
+                "Select the column by name",
             )
         })?;
         let at = comparable(at, self.weight.as_ref(), columns)?;
@@ -571,7 +599,8 @@ impl SortKey {
     }
 }
 
-/// The column by which the values of one are compared: itself, or that with its sort keys.
+/// Returns the index of the column used to compare column `at`: the column itself, or its collation
+/// sort key.
 pub(crate) fn comparable(
     at: usize,
     weight: Option<&Weight>,
@@ -587,8 +616,10 @@ pub(crate) fn comparable(
         _ => {
             let name = String::from_utf8_lossy(&column.name);
             Err(Rejection::unsupported(
-                format!("the order of {name} over several shards depends on its collation"),
-                "Name a column of a table there",
+                format!(
+                    "cannot order {name} across shards, because the order depends on its collation"
+                ),
+                "Use a plain table column instead",
             ))
         }
     }

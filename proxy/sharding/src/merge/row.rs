@@ -1,4 +1,4 @@
-//! Rows of both protocols, cut into values and put together again.
+//! Decoding and encoding of rows in the text and binary protocols.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use super::column::{read_text, write_text};
 use super::value::kind;
 use super::{Column, Format};
 
-/// A row and where its values are. A value has no length before it.
+/// A row's payload and the byte range of each value, excluding length prefixes.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub payload: Vec<u8>,
@@ -16,7 +16,7 @@ pub(crate) struct Row {
 const NULL: u8 = 0xfb;
 
 impl Row {
-    /// None: it does not fit its columns.
+    /// Parses a row, or returns `None` if it does not match the columns.
     pub(crate) fn read(payload: Vec<u8>, columns: &[Column], format: Format) -> Option<Self> {
         let mut rest = &payload[..];
         let mut values = Vec::with_capacity(columns.len());
@@ -72,7 +72,7 @@ impl Row {
             .collect()
     }
 
-    /// The payload of the first columns alone.
+    /// Returns the payload without the trailing helper columns.
     pub(crate) fn visible(self, columns: &[Column], format: Format) -> Vec<u8> {
         if columns.len() == self.values.len() {
             return self.payload;
@@ -82,7 +82,8 @@ impl Row {
     }
 }
 
-/// A row of the binary protocol as it is with other columns, some of them with wider numbers. None: it does not fit its own.
+/// Converts a binary row to columns with wider numeric types. Returns `None` if it does not match
+/// `from`.
 pub(crate) fn converted(payload: Vec<u8>, from: &[Column], to: &[Column]) -> Option<Row> {
     let row = Row::read(payload, from, Format::Binary)?;
     let mut values = row.values();
@@ -121,14 +122,14 @@ pub(crate) fn write(values: &[Option<&[u8]>], columns: &[Column], format: Format
     out
 }
 
-/// A column that the proxy computes itself.
+/// Returns the definition of a column that the proxy computes.
 pub(crate) fn computed(like: &Column, kind: u8, decimals: u8) -> Column {
     Column {
         name: like.name.clone(),
         collation: super::value::BINARY_COLLATION,
         length: if kind == kind::LONGLONG { 21 } else { 65 },
         kind,
-        // NOT_NULL for a count, BINARY for all.
+        // All computed columns are BINARY, and a count is also NOT_NULL.
         flags: if kind == kind::LONGLONG { 129 } else { 128 },
         decimals,
         extended: like.extended.clone(),

@@ -1,10 +1,10 @@
-//! Values of columns, read from rows as their type says.
-//! Source: mariadb.com/kb/en/result-set-packets (the binary protocol's lengths and order of bytes)
+//! Typed decoding and encoding of column values. Source: mariadb.com/kb/en/result-set-packets (the
+//! binary protocol's lengths and byte order)
 
 use super::decimal::Decimal;
 use super::{Column, Format};
 
-/// MYSQL_TYPE_*
+/// The `MYSQL_TYPE_*` column type codes.
 pub(crate) mod kind {
     pub const TINY: u8 = 1;
     pub const SHORT: u8 = 2;
@@ -29,7 +29,7 @@ const ENUM: u16 = 256;
 const SET: u16 = 2048;
 pub(crate) const BINARY_COLLATION: u16 = 63;
 
-/// A value that can be put in order. NULL comes first.
+/// A value with a total order, in which NULL sorts first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Sortable {
     Null,
@@ -39,7 +39,7 @@ pub(crate) enum Sortable {
     Bytes(Vec<u8>),
 }
 
-/// A number with an order: a server has no NaN, and its zeros are equal.
+/// A totally ordered float. Servers never return NaN, and negative zero equals zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Double(pub f64);
 
@@ -82,7 +82,8 @@ impl Column {
         matches!(self.kind, DATE | DATETIME | TIMESTAMP | TIME)
     }
 
-    /// Whether its order is that of its bytes or numbers, not of a collation or a list.
+    /// Returns whether the column sorts by its bytes or numeric value, and not by a collation or an
+    /// ENUM, SET or JSON order.
     pub(crate) fn has_plain_order(&self) -> bool {
         let is_text =
             !self.is_integer() && !self.is_decimal() && !self.is_double() && !self.is_time();
@@ -90,8 +91,8 @@ impl Column {
         !is_listed && (!is_text || self.kind == kind::BIT || self.collation == BINARY_COLLATION)
     }
 
-    /// Whether spaces at the end of its texts do not count.
-    /// Source: information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8 for the numbers of NO PAD collations.
+    /// Returns whether the column's collation ignores trailing spaces. Source:
+    /// information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8 for the IDs of NO PAD collations.
     pub(crate) fn is_padded(&self) -> bool {
         match self.collation {
             255..=323 | 1024..=2047 => false,
@@ -99,7 +100,7 @@ impl Column {
         }
     }
 
-    /// Reads a value for comparisons. None: it is malformed.
+    /// Decodes a value for comparison, or returns `None` if it is malformed.
     pub(crate) fn sortable(&self, value: Option<&[u8]>, format: Format) -> Option<Sortable> {
         let Some(value) = value else {
             return Some(Sortable::Null);
@@ -124,7 +125,8 @@ impl Column {
             Format::Binary if self.is_time() => {
                 let mut bytes = [0; 11];
                 bytes.get_mut(..value.len())?.copy_from_slice(value);
-                // The year and the microseconds have their lowest byte first.
+                // The year and microseconds are little-endian. Reverse them so that byte order
+                // equals time order.
                 bytes[..2].reverse();
                 bytes[7..].reverse();
                 Sortable::Bytes(bytes.to_vec())
@@ -142,7 +144,8 @@ impl Column {
         Some(i128::from_le_bytes(bytes))
     }
 
-    /// How many bytes a value takes in the binary protocol. None: it says so itself.
+    /// Returns the fixed size of a value in the binary protocol, or `None` if it is
+    /// length-prefixed.
     pub(crate) fn binary_bytes(&self) -> Option<usize> {
         use kind::*;
         match self.kind {
@@ -154,7 +157,8 @@ impl Column {
         }
     }
 
-    /// Whether a number is in the range of a column of whole numbers.
+    /// Returns whether a value is within the range of an integer column. Always true for other
+    /// columns.
     pub(crate) fn holds(&self, value: &Sortable) -> bool {
         let (true, Some(bytes), Some(value)) =
             (self.is_integer(), self.binary_bytes(), value.decimal())
@@ -172,7 +176,7 @@ impl Column {
             .is_ok_and(|value: i128| range.contains(&value))
     }
 
-    /// Writes a value as a row of this column has it.
+    /// Encodes a value for this column, or returns `None` for NULL.
     pub(crate) fn value(&self, value: &Sortable, format: Format) -> Option<Vec<u8>> {
         let double = |value: f64| match (format, self.kind) {
             (Format::Text, _) => double_text(value).into_bytes(),
@@ -203,7 +207,7 @@ impl Column {
     }
 }
 
-/// The shortest text that reads back as the same number, with an exponent where MariaDB has one.
+/// Formats a float as the shortest string that round-trips, using an exponent where MariaDB does.
 fn double_text(value: f64) -> String {
     let size = value.abs();
     if size == 0.0 || (1e-15..1e15).contains(&size) {
@@ -213,7 +217,7 @@ fn double_text(value: f64) -> String {
     }
 }
 
-/// `-838:59:59.000000` in microseconds.
+/// Parses a TIME such as `-838:59:59.000000` into microseconds.
 fn clock(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok()?;
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));

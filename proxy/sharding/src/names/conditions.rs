@@ -1,19 +1,20 @@
-//! What conditions say about columns: which are equal, and which values they may have.
+//! Analysis of conditions: which columns are equal, and which values they can have.
 
 use super::{Limit, Link, MemberKind, Names};
 use crate::syntax::{Column, Comparison, Expression, ExpressionKind, Item, ItemValue, Query};
 
-/// Which rows a condition speaks about.
+/// The rows to which a condition applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// All of the block.
+    /// All rows of the query block.
     All,
-    /// Those that an outer join matches: members from the first number to the second are the side that may be missing.
+    /// Only the matched rows of an outer join. The members in this index range form the nullable
+    /// side.
     Matched(usize, usize),
 }
 
 impl<'s> Names<'s, '_> {
-    /// Takes what a condition says about columns.
+    /// Records the constraints that a condition puts on columns.
     pub(super) fn restrict(&mut self, condition: &'s Expression, block: usize, scope: Scope) {
         match &condition.kind {
             ExpressionKind::And(items) => {
@@ -22,7 +23,7 @@ impl<'s> Names<'s, '_> {
                 }
             }
             ExpressionKind::Or(items) => {
-                // Every branch says something of the same column.
+                // An OR constrains a column only if every branch constrains that same column.
                 let column = items.iter().map(|item| self.equality(item, block));
                 let columns: Option<Vec<_>> = column.collect();
                 if let Some((first, rest)) = columns.as_deref().and_then(<[_]>::split_first)
@@ -66,13 +67,15 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// A column of this block: what a subquery says of a column around it holds for no other row.
+    /// Resolves a column only if it belongs to this block. A subquery's condition on an outer
+    /// column does not restrict the outer rows.
     fn own_column(&self, block: usize, column: &Column) -> Option<(usize, String)> {
         let found = self.column(block, column)?;
         (self.members[found.0].block == block).then_some(found)
     }
 
-    /// The column of `column = constant`, `column IN (constants)`, or several of them with OR.
+    /// Returns the column of `column = constant`, `column IN (constants)` or an OR of such
+    /// conditions.
     fn equality(&self, expression: &Expression, block: usize) -> Option<(usize, String)> {
         match &expression.kind {
             ExpressionKind::Compare(Comparison::Equal, sides) => {
@@ -161,7 +164,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// `a.x IN (SELECT b.x ..)`: only rows of `b` with `a`'s value matter.
+    /// Analyses `a.x IN (SELECT b.x ..)`, for which only the rows of `b` with `a`'s value matter.
     fn in_query(&mut self, value: &Expression, query: &Query, block: usize) {
         let ExpressionKind::Column(column) = &value.kind else {
             return;
@@ -191,7 +194,7 @@ impl<'s> Names<'s, '_> {
     fn limit(&mut self, column: (usize, String), limit: Limit<'s>, scope: Scope) {
         let is_strong = match scope {
             Scope::All => true,
-            // Rows of the other side stay, whatever the condition says of them.
+            // An outer join keeps the rows of its preserved side regardless of the condition.
             Scope::Matched(from, to) if (from..to).contains(&column.0) => false,
             Scope::Matched(..) => return,
         };
@@ -210,7 +213,8 @@ impl<'s> Names<'s, '_> {
             (one, other, sides[0], sides[1]),
             (other, one, sides[1], sides[0]),
         ] {
-            // Two columns of the side that stays: the condition only says when there is a match.
+            // If both columns are on the preserved side, the condition only determines whether
+            // there is a match.
             if scope != Scope::All && !from_missing && !to_missing {
                 continue;
             }
@@ -222,7 +226,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// A column of a subquery equals one around it.
+    /// Records that a subquery's column equals an outer column.
     fn enter(&mut self, outer: (usize, String), inner: (usize, String)) {
         let (outer, inner) = (
             self.variable(outer.0, &outer.1),
@@ -235,13 +239,13 @@ impl<'s> Names<'s, '_> {
         });
     }
 
-    /// A row of `target` has, in this column, what the SELECT of a block gives as its n-th item.
+    /// Records that the `target` column of an INSERT receives select item number `item` of `block`.
     pub(crate) fn fill(&mut self, target: (usize, &str), block: usize, item: usize) {
         let Some(select) = self.blocks[block].select else {
             return;
         };
         let found = match &select.items[..] {
-            // `SELECT *` of one table has its columns in their order.
+            // `SELECT *` from a single table returns its columns in definition order.
             [
                 Item {
                     value: ItemValue::All(None),

@@ -1,7 +1,9 @@
-//! What the names in a statement mean: which tables it reads, and what its conditions say about their shard keys.
+//! Name resolution: the tables that a statement uses, and the constraints that its conditions put
+//! on their shard keys.
 //!
-//! Columns that must be equal are linked. What is known of one column flows along the links, but not everywhere: what the
-//! right side of a LEFT JOIN must be says nothing about rows that have no right side, and a subquery restricts no row around it.
+//! Columns that must be equal are linked, and constraints propagate along the links, with two
+//! exceptions. A constraint on the right side of a LEFT JOIN does not apply to unmatched rows, and
+//! a subquery does not restrict the outer query's rows.
 
 mod conditions;
 mod walk;
@@ -13,29 +15,29 @@ use crate::rules::Rules;
 use crate::schema::{self, Schema};
 use crate::syntax::{At, Column, Expression, ExpressionKind, Query, Select, TableName};
 
-/// Where a table lies.
+/// Placement of a table across the data sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TableLocation {
-    /// In parts: its number in the rules.
+    /// A sharded table, with its index in the rules.
     Sharded(usize),
-    /// In every source.
+    /// A broadcast table, copied to every data source.
     Broadcast,
-    /// In one source.
+    /// A table in the single data source with this index.
     Single(usize),
-    /// In several sources, though no rule says so.
+    /// A table that exists in several data sources without any rule.
     Several,
-    /// Nowhere yet, or in a database of the server such as information_schema.
+    /// A table that does not exist yet, or belongs to another database such as information_schema.
     Unknown,
 }
 
-/// Something in a FROM.
+/// A table or derived table in a FROM clause.
 #[derive(Clone, Debug)]
 pub(crate) struct Member<'s> {
     pub block: usize,
-    /// What its columns are qualified with, in lower case.
+    /// Lower-case name or alias that qualifies its columns.
     pub name: String,
     pub kind: MemberKind<'s>,
-    /// An outer join may put NULLs in its place.
+    /// Whether the member is on the nullable side of an outer join.
     pub nullable: bool,
 }
 
@@ -46,14 +48,15 @@ pub(crate) enum MemberKind<'s> {
         columns: Option<&'s schema::Table>,
         has_alias: bool,
     },
-    /// A subquery, or a name of WITH: its SELECTs, and the names of its columns if they are known.
+    /// A subquery or common table expression, with its SELECT blocks and the column names that are
+    /// known.
     Derived {
         blocks: Vec<usize>,
         columns: Vec<Option<String>>,
     },
 }
 
-/// A SELECT, or the tables of an UPDATE or DELETE.
+/// A query block: a SELECT, or the tables of an UPDATE or DELETE.
 #[derive(Clone, Debug)]
 pub(crate) struct Block<'s> {
     pub parent: Option<usize>,
@@ -64,49 +67,49 @@ pub(crate) struct Block<'s> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Its rows are the statement's.
+    /// A block that produces the statement's result rows.
     Top,
-    /// In a FROM, or in a WITH.
+    /// A block in a FROM or WITH clause.
     Derived,
-    /// In an expression.
+    /// A subquery in an expression.
     Expression,
 }
 
-/// A table's name in a statement.
+/// An occurrence of a table name in a statement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mention {
     pub name: TableName,
     pub member: usize,
 }
 
-/// A column of a member, in lower case.
+/// A member index and the lower-case name of one of its columns.
 type Variable = (usize, String);
 
 #[derive(Clone, Copy, Debug)]
 struct Link {
     to: usize,
-    /// What goes along it holds for matching rows only.
+    /// Whether a constraint that crosses this link holds only for matched rows afterwards.
     weakens: bool,
-    /// Only what holds for all rows goes along it.
+    /// Whether only constraints that hold for all rows may cross this link.
     needs_strong: bool,
 }
 
-/// What is known of a column.
+/// A constraint on the values of a column.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit<'s> {
-    /// It is one of these.
+    /// The column equals one of these values.
     Values(&'s [Expression]),
-    /// It is one of the n-th of these rows.
+    /// The column equals the element at this index of one of these row constructors.
     Rows(&'s [Expression], usize),
-    /// At least, or above.
+    /// A lower bound, and whether it is inclusive.
     Low(&'s Expression, bool),
-    /// At most, or below.
+    /// An upper bound, and whether it is inclusive.
     High(&'s Expression, bool),
-    /// It is a value of any of these.
+    /// The column satisfies one of these OR branches.
     Any(&'s [Expression]),
 }
 
-/// A name of WITH: its SELECTs and columns.
+/// A common table expression, with its SELECT blocks and column names.
 #[derive(Clone, Debug)]
 struct Common {
     name: String,
@@ -123,16 +126,17 @@ pub(crate) struct Names<'s, 'l> {
     pub members: Vec<Member<'s>>,
     pub blocks: Vec<Block<'s>>,
     pub mentions: Vec<Mention>,
-    /// Calls whose answer only the session knows, by the token of their name.
+    /// Calls of functions whose value the proxy's session supplies.
     pub calls: Vec<Expression>,
     variables: Vec<Variable>,
     links: Vec<Vec<Link>>,
     limits: Vec<(usize, Limit<'s>, bool)>,
-    /// The SELECTs of subqueries, by their first token.
+    /// Block index of each subquery, keyed by its first token.
     subqueries: HashMap<At, usize>,
-    /// The names of WITH that are known.
+    /// The common table expressions in scope.
     common: Vec<Common>,
-    /// A name of WITH that is read more than once: its rows meet those of other shards.
+    /// A common table expression that is referenced more than once, so its rows may be combined
+    /// with those of other shards.
     pub repeated: Option<String>,
 }
 
@@ -161,7 +165,7 @@ impl<'s, 'l> Names<'s, 'l> {
         }
     }
 
-    /// Where a table lies, and its columns.
+    /// Returns a table's location and columns.
     pub(crate) fn place(&self, name: TableName) -> (TableLocation, Option<&'s schema::Table>) {
         if self.is_foreign(name) {
             return (TableLocation::Unknown, None);
@@ -169,13 +173,14 @@ impl<'s, 'l> Names<'s, 'l> {
         place(self.rules, self.schema, &self.lexed.name(name.name))
     }
 
-    /// Whether it is a table of another database.
+    /// Returns whether a table name is qualified with another database.
     pub(crate) fn is_foreign(&self, name: TableName) -> bool {
         let database = name.database.map(|at| self.lexed.name(at));
         database.is_some_and(|database| !database.eq_ignore_ascii_case(self.database))
     }
 
-    /// The member and the name of a column, as seen in a block. None: it cannot be told.
+    /// Resolves a column reference in a block to its member and name, or returns `None` if that is
+    /// not possible.
     pub(crate) fn column(&self, mut block: usize, column: &Column) -> Option<(usize, String)> {
         let name = self.lexed.name(column.name).to_lowercase();
         let qualifier = column.table.map(|at| self.lexed.name(at).to_lowercase());
@@ -187,7 +192,8 @@ impl<'s, 'l> Names<'s, 'l> {
             let found = match &qualifier {
                 Some(qualifier) => members().find(|(_, member)| member.name == *qualifier),
                 None => match members().count() {
-                    // Without a schema it can only be the single table's.
+                    // With a single member, the column must belong to it unless the schema shows
+                    // otherwise.
                     1 => members()
                         .next()
                         .filter(|(at, _)| self.has_column(*at, &name) != Some(false)),
@@ -202,7 +208,7 @@ impl<'s, 'l> Names<'s, 'l> {
         }
     }
 
-    /// None: that is not known.
+    /// Returns whether a member has a column, or `None` if its columns are unknown.
     fn has_column(&self, member: usize, name: &str) -> Option<bool> {
         match &self.members[member].kind {
             MemberKind::Table { columns, .. } => {
@@ -226,7 +232,8 @@ impl<'s, 'l> Names<'s, 'l> {
         }
     }
 
-    /// The column behind a member's, where a derived table passes it on.
+    /// Returns the schema definition of a member's column, following derived tables to the base
+    /// table.
     pub(crate) fn definition(&self, member: usize, name: &str) -> Option<&'s schema::Column> {
         match &self.members[member].kind {
             MemberKind::Table { columns, .. } => {
@@ -255,7 +262,8 @@ impl<'s, 'l> Names<'s, 'l> {
         })
     }
 
-    /// For each variable, whether it equals one where there is a match, and whether it does in every row.
+    /// Returns two flags per variable: whether it equals `start` in matched rows, and whether it
+    /// does in all rows.
     fn equals(&self, start: usize, is_strong: bool) -> Vec<[bool; 2]> {
         let mut seen = vec![[false; 2]; self.variables.len()];
         let mut next = vec![(start, is_strong)];
@@ -272,7 +280,7 @@ impl<'s, 'l> Names<'s, 'l> {
         seen
     }
 
-    /// Everything that is known of a member's column.
+    /// Returns all constraints on a member's column, including those of linked columns.
     pub(crate) fn limits(&self, member: usize, column: &str) -> Vec<Limit<'s>> {
         let is_it = |variable: &Variable| variable.0 == member && variable.1 == column;
         let Some(wanted) = self.variables.iter().position(is_it) else {
@@ -287,12 +295,13 @@ impl<'s, 'l> Names<'s, 'l> {
         found
     }
 
-    /// Whether `other`'s column equals `member`'s wherever they meet.
+    /// Returns whether two columns are equal in all matched rows.
     pub(crate) fn is_linked(&self, member: (usize, &str), other: (usize, &str)) -> bool {
         self.equality_of(member, other) != [false; 2]
     }
 
-    /// Whether it does in every row: NULL in place of a missing row is something else.
+    /// Returns whether two columns are equal in every row, including the NULL-extended rows of
+    /// outer joins.
     pub(crate) fn is_equal(&self, member: (usize, &str), other: (usize, &str)) -> bool {
         self.equality_of(member, other)[1]
     }
@@ -309,7 +318,7 @@ impl<'s, 'l> Names<'s, 'l> {
         }
     }
 
-    /// The columns that decide where a member's rows lie.
+    /// Returns the shard key columns of a member.
     pub(crate) fn key_columns(&self, member: usize) -> Vec<&'s str> {
         match self.members[member].kind {
             MemberKind::Table {
@@ -332,7 +341,7 @@ impl<'s, 'l> Names<'s, 'l> {
     }
 }
 
-/// Where a table lies, and its columns.
+/// Returns a table's location and columns.
 pub(crate) fn place<'s>(
     rules: &Rules,
     schema: &'s Schema,
@@ -363,7 +372,7 @@ pub(crate) fn place<'s>(
 }
 
 impl crate::syntax::Item {
-    /// The column, if the item is nothing else.
+    /// Returns the column if the select item is a plain column reference.
     pub(crate) fn column(&self) -> Option<&Column> {
         match &self.value {
             crate::syntax::ItemValue::Expression(Expression {

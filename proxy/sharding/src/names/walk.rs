@@ -1,4 +1,4 @@
-//! Goes through a statement once: every name finds its table, every condition its columns.
+//! Single pass over a statement that resolves table names and collects the conditions on columns.
 
 use super::conditions::Scope;
 use super::{Block, Common, Link, Member, MemberKind, Mention, Names, Role, TableLocation};
@@ -7,7 +7,7 @@ use crate::syntax::{
     TableName,
 };
 
-/// Functions whose answer belongs to the session, not to a server.
+/// Functions whose value comes from the proxy's session instead of a server.
 const SESSION_CALLS: [&str; 6] = [
     "LAST_INSERT_ID",
     "CONNECTION_ID",
@@ -18,7 +18,7 @@ const SESSION_CALLS: [&str; 6] = [
 ];
 
 impl<'s> Names<'s, '_> {
-    /// Reads a query; gives the blocks of its SELECTs.
+    /// Analyses a query and returns the blocks of its SELECTs.
     pub(crate) fn query(
         &mut self,
         query: &'s Query,
@@ -113,7 +113,7 @@ impl<'s> Names<'s, '_> {
         self.blocks.len() - 1
     }
 
-    /// A WHERE.
+    /// Analyses a WHERE clause.
     pub(crate) fn condition(&mut self, condition: Option<&'s Expression>, block: usize) {
         if let Some(condition) = condition {
             self.expression(condition, block);
@@ -121,7 +121,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// The names of a derived table's columns.
+    /// Returns the column names of a derived table.
     fn outputs(&self, blocks: &[usize]) -> Vec<Option<String>> {
         let Some(select) = blocks.first().and_then(|&block| self.blocks[block].select) else {
             return vec![None];
@@ -135,7 +135,7 @@ impl<'s> Names<'s, '_> {
         select.items.iter().map(name).collect()
     }
 
-    /// Reads the tables of a FROM.
+    /// Analyses the tables of a FROM clause.
     pub(crate) fn source(&mut self, source: &'s Source, block: usize, nullable: bool) {
         match source {
             Source::Nothing => {}
@@ -145,7 +145,7 @@ impl<'s> Names<'s, '_> {
                 alias,
                 columns,
             } => {
-                // What stands in a FROM does not see its neighbours.
+                // A derived table cannot refer to other tables of the same FROM clause.
                 let parent = self.blocks[block].parent;
                 let blocks = self.query(query, parent, Role::Derived);
                 let names = if columns.is_empty() {
@@ -210,7 +210,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// The columns that both sides of a NATURAL JOIN have.
+    /// Returns the columns common to both sides of a NATURAL JOIN.
     fn shared_columns(&self, first: usize, middle: usize, last: usize) -> Vec<String> {
         let columns = |member: usize| match &self.members[member].kind {
             MemberKind::Table {
@@ -286,8 +286,8 @@ impl<'s> Names<'s, '_> {
         else {
             return;
         };
-        // A condition from outside may move in if nobody else reads the rows, it leaves out whole groups, and no place in an
-        // order counts.
+        // An outer condition can be pushed down only if the rows have no other reader, it removes
+        // whole groups, and no LIMIT or window depends on row positions.
         let may_enter = is_own
             && query.limit.is_none()
             && !select.has_windows()
@@ -320,7 +320,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// Reads an expression for its names and its subqueries.
+    /// Analyses the names and subqueries in an expression.
     pub(crate) fn expression(&mut self, expression: &'s Expression, block: usize) {
         match &expression.kind {
             ExpressionKind::Column(column) => {
@@ -348,7 +348,8 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    /// `table.column`: the table's name is another one where it lies, unless it is an alias.
+    /// Records the qualifier of `table.column` for rewriting to the physical name, unless it is an
+    /// alias.
     pub(crate) fn qualifier(&mut self, database: Option<usize>, table: usize, mut block: usize) {
         let name = self.lexed.name(table).to_lowercase();
         loop {

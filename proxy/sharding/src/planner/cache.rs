@@ -1,4 +1,4 @@
-//! Parsed statements, found again by what they are but for their literals.
+//! Cache of parsed statements, keyed by their tokens without literal values.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,14 +7,16 @@ use crate::Rejection;
 use crate::lexer::{Kind, Lexed};
 use crate::syntax::{self, Statement};
 
-/// Longer statements are INSERTs of many rows, which do not come again.
+/// Maximum number of tokens of a cached statement. Longer ones are typically multi-row INSERTs that
+/// do not repeat.
 const TOKENS_MAX: usize = 2000;
-/// What a token of a parsed statement takes, about.
+/// Estimated memory per token of a parsed statement, in bytes.
 const TOKEN_BYTES: usize = 150;
 
 type Parsed = HashMap<Box<[u8]>, Arc<Statement>>;
 
-/// Two generations: what was not asked for while the younger one filled up is forgotten.
+/// A two-generation cache. Entries that were not used while the young generation filled up are
+/// evicted.
 #[derive(Debug)]
 pub(super) struct Cache {
     bytes_max: usize,
@@ -87,7 +89,8 @@ impl Generations {
     }
 }
 
-/// Kinds of tokens, and the text of those that are no literals. A tree is made of nothing else.
+/// Returns the cache key: each token's kind, plus its text unless it is a literal. The syntax tree
+/// depends on nothing else.
 fn fingerprint(lexed: &Lexed<'_>) -> Vec<u8> {
     let mut key = Vec::with_capacity(lexed.end + lexed.tokens.len());
     for (at, token) in lexed.tokens.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! UPDATE and DELETE, and everything else that changes rows where they are.
+//! Planning of UPDATE, DELETE and other statements that modify rows in place.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
-/// Functions that give each server something else.
+/// Non-deterministic functions, which would return a different value on each server.
 const UNLIKE: [&str; 5] = ["RAND", "UUID", "UUID_SHORT", "SYSDATE", "RANDOM_BYTES"];
 
 impl<'s> Request<'s> {
@@ -33,7 +33,12 @@ impl<'s> Request<'s> {
         for (column, _) in &update.set {
             match names.column(block, column) {
                 Some((member, _)) => targets.push(member),
-                None => return refuse("it is not clear whose column is set", "Write table.column"),
+                None => {
+                    return refuse(
+                        "cannot determine the table of a column in SET",
+                        "Qualify it as table.column",
+                    );
+                }
             }
         }
         if let Some(plan) = self.broadcast(&names, &targets, update.has_limit)? {
@@ -67,7 +72,7 @@ impl<'s> Request<'s> {
                 .position(|member| member.name == wanted)
             {
                 Some(member) => targets.push(member),
-                None => return refuse(format!("{wanted} is no table of the DELETE"), ""),
+                None => return refuse(format!("{wanted} is not a table of the DELETE"), ""),
             }
         }
         if targets.is_empty() {
@@ -79,7 +84,10 @@ impl<'s> Request<'s> {
         }
         let placement = self.place(&names)?;
         if delete.returning && placement.parts.len() > 1 {
-            return refuse("RETURNING over several shards", "Read the rows first");
+            return refuse(
+                "RETURNING across shards is not supported",
+                "Select the rows before deleting them",
+            );
         }
         self.check(
             &names,
@@ -91,7 +99,7 @@ impl<'s> Request<'s> {
         self.change(&names, placement, Access::Write)
     }
 
-    /// A change of tables that every source has.
+    /// Plans a change whose target is a broadcast table. Returns `None` for other targets.
     fn broadcast(
         &self,
         names: &Names<'s, '_>,
@@ -112,14 +120,14 @@ impl<'s> Request<'s> {
         }
         if has_limit && self.rules.sources.len() > 1 {
             return refuse(
-                "LIMIT may choose other rows in each data source",
-                "Name the rows by their key",
+                "LIMIT may select different rows in each data source",
+                "Select the rows by their key",
             );
         }
         self.change_everywhere(names).map(Some)
     }
 
-    /// Runs a statement about broadcast tables in every source.
+    /// Plans a statement on broadcast tables for every data source.
     pub(super) fn change_everywhere(&self, names: &Names<'s, '_>) -> Result<Plan, Rejection> {
         let other = names.members.iter().find(|member| {
             matches!(&member.kind, MemberKind::Table { place, .. } if *place != TableLocation::Broadcast)
@@ -127,10 +135,10 @@ impl<'s> Request<'s> {
         if let Some(other) = other.filter(|_| self.rules.sources.len() > 1) {
             return refuse(
                 format!(
-                    "a table of every data source is changed by what is in {}",
+                    "a change of a broadcast table cannot read {}, which is not a broadcast table",
                     other.name
                 ),
-                "Read the values first",
+                "Read the values in a separate statement",
             );
         }
         let is_unlike = |at: usize| {
@@ -138,8 +146,8 @@ impl<'s> Request<'s> {
         };
         if self.rules.sources.len() > 1 && (0..self.lexed.tokens.len()).any(is_unlike) {
             return refuse(
-                "every data source would have another random value",
-                "Make the value in your program",
+                "a non-deterministic function would write a different value to each data source",
+                "Generate the value in the application",
             );
         }
         let rewriter = Rewriter::new(self.lexed, table_edits(names), self.call_edits(names)?);
@@ -149,7 +157,7 @@ impl<'s> Request<'s> {
         Ok(self.run(parts, Merge::Same, Access::Write))
     }
 
-    /// What a change over several shards must be.
+    /// Verifies that a change can safely run on several shards.
     fn check(
         &self,
         names: &Names<'_, '_>,
@@ -164,14 +172,14 @@ impl<'s> Request<'s> {
         select::closed(names)?;
         if has_limit {
             return refuse(
-                "LIMIT of an UPDATE or DELETE over several shards",
-                "Name the rows by their key, or give the shard key a value",
+                "LIMIT in an UPDATE or DELETE across shards is not supported",
+                "Select the rows by their key, or add a condition on the shard key",
             );
         }
         if !condition.is_some_and(Expression::has_column) && !self.hint.allows_all {
             return refuse(
                 "an UPDATE or DELETE without a condition would change all rows of all shards",
-                "If you mean it, put /* SHARDINGSPHERE_HINT: DISABLE_AUDIT_NAMES=all */ before it",
+                "To allow this, prefix the statement with /* SHARDINGSPHERE_HINT: DISABLE_AUDIT_NAMES=all */",
             );
         }
         let is_divided = |member: usize| match &names.members[member].kind {
@@ -184,12 +192,12 @@ impl<'s> Request<'s> {
         } else {
             refuse(
                 "a table that is not sharded would be changed once for each shard",
-                "Change it by a statement of its own",
+                "Change it in a separate statement",
             )
         }
     }
 
-    /// A row whose shard key changes must belong where it is.
+    /// Verifies that an assignment to a shard key keeps the row in its shard.
     fn check_stays(
         &self,
         names: &Names<'s, '_>,
@@ -241,7 +249,7 @@ impl<'s> Request<'s> {
         } else {
             refuse(
                 format!(
-                    "{}.{name} decides where a row lies, and the new value belongs to another shard",
+                    "{}.{name} is a shard key, and the new value belongs to another shard",
                     table.name
                 ),
                 "Delete the row and insert it again, in one transaction",
@@ -249,7 +257,7 @@ impl<'s> Request<'s> {
         }
     }
 
-    /// Runs a statement on its shards as it is, but for the tables' names.
+    /// Plans a statement for its shards, rewriting only table names and session functions.
     pub(super) fn change(
         &self,
         names: &Names<'s, '_>,

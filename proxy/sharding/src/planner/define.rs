@@ -1,4 +1,4 @@
-//! DDL and SHOW: what is done to a table is done to all its parts, what is asked of it one of them answers.
+//! Planning of DDL and SHOW. DDL runs on all shards of a table, whereas one shard serves a SHOW.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, 
     Err(Rejection::unsupported(reason, remedy))
 }
 
-/// A part of a definition: the source, and the node of each table with several ones.
+/// One target of a DDL statement: a data source and, for sharded tables, the data node index.
 struct Shard {
     source: usize,
     node: Option<usize>,
@@ -52,12 +52,14 @@ impl Request<'_> {
             {
                 let word = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
                 return refuse(
-                    format!("{word} in a definition of a table that lies in several parts"),
-                    "Write the columns out, and give the new table a rule",
+                    format!(
+                        "{word} is not supported in DDL that involves a sharded or broadcast table"
+                    ),
+                    "List the columns explicitly, and add a rule for the new table",
                 );
             }
         }
-        // The table with several nodes: the others follow it.
+        // The first table with several data nodes determines the shards for all others.
         let divided =
             all.clone()
                 .map(|&name| self.table_place(name))
@@ -105,10 +107,10 @@ impl Request<'_> {
             if repeats && !follows {
                 return refuse(
                     format!(
-                        "{} lies in other parts than the tables beside it",
+                        "{} is not sharded like the other tables of the statement",
                         self.lexed.name(name.name)
                     ),
-                    "Name each table in a statement of its own",
+                    "Use a separate statement for each table",
                 );
             }
         }
@@ -154,7 +156,7 @@ impl Request<'_> {
                 1 => Merge::Pass,
                 _ => Merge::Rows(Arc::new(RowMerge::default())),
             };
-            // But for this one, servers end a transaction first.
+            // All maintenance statements except CHECKSUM TABLE commit implicitly.
             let access = if self.lexed.is(0, "CHECKSUM") {
                 Access::Lock
             } else {
@@ -169,7 +171,7 @@ impl Request<'_> {
         })
     }
 
-    /// Whether a sharded or a broadcast table is named behind a token.
+    /// Returns whether any token from `from` on names a sharded or broadcast table.
     fn names_divided(&self, from: usize) -> bool {
         (from..self.lexed.tokens.len()).any(|at| {
             matches!(self.lexed.kind(at), Some(Kind::Word | Kind::Name))
@@ -183,17 +185,17 @@ impl Request<'_> {
         })
     }
 
-    /// A table's name in a shard. None: it is the client's.
+    /// Returns a table's physical name in a shard, or `None` if the name is unchanged.
     fn table_in(&self, shard: &Shard, name: TableName) -> Result<Option<Arc<str>>, Rejection> {
         let place = self.table_place(name);
         let away = || {
             refuse(
                 format!(
-                    "{} is not in {}, where another table of the statement is",
+                    "{} is not in data source {}, which holds another table of the statement",
                     self.lexed.name(name.name),
                     self.rules.sources[shard.source]
                 ),
-                "A foreign key, or one statement, cannot reach over data sources",
+                "A foreign key or DDL statement cannot span data sources",
             )
         };
         match place {
@@ -214,7 +216,7 @@ impl Request<'_> {
         }
     }
 
-    /// Replaces a table's name, and takes the database's before it away.
+    /// Returns the edit that replaces a table's name and removes its database qualifier.
     fn name_edit(&self, name: TableName, table: Option<Arc<str>>) -> Option<Edit> {
         let own = self.lexed.bytes(name.name, name.name + 1);
         if self.names().is_foreign(name) {
@@ -272,7 +274,8 @@ impl Request<'_> {
         Ok(self.run(vec![self.part(source, written)], merge, Access::Read))
     }
 
-    /// Every source has some of the tables; the parts of a sharded one are shown as one.
+    /// Plans SHOW TABLES for all data sources, showing the shards of a table under its logical
+    /// name.
     fn show_tables(
         &self,
         inspection: &Inspection,
@@ -287,11 +290,12 @@ impl Request<'_> {
             let is_like = self.lexed.is(filter.from, "LIKE") && filter.to == filter.from + 2;
             if !is_like {
                 return refuse(
-                    "SHOW TABLES with WHERE over several data sources",
-                    "Write LIKE",
+                    "SHOW TABLES with WHERE is not supported across data sources",
+                    "Use LIKE instead",
                 );
             }
-            // The pattern is about names that servers do not know.
+            // The pattern applies to logical names, which the servers do not have, so the merger
+            // evaluates it.
             let pattern = self.lexed.string(filter.from + 1, self.context);
             title = format!("{title} ({})", String::from_utf8_lossy(&pattern));
             merge.like = Some(pattern);

@@ -1,4 +1,5 @@
-//! INSERT and REPLACE: each row goes where its shard key says, with a new key if it has none.
+//! Planning of INSERT and REPLACE. Each row is routed by its shard key, and missing keys are
+//! generated.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, 
     Err(Rejection::unsupported(reason, remedy))
 }
 
-/// A table's rows and where they go.
+/// The sharded table that an INSERT writes to.
 struct Target<'r, 's> {
     request: &'r Request<'s>,
     table: &'s ShardedTable,
@@ -28,10 +29,10 @@ impl<'s> Request<'s> {
     pub(super) fn insert(&self, insert: &'s Insert) -> Result<Plan, Rejection> {
         let mut names = self.names();
         let block = names.block(None, Role::Top);
-        // Marked as one that may be missing: the rows come from elsewhere.
+        // Treat the target as nullable, because the rows come from another source.
         names.source(&insert.target, block, true);
         let MemberKind::Table { place, columns, .. } = names.members[0].kind else {
-            return refuse("INSERT into what is no table", "");
+            return refuse("the target of the INSERT is not a table", "");
         };
         for (_, value) in &insert.update {
             names.expression(value, block);
@@ -86,7 +87,7 @@ impl<'s> Request<'s> {
         }
     }
 
-    /// Into a table that is not divided.
+    /// Plans an INSERT into a table that is not sharded.
     fn insert_whole(
         &self,
         names: &Names<'s, '_>,
@@ -116,8 +117,11 @@ impl<'s> Request<'s> {
             && self.rules.sources.len() > 1
         {
             return refuse(
-                format!("each data source would count {} on its own", column.name),
-                "Give it a value",
+                format!(
+                    "each data source would generate its own AUTO_INCREMENT value for {}",
+                    column.name
+                ),
+                "Provide a value for the column",
             );
         }
         self.change_everywhere(names)
@@ -125,7 +129,7 @@ impl<'s> Request<'s> {
 }
 
 impl<'s> Names<'s, '_> {
-    /// Links the target's keys to what a query gives for them.
+    /// Links the target's shard keys to the select items that supply them.
     fn fill_from(&mut self, query: &'s Query, given: &[String], keys: &[&str]) {
         let blocks = self.query(query, None, Role::Top);
         let [block] = blocks[..] else {
@@ -140,7 +144,7 @@ impl<'s> Names<'s, '_> {
 }
 
 impl Target<'_, '_> {
-    /// The columns that have values, in lower case.
+    /// Returns the lower-case names of the columns that the INSERT provides.
     fn columns(&self, insert: &Insert) -> Result<Vec<String>, Rejection> {
         let lexed = self.request.lexed;
         if let Some(columns) = &insert.columns {
@@ -157,15 +161,15 @@ impl Target<'_, '_> {
         }
         let Some(table) = self.columns else {
             return refuse(
-                format!("the columns of {} are not known", self.table.name),
-                "Name them: INSERT INTO t (a, b) ..",
+                format!("the columns of {} are unknown", self.table.name),
+                "List them explicitly: INSERT INTO t (a, b) ..",
             );
         };
         let visible = table.columns.iter().filter(|column| !column.is_invisible);
         Ok(visible.map(|column| column.name.to_lowercase()).collect())
     }
 
-    /// ON DUPLICATE KEY UPDATE must leave a row in its shard.
+    /// Rejects an ON DUPLICATE KEY UPDATE that could move a row to another shard.
     fn check_update(&self, insert: &Insert) -> Result<(), Rejection> {
         let lexed = self.request.lexed;
         let keys = self.table.key_columns();
@@ -187,7 +191,7 @@ impl Target<'_, '_> {
                         "ON DUPLICATE KEY UPDATE would move a row of {} to another shard",
                         self.table.name
                     ),
-                    format!("Leave {name} as it is"),
+                    format!("Do not assign {name}"),
                 );
             }
         }
@@ -215,7 +219,7 @@ impl Target<'_, '_> {
         {
             return refuse(
                 format!("INSERT .. SELECT has no value for {missing}"),
-                "Select one, or insert the rows with VALUES",
+                "Select a value for it, or insert the rows with VALUES",
             );
         }
         let placement: Placement = request.place(names)?;
@@ -236,8 +240,8 @@ impl Target<'_, '_> {
         let lexed = request.lexed;
         if names.members.len() > 1 && table.nodes.len() > 1 {
             return refuse(
-                "a subquery among the values of an INSERT",
-                "Read its value first",
+                "a subquery in the values of an INSERT into a sharded table is not supported",
+                "Read its value in a separate statement",
             );
         }
         let key = table.key.as_ref();
@@ -249,8 +253,8 @@ impl Target<'_, '_> {
         self.check_counted(given)?;
         if given.is_empty() && (table.nodes.len() > 1 || key.is_some()) {
             return refuse(
-                "a row without any value has no shard",
-                "Give its shard key a value",
+                "cannot route a row that has no values",
+                "Provide a value for the shard key",
             );
         }
         let mut generated_key = None;
@@ -308,7 +312,7 @@ impl Target<'_, '_> {
         }
         if insert.returning && shards.len() > 1 {
             return refuse(
-                "RETURNING over several shards",
+                "RETURNING across shards is not supported",
                 "Insert the rows one by one",
             );
         }
@@ -344,7 +348,7 @@ impl Target<'_, '_> {
         columns.find(|column| column.name.eq_ignore_ascii_case(name))
     }
 
-    /// A column that each shard would count on its own.
+    /// Rejects an INSERT that would let each shard generate its own AUTO_INCREMENT values.
     fn check_counted(&self, given: &[String]) -> Result<(), Rejection> {
         let columns = self
             .columns
@@ -366,15 +370,16 @@ impl Target<'_, '_> {
         } else {
             refuse(
                 format!(
-                    "each shard of {} would count {} on its own",
+                    "each shard of {} would generate its own AUTO_INCREMENT value for {}",
                     self.table.name, column.name
                 ),
-                "Give it a keyGenerateStrategy, or a value",
+                "Configure a keyGenerateStrategy for the column, or provide a value",
             )
         }
     }
 
-    /// Puts a new key in a row: in place of NULL, or at the end.
+    /// Returns the edit that puts a generated key into a row, replacing NULL or DEFAULT or
+    /// appending it.
     fn key_edit(
         &self,
         insert: &Insert,
@@ -390,7 +395,7 @@ impl Target<'_, '_> {
             Rows::Values(rows) => rows[number].0.from..rows[number].0.to,
             _ => 0..lexed.tokens.len(),
         };
-        // As the row has its other values.
+        // Use a placeholder if the row has placeholders, and a literal otherwise.
         let next = lexed.parameters.partition_point(|&at| at < whole.start);
         let has_parameters = lexed.parameters.get(next).is_some_and(|&at| at < whole.end);
         let bit = match (has_parameters, value) {

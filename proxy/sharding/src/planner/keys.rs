@@ -1,27 +1,28 @@
-//! New keys: SNOWFLAKE and UUID.
-//! Source: apache/shardingsphere:infra/algorithm/type/key-generator/type/snowflake
+//! SNOWFLAKE and UUID key generators. Source:
+//! apache/shardingsphere:infra/algorithm/type/key-generator/type/snowflake
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::rules::Generator;
 use crate::{Rejection, Value};
 
-/// 2016-11-01, midnight in UTC. The original takes midnight in its own time zone.
+/// Start of SNOWFLAKE timestamps, in milliseconds since the Unix epoch. ShardingSphere uses
+/// midnight of 2016-11-01 in its local time zone; this is that time in UTC+8.
 const EPOCH_MS: u64 = 1_477_929_600_000;
 const SEQUENCE_MAX: u64 = 4095;
 
-/// What makes SNOWFLAKE's keys differ from those of other proxies.
+/// A SNOWFLAKE worker ID and the time range in which this proxy may use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Worker {
-    /// 0 to 1023
+    /// Worker ID, from 0 to 1023.
     pub number: u16,
-    /// Others may have made keys with it up to this millisecond since 1970.
+    /// Time up to which other proxies may have used this ID, in milliseconds since the Unix epoch.
     pub after_ms: u64,
-    /// It is this proxy's up to this millisecond.
+    /// Time up to which the ID is reserved for this proxy, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }
 
-/// Makes keys that nobody else makes. Cheap to clone; all clones are one.
+/// Generator of unique keys. Clones are cheap and share their state.
 #[derive(Clone, Debug)]
 pub struct Keys(Arc<Mutex<State>>);
 
@@ -30,9 +31,9 @@ struct State {
     worker: Option<Worker>,
     last_ms: u64,
     sequence: u64,
-    /// Where the sequence of a new millisecond begins.
+    /// Sequence number with which the most recent millisecond started.
     begin: Option<u64>,
-    /// Of UUIDs.
+    /// Counter from which UUIDs are derived.
     counter: u128,
 }
 
@@ -54,20 +55,21 @@ impl Keys {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on SNOWFLAKE's keys are made with this: the same number for longer, or another one.
+    /// Sets the SNOWFLAKE worker, either to extend its reservation or to switch to another ID.
     pub fn set_worker(&self, worker: Worker) {
         let mut state = self.state();
         let is_same = state.worker.is_some_and(|known| {
             (known.number, known.after_ms) == (worker.number, worker.after_ms)
         });
         if !is_same {
-            // As if the last key that others may have made was this one's.
+            // Continue after the last key that a previous owner of this ID may have generated.
             (state.last_ms, state.sequence) = (worker.after_ms, SEQUENCE_MAX);
         }
         state.worker = Some(worker);
     }
 
-    /// Makes a key. Keys grow even if the clock is set back, or more than 4096 are made in a millisecond.
+    /// Generates a key. SNOWFLAKE keys increase even if the clock goes back or more than 4096 are
+    /// needed in one millisecond.
     pub(super) fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
         let mut state = self.state();
         match generator {
@@ -82,8 +84,8 @@ impl Keys {
             Generator::Snowflake { vibration_max } => {
                 let Some(worker) = state.worker else {
                     return Err(Rejection::unsupported(
-                        "SNOWFLAKE makes no keys without this proxy's own number",
-                        "Start it with a worker from 0 to 1023 that no other one has",
+                        "cannot generate SNOWFLAKE keys, because this proxy has no worker ID",
+                        "Start the proxy with a unique worker ID from 0 to 1023",
                     ));
                 };
                 let now_ms = now_ms.max(EPOCH_MS);
@@ -102,8 +104,9 @@ impl Keys {
                 };
                 if at_ms > worker.until_ms {
                     return Err(Rejection::unsupported(
-                        "SNOWFLAKE makes no keys while this proxy's number may be another one's",
-                        "It goes on when the log that proxies share can be reached again",
+                        "cannot generate SNOWFLAKE keys, because the reservation of this \
+                         proxy's worker ID has expired",
+                        "Key generation resumes when the shared decision log is reachable again",
                     ));
                 }
                 (state.last_ms, state.sequence, state.begin) = (at_ms, sequence, begin);
@@ -115,7 +118,7 @@ impl Keys {
     }
 }
 
-/// Every number becomes another one, and neighbours become strangers: each step can be undone.
+/// Scrambles a counter. Every step is invertible, so distinct inputs give distinct outputs.
 fn mix(mut value: u128) -> u128 {
     for factor in [
         0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835,

@@ -1,4 +1,4 @@
-//! From a statement to a plan.
+//! The planner, which turns a statement into an execution plan.
 
 mod cache;
 mod change;
@@ -24,7 +24,7 @@ use crate::{Access, Action, Context, Merge, Part, Plan, Prepared, Rejection, Val
 use cache::Cache;
 pub use keys::{Keys, Worker};
 
-/// Plans statements. One serves all sessions of a database.
+/// Statement planner, shared by all sessions of a logical database.
 #[derive(Debug)]
 pub struct Planner {
     rules: Rules,
@@ -34,7 +34,7 @@ pub struct Planner {
     cache: Cache,
 }
 
-/// A statement with all that its plan depends on.
+/// A statement and everything that its plan depends on.
 struct Request<'a> {
     rules: &'a Rules,
     schema: &'a Schema,
@@ -44,12 +44,12 @@ struct Request<'a> {
     parameters: &'a [Value],
     context: &'a Context,
     hint: &'a Hint<'a>,
-    /// Its parts are explained, not run.
+    /// Whether the statement is wrapped in EXPLAIN.
     explains: bool,
 }
 
 impl Planner {
-    /// A planner for a database.
+    /// Creates a planner for a logical database.
     pub fn new(rules: Rules, options: Options) -> Self {
         Self {
             rules,
@@ -60,18 +60,18 @@ impl Planner {
         }
     }
 
-    /// What makes keys here.
+    /// Returns the planner's key generator.
     pub fn keys(&self) -> Keys {
         self.keys.clone()
     }
 
-    /// The same planner, whose keys go on from those of another one that is still in use.
+    /// Replaces the key generator, so that it can be shared with a planner that is still in use.
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
     }
 
-    /// Replaces what is known of the tables.
+    /// Replaces the table metadata.
     pub fn set_schema(&self, schema: Schema) {
         *self.schema.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(schema);
     }
@@ -83,9 +83,12 @@ impl Planner {
             .clone()
     }
 
-    /// Where a statement goes, how it reads there, and how the answers become one.
+    /// Routes and rewrites a statement, and determines how its results are merged.
+    ///
     /// # Errors
-    /// The statement is malformed, or its answer would not be that of one database.
+    ///
+    /// Fails if the statement is malformed, or if its result could differ from that of a single
+    /// database.
     pub fn plan(
         &self,
         sql: &[u8],
@@ -142,20 +145,24 @@ impl Planner {
         }
         let rest = sql.get(lexed.end + 1..).unwrap_or_default();
         if !rest.is_empty() && !Lexed::read(rest, context)?.tokens.is_empty() {
-            return Err(Rejection::syntax("there is more than one statement"));
+            return Err(Rejection::syntax(
+                "the query contains more than one statement",
+            ));
         }
         if lexed.is_ambiguous && !self.rules.is_plain() {
             return Err(Rejection::unsupported(
-                "a comment such as /*!80000 .. */ means something to some servers only",
-                "Write the statement without it",
+                "MySQL and MariaDB interpret a comment such as /*!80000 .. */ differently",
+                "Remove the comment",
             ));
         }
         Ok(lexed)
     }
 
-    /// What COM_STMT_PREPARE is to be answered.
+    /// Returns the information needed to respond to COM_STMT_PREPARE.
+    ///
     /// # Errors
-    /// As [`Self::plan`], as far as it can be known without parameters.
+    ///
+    /// Fails like [`Self::plan`], for problems that can be detected without parameter values.
     pub fn prepare(&self, sql: &[u8], context: &Context) -> Result<Prepared, Rejection> {
         let lexed = self.read(sql, context)?;
         let mut prepared = Prepared {
@@ -194,10 +201,10 @@ impl Planner {
     }
 }
 
-/// Statements with their sources, and how their rows are merged.
+/// Rewritten statements with their data source indexes, and the merge for their rows.
 type Parts = (Vec<(usize, Written)>, Option<RowMerge>);
 
-/// A source and a statement for it.
+/// A data source name and a statement to run there.
 type SourceStatement = (Arc<str>, Vec<u8>);
 
 fn first_part(plan: Plan) -> Option<SourceStatement> {
@@ -253,7 +260,7 @@ impl<'a> Request<'a> {
             Merge::Sum | Merge::Same if parts.len() == 1 => Merge::Pass,
             merge => merge,
         };
-        // WRITE_ROUTE_ONLY: what was just written is read where it was written.
+        // WRITE_ROUTE_ONLY sends reads to the primary, so that they see recent writes.
         let access = match access {
             Access::Read if self.hint.to_primary => Access::Lock,
             access => access,
@@ -267,7 +274,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Whether something stays in the connection: `@a := 1`, INTO @a, GET_LOCK.
+    /// Returns whether the statement leaves state on its connection, as `@a := 1`, INTO @a and
+    /// GET_LOCK do.
     fn pins_connection(&self) -> bool {
         let tokens = self.lexed.tokens.iter().enumerate();
         tokens.clone().any(|(at, token)| match token.kind {
@@ -278,7 +286,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The statement as the client wrote it, but for hints.
+    /// Plans the statement for one data source without rewriting it, except for removing hints.
     fn as_written(&self, source: usize) -> Plan {
         let written =
             Rewriter::new(self.lexed, Vec::new(), Vec::new()).write(0..self.lexed.end, &|_| None);
@@ -311,21 +319,22 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// A statement that is not understood here may be understood by the one server that has its tables.
+    /// Handles a statement that the parser rejected, by passing it through if one data source holds
+    /// all of its tables.
     fn unread(&self, refusal: Rejection) -> Result<Plan, Rejection> {
         if self.rules.is_plain() {
             return Ok(self.as_written(0));
         }
         if self.lexed.is(0, "LOCK") {
             return Err(Rejection::unsupported(
-                "LOCK TABLES with several data sources",
-                "Use a transaction; a dump is made without locks by --skip-add-locks",
+                "LOCK TABLES is not supported with several data sources",
+                "Use a transaction, or create dumps with --skip-add-locks",
             ));
         }
         if self.lexed.is(0, "SHOW") && self.lexed.is(1, "TABLE") {
             return Err(Rejection::unsupported(
-                "SHOW TABLE STATUS with several data sources",
-                "Ask one, by /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */",
+                "SHOW TABLE STATUS is not supported with several data sources",
+                "Select one with /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */",
             ));
         }
         let names = self.names();
@@ -353,14 +362,16 @@ impl<'a> Request<'a> {
             Some(source) => Ok(self.as_written(source)),
             None if is_harmless => Ok(self.as_written(self.rules.default_source)),
             None => Err(Rejection {
-                remedy: "To send it to one server as it is, put /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */ before it"
+                remedy: "To send the statement unchanged to one server, prefix it with /* \
+                     SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */"
                     .to_owned(),
                 ..refusal
             }),
         }
     }
 
-    /// Puts in what the session knows and a server does not.
+    /// Returns the edits that replace session functions, such as LAST_INSERT_ID(), with their
+    /// values.
     fn call_edits(&self, names: &Names<'_, '_>) -> Result<Vec<Edit>, Rejection> {
         let mut edits = Vec::new();
         for call in &names.calls {
@@ -378,9 +389,9 @@ impl<'a> Request<'a> {
                 let name = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
                 return Err(Rejection::unsupported(
                     format!(
-                        "{name}() is about the statement before, which may have run on several servers"
+                        "{name}() refers to the previous statement, which may have run on several servers"
                     ),
-                    "Take the number from that statement's answer, or count the rows",
+                    "Read the number from that statement's response, or count the rows",
                 ));
             };
             edits.push(Edit::replace(self.lexed.bytes(at, call.span.to), text));
@@ -388,7 +399,8 @@ impl<'a> Request<'a> {
         Ok(edits)
     }
 
-    /// A column without an alias is called what it reads like; where that changes it needs a name.
+    /// Returns the edits that add aliases to rewritten select items, because a column without an
+    /// alias is named after its text.
     fn titles(&self, names: &Names<'_, '_>, query: &Query) -> Vec<(usize, Edit)> {
         let select = match &query.first {
             Body::Select(select) => select,
@@ -433,7 +445,7 @@ impl<'a> Request<'a> {
         Ok(self.run(parts.collect(), merge, access))
     }
 
-    /// The statement between two bytes for each shard, and how the answers are merged if there are several.
+    /// Rewrites the query in `range` for each shard, and returns the merge if there are several.
     fn parts(&self, query: &'a Query, range: Range<usize>) -> Result<Parts, Rejection> {
         let mut names = self.names();
         names.query(query, None, Role::Top);
@@ -449,12 +461,12 @@ impl<'a> Request<'a> {
         }
         if self.pins_connection() {
             return Err(Rejection::unsupported(
-                "a variable or a lock of the connection in a statement over several shards",
-                "Give the shard key a value, or keep the value in your program",
+                "a statement across shards cannot set a user variable or call GET_LOCK",
+                "Add a condition on the shard key, or keep the value in the application",
             ));
         }
         let merging = select::merging(self, &names, query, &placement)?;
-        // Columns that are replaced as a whole have their names already.
+        // Select items that are replaced entirely already have their names.
         let is_free = |start: usize| {
             let mut edits = merging.edits.iter();
             !edits.any(|edit| edit.range.start == start && !edit.range.is_empty())
@@ -483,7 +495,7 @@ impl<'a> Request<'a> {
             }
         }
         let mut merge = merging.merge;
-        // All parts have the columns of the first.
+        // The merged result uses the column definitions of the first part.
         merge.tables = self.physical_names(&names, &placement.parts[0]);
         Ok((parts, Some(merge)))
     }
@@ -496,7 +508,7 @@ impl<'a> Request<'a> {
         names.sharded().filter_map(name).collect()
     }
 
-    /// The statement for any shard, which says what columns the answer has.
+    /// Rewrites a query for an arbitrary shard, from which its result columns can be obtained.
     fn describe(&self, query: &'a Query) -> Result<Option<SourceStatement>, Rejection> {
         let mut names = self.names();
         names.query(query, None, Role::Top);

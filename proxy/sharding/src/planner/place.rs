@@ -1,7 +1,8 @@
-//! Which shards a statement runs on, and that running it there is the same as running it on one database.
+//! Selection of a statement's shards, with checks that the result equals that of a single database.
 //!
-//! It is if the tables' rows that belong together lie together: either everything that matters is in one source, or the tables are
-//! bound and joined by their shard keys, so that each shard has its own part of the answer.
+//! That holds if related rows are colocated. Either all required rows are in one data source, or
+//! the tables are bound and joined on their shard keys, so that each shard produces a disjoint part
+//! of the result.
 
 use std::sync::Arc;
 
@@ -14,23 +15,23 @@ use crate::route::Route;
 use crate::rules::{ShardedTable, Strategy};
 use crate::schema::{Class, Column};
 
-/// The shards of a statement.
+/// The shards on which a statement runs.
 #[derive(Debug)]
 pub(super) struct Placement {
     pub parts: Vec<Shard>,
-    /// The member whose rows are divided over the parts, if there are several.
+    /// The member whose rows are partitioned across the shards, if there are several.
     pub root: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(super) struct Shard {
     pub source: usize,
-    /// Members and the nodes that they are there.
+    /// Pairs of a member index and its data node in this shard.
     nodes: Vec<(usize, usize)>,
 }
 
 impl Shard {
-    /// The name that a member has in this shard.
+    /// Returns a member's physical table name in this shard.
     pub(super) fn table(
         &self,
         request: &Request<'_>,
@@ -49,7 +50,7 @@ impl Shard {
     }
 }
 
-/// A sharded member with the nodes that may have rows for it.
+/// A sharded member and the data nodes that may hold its matching rows.
 struct Spread<'a> {
     member: usize,
     table: &'a ShardedTable,
@@ -75,7 +76,7 @@ impl<'a> Request<'a> {
         self.rules.sources.get(source).map_or("", |name| name)
     }
 
-    /// The one source of all tables that are not sharded. None: any will do.
+    /// Returns the data source that holds all single tables, or `None` if the statement has none.
     fn home(&self, names: &Names<'_, '_>) -> Result<Option<usize>, Rejection> {
         let mut home: Option<(usize, &str)> = None;
         for member in &names.members {
@@ -84,12 +85,13 @@ impl<'a> Request<'a> {
             };
             let source = match place {
                 TableLocation::Single(source) => *source,
-                // Tables that nobody has yet, and those of the server itself.
+                // Tables that do not exist yet, and the server's system tables, use the default
+                // source.
                 TableLocation::Unknown => self.rules.default_source,
                 TableLocation::Several => {
                     return Err(Rejection::unsupported(
                         format!("{} is in several data sources", member.name),
-                        "Name one in !SINGLE, as ds_0.table, or put the table under !BROADCAST",
+                        "Select one in !SINGLE, as ds_0.table, or list the table under !BROADCAST",
                     ));
                 }
                 TableLocation::Sharded(_) | TableLocation::Broadcast => continue,
@@ -103,7 +105,7 @@ impl<'a> Request<'a> {
                             member.name,
                             self.source_name(source)
                         ),
-                        "Read them one by one, or put the smaller one under !BROADCAST",
+                        "Query them separately, or list the smaller table under !BROADCAST",
                     ));
                 }
                 _ => home = Some((source, &member.name)),
@@ -132,10 +134,10 @@ impl<'a> Request<'a> {
             {
                 return Err(Rejection::unsupported(
                     format!(
-                        "{} wants a shard key in every condition (auditStrategy)",
+                        "{} requires a condition on the shard key (auditStrategy)",
                         table.name
                     ),
-                    "Add one, or say DISABLE_AUDIT_NAMES in a hint",
+                    "Add such a condition, or use the DISABLE_AUDIT_NAMES hint",
                 ));
             }
             spreads.push(Spread {
@@ -147,7 +149,7 @@ impl<'a> Request<'a> {
         Ok(spreads)
     }
 
-    /// Finds the shards of a statement.
+    /// Determines the shards on which a statement runs.
     pub(super) fn place(&self, names: &Names<'a, '_>) -> Result<Placement, Rejection> {
         let home = self.home(names)?;
         let spreads = self.spreads(names)?;
@@ -181,7 +183,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Every table has one node at most: they must lie in one source.
+    /// Places a statement whose tables each have at most one data node. All nodes must be in one
+    /// data source.
     fn together(
         &self,
         home: Option<usize>,
@@ -194,18 +197,18 @@ impl<'a> Request<'a> {
         let source = source.unwrap_or_else(|| spreads[0].source(0));
         let mut nodes = Vec::with_capacity(spreads.len());
         for spread in spreads {
-            // Without rows any node of the source does.
+            // If no row can match, any node in the data source will do.
             let any = || (0..spread.table.nodes.len()).find(|&node| spread.source(node) == source);
             let node = spread.nodes.first().copied().or_else(any).unwrap_or(0);
             if spread.source(node) != source {
                 return Err(Rejection::unsupported(
                     format!(
-                        "the rows of {} are in {}, and others that the statement needs are in {}",
+                        "the rows of {} are in {}, but other rows that the statement needs are in {}",
                         spread.table.name,
                         self.source_name(spread.source(node)),
                         self.source_name(source)
                     ),
-                    "Read them one by one, or put the smaller table under !BROADCAST",
+                    "Query them separately, or list the smaller table under !BROADCAST",
                 ));
             }
             nodes.push((spread.member, node));
@@ -216,7 +219,8 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The rows of one table are divided, those of the others must lie beside them.
+    /// Places a statement in which one table spans several shards. The rows of all other tables
+    /// must be colocated with it.
     fn divided(
         &self,
         names: &Names<'a, '_>,
@@ -225,13 +229,15 @@ impl<'a> Request<'a> {
     ) -> Result<Placement, Rejection> {
         if let Some(name) = &names.repeated {
             return Err(Rejection::unsupported(
-                format!("{name} of WITH is read more than once, and has rows of several shards"),
-                "Give the shard key a value in it",
+                format!(
+                    "the common table expression {name} is read more than once and spans several shards"
+                ),
+                "Add a condition on the shard key inside it",
             ));
         }
         let is_root =
             |spread: &&Spread<'_>| spread.nodes.len() > 1 && gives_rows(names, spread.member);
-        // The target of an INSERT stands outside of every SELECT.
+        // The target of an INSERT belongs to no SELECT block.
         let is_target = |spread: &Spread<'_>| {
             let member = &names.members[spread.member];
             member.nullable && names.blocks[member.block].select.is_none() && spread.nodes.len() > 1
@@ -240,15 +246,16 @@ impl<'a> Request<'a> {
             if let Some(target) = spreads.iter().find(|spread| is_target(spread)) {
                 return Err(Rejection::unsupported(
                     format!(
-                        "it is not known in which shard of {} the selected rows belong",
+                        "cannot determine the shard of {} for the selected rows",
                         target.table.name
                     ),
                     "Select its shard key from a column of a bound table, or insert the rows with VALUES",
                 ));
             }
             return Err(Rejection::unsupported(
-                "tables of several shards stand only in a subquery, or on the side of an outer join that may be missing",
-                "Give their shard key a value, or read them first",
+                "a table that spans several shards appears only in a subquery or on the \
+                 nullable side of an outer join",
+                "Add a condition on its shard key, or read it in a separate statement",
             ));
         };
         let mut nodes = root.nodes.clone();
@@ -283,12 +290,12 @@ impl<'a> Request<'a> {
         {
             return Err(Rejection::unsupported(
                 format!(
-                    "{} has rows in {}, and another table of the statement is only in {}",
+                    "{} has rows in {}, but another table of the statement is only in {}",
                     root.table.name,
                     self.source_name(root.source(*away)),
                     self.source_name(home)
                 ),
-                "Put that table under !BROADCAST, or give the shard key a value",
+                "List that table under !BROADCAST, or add a condition on the shard key",
             ));
         }
         let shard = |&node: &usize| {
@@ -308,7 +315,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Any shard that has all tables, for a question about columns.
+    /// Returns any shard that has all tables of the statement, for querying column metadata.
     pub(super) fn any_shard(&self, names: &Names<'a, '_>) -> Option<Shard> {
         let home = self.home(names).ok()?;
         let sources = home.map_or(0..self.rules.sources.len(), |home| home..home + 1);
@@ -337,16 +344,16 @@ impl<'a> Request<'a> {
             .map(|(left, right)| format!("{}.{left} = {}.{right}", one.name, other.name))
             .collect();
         let remedy = match (one.binding == other.binding, equal.is_empty()) {
-            (_, true) => "Give their shard keys values".to_owned(),
-            (true, _) => format!("Join them by {}", equal.join(" AND ")),
+            (_, true) => "Add conditions on their shard keys".to_owned(),
+            (true, _) => format!("Join them on {}", equal.join(" AND ")),
             (false, _) => format!(
-                "Put them under bindingTables and join them by {}",
+                "List them under bindingTables and join them on {}",
                 equal.join(" AND ")
             ),
         };
         Rejection::unsupported(
             format!(
-                "rows of {} and {} that belong together may lie in different shards",
+                "matching rows of {} and {} may be in different shards",
                 one.name, other.name
             ),
             remedy,
@@ -354,7 +361,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether each row of the statement has a row of this member, so that the shards' answers do not overlap.
+/// Returns whether every result row contains a row of this member, which makes the shards' results
+/// disjoint.
 fn gives_rows(names: &Names<'_, '_>, member: usize) -> bool {
     let member = &names.members[member];
     if member.nullable {
@@ -372,7 +380,7 @@ fn gives_rows(names: &Names<'_, '_>, member: usize) -> bool {
     }
 }
 
-/// Whether a member's rows lie in the same shard as the root's rows that they meet.
+/// Returns whether a member's rows are colocated with the root rows that they join.
 fn is_beside(names: &Names<'_, '_>, root: &Spread<'_>, other: &Spread<'_>) -> bool {
     let (keys, others) = (root.table.key_columns(), other.table.key_columns());
     root.table.binding == other.table.binding
@@ -388,7 +396,8 @@ fn is_beside(names: &Names<'_, '_>, root: &Spread<'_>, other: &Spread<'_>) -> bo
         })
 }
 
-/// Whether equal values of two columns are one key: a Java int of -1 has another hash than a long.
+/// Returns whether equal values in two columns map to the same shard. For example, -1 has different
+/// Java hash codes as an int and as a long.
 fn has_same_keys(table: &ShardedTable, one: &Column, other: &Column) -> bool {
     let is_whole = |class: &Class| matches!(class, Class::Integer { .. } | Class::Decimal(0));
     let is_hashed = [&table.by_source, &table.by_table]

@@ -1,4 +1,4 @@
-//! UNION: each SELECT goes to its own shards, and all their rows are merged.
+//! Planning of UNION. Each SELECT is routed to its own shards, and all rows are merged.
 
 use super::{Parts, Request};
 use crate::Rejection;
@@ -21,16 +21,16 @@ impl<'a> Request<'a> {
         {
             return self.parts(query, 0..self.lexed.end);
         }
-        let remedy = "Send the SELECTs one by one, or give their shard key the same value";
+        let remedy = "Run the SELECTs separately, or restrict them to the same shard key value";
         if query.others.iter().any(|(set, _)| *set == Set::Other) {
-            return refuse("INTERSECT or EXCEPT over several shards", remedy);
+            return refuse("INTERSECT or EXCEPT is not supported across shards", remedy);
         }
-        // Up to the last UNION equal rows are one; those of a UNION ALL behind it stay.
+        // Duplicates are removed up to the last UNION. Rows of a later UNION ALL are kept.
         let is_union = |(set, _): &(Set, Body)| *set == Set::Union;
         let distinct = query.others.iter().rposition(is_union).map(|at| at + 1);
         if !query.with.is_empty() || query.locks || query.into.is_some() || self.explains {
             return refuse(
-                "UNION with WITH, INTO or locks, over several shards",
+                "UNION with WITH, INTO, locking or EXPLAIN is not supported across shards",
                 remedy,
             );
         }
@@ -39,7 +39,7 @@ impl<'a> Request<'a> {
         let bodies = std::iter::once(&query.first).chain(query.others.iter().map(|(_, body)| body));
         for (number, body) in bodies.enumerate() {
             let Body::Query(inner) = body else {
-                return refuse("UNION over several shards", remedy);
+                return refuse("this UNION is not supported across shards", remedy);
             };
             let (more, own) =
                 self.parts(inner, self.lexed.bytes(inner.span.from, inner.span.to))?;
@@ -50,7 +50,7 @@ impl<'a> Request<'a> {
                 || !inner.others.is_empty()
             {
                 return refuse(
-                    "groups, DISTINCT, ORDER BY or LIMIT in a UNION over several shards",
+                    "grouping, DISTINCT, ORDER BY or LIMIT in a UNION is not supported across shards",
                     remedy,
                 );
             }
@@ -88,7 +88,7 @@ impl<'a> Request<'a> {
         Ok((parts, Some(merge)))
     }
 
-    /// What ORDER BY of a UNION means: a column of its first SELECT.
+    /// Resolves an ORDER BY item of a UNION to a column of its first SELECT.
     fn union_key(&self, first: Option<&Select>, order: &Order) -> Result<SortKey, Rejection> {
         let items = first.map(|select| &select.items[..]).unwrap_or_default();
         let at = match (self.constants().value(&order.value), &order.value.kind) {
@@ -118,8 +118,8 @@ impl<'a> Request<'a> {
                 descending: order.descending,
             }),
             None => refuse(
-                "ORDER BY of a UNION over several shards is not a column of its first SELECT",
-                "Order by a column's name or number",
+                "ORDER BY of a UNION across shards is not a column of its first SELECT",
+                "Order by a column name or position",
             ),
         }
     }

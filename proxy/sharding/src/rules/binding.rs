@@ -1,4 +1,5 @@
-//! Tables of `bindingTables` are sharded alike, so that rows with the same key lie side by side: that is checked, not believed.
+//! Validation of `bindingTables`. Bound tables must be sharded identically, so that rows with equal
+//! keys are colocated.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,9 +7,11 @@ use std::sync::Arc;
 use super::{ShardedTable, Strategy};
 use crate::algorithm::Algorithm;
 
-/// Puts the nodes of `table` in the order of `first`'s.
+/// Reorders the nodes of `table` to match those of `first`.
+///
 /// # Errors
-/// Says what differs.
+///
+/// Returns a description of the difference if the tables are not sharded identically.
 pub(super) fn align(first: &ShardedTable, table: &mut ShardedTable) -> Result<(), String> {
     let place = |table: &ShardedTable, at: usize| {
         let node = &table.nodes[at];
@@ -23,11 +26,11 @@ pub(super) fn align(first: &ShardedTable, table: &mut ShardedTable) -> Result<()
     for at in 0..first.nodes.len() {
         match places.get(&place(first, at)) {
             Some(&other) => nodes.push(table.nodes[other].clone()),
-            None => return differs("other data nodes"),
+            None => return differs("different data nodes"),
         }
     }
     if nodes.len() != table.nodes.len() {
-        return differs("other data nodes");
+        return differs("different data nodes");
     }
     let is_alike = is_alike(&first.by_source, &table.by_source, ["", ""])
         && is_alike(
@@ -36,7 +39,7 @@ pub(super) fn align(first: &ShardedTable, table: &mut ShardedTable) -> Result<()
             [&first.table_naming.prefix, &table.table_naming.prefix],
         );
     if !is_alike {
-        return differs("other algorithms");
+        return differs("different sharding algorithms");
     }
     table.nodes = nodes;
     table.binding = first.binding;
@@ -48,7 +51,7 @@ fn is_alike(left: &Strategy, right: &Strategy, prefixes: [&str; 2]) -> bool {
         match (&**left, &**right) {
             (Algorithm::Inline(left), Algorithm::Inline(right)) => {
                 let column = |at: usize| columns[at].first().map_or("value", |it| it);
-                // Several columns must have the same names.
+                // Expressions over several columns must use the same column names.
                 let is_single = columns.iter().all(|it| it.len() <= 1) || columns[0] == columns[1];
                 is_single
                     && left.is_alike(right, [(prefixes[0], column(0)), (prefixes[1], column(1))])

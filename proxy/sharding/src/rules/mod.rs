@@ -1,4 +1,4 @@
-//! `rules:` of a configuration: which tables lie where, and how their keys find them.
+//! The `rules:` section of a configuration: the location of each table and its sharding strategies.
 
 mod binding;
 mod read;
@@ -11,88 +11,88 @@ use diwan_document::Node;
 use crate::Schema;
 use crate::algorithm::{Algorithm, Naming};
 
-/// Something in a rule that its author should know.
+/// An error or warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// In the file that the rule stands in.
+    /// Line number in the rule's file.
     pub line: u32,
-    /// What is wrong.
+    /// Description of the problem.
     pub text: String,
-    /// Whether nothing runs with it.
+    /// Whether the problem prevents the rules from being used.
     pub is_fatal: bool,
 }
 
-/// `!SHARDING`, `!BROADCAST` and `!SINGLE` of one database.
+/// The `!SHARDING`, `!BROADCAST` and `!SINGLE` rules of one logical database.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     pub(crate) sources: Vec<Arc<str>>,
     pub(crate) tables: Vec<ShardedTable>,
-    /// In lower case.
+    /// Names of the broadcast tables, in lower case.
     pub(crate) broadcast: HashSet<String>,
     pub(crate) single: Vec<SinglePattern>,
-    /// Where new tables go.
+    /// Index of the data source in which new single tables are created.
     pub(crate) default_source: usize,
 }
 
-/// An item of `!SINGLE tables`: `*.*`, `ds_0.*`, `ds_0.t_user`.
+/// An entry of `!SINGLE tables`, such as `*.*`, `ds_0.*` or `ds_0.t_user`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SinglePattern {
     pub source: Option<usize>,
-    /// In lower case.
+    /// Table name in lower case, or `None` for `*`.
     pub table: Option<String>,
 }
 
-/// A table that lies in several ones.
+/// A logical table that is split into several physical tables.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardedTable {
-    /// As clients call it.
+    /// Logical name that clients use.
     pub name: String,
-    /// Tables with the same number are bound: their nodes are alike, one by one.
+    /// Binding group ID. The data nodes of tables in the same group correspond by index.
     pub binding: usize,
     pub nodes: Vec<DataNode>,
-    /// The same, by source.
+    /// The data nodes grouped by data source.
     pub layout: Vec<SourceTables>,
-    /// The names of the layout's sources.
+    /// Data source name of each group in `layout`.
     pub source_names: Vec<Arc<str>>,
     pub by_source: Strategy,
     pub by_table: Strategy,
     pub source_naming: Naming,
     pub table_naming: Naming,
-    /// Of `autoTables`: its tables are numbered over all sources.
+    /// Whether the table is in `autoTables`, whose physical tables are numbered across all sources.
     pub is_auto: bool,
     pub key: Option<GeneratedKey>,
-    /// An auditor wants a shard key in every condition.
+    /// Whether an auditor requires a condition on the shard key.
     pub needs_key: bool,
 }
 
-/// The tables of a sharded one that lie in one source.
+/// The physical tables of a sharded table in one data source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SourceTables {
     pub source: usize,
     pub tables: Vec<Arc<str>>,
-    /// Their numbers among the nodes.
+    /// Data node index of each table.
     pub nodes: Vec<usize>,
 }
 
-/// A table in a source.
+/// A physical table in a data source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DataNode {
     pub source: usize,
     pub table: Arc<str>,
 }
 
-/// What decides on a source, or on a table in it.
+/// Strategy that selects a data source, or a table within it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Strategy {
     #[default]
     None,
-    /// The values of columns, their names in lower case.
+    /// Shards by the values of these columns, whose names are in lower case.
     Columns(Vec<String>, Arc<Algorithm>),
-    /// What a comment says.
+    /// Shards by a value from a hint comment.
     Hint(Arc<Algorithm>),
 }
 
-/// A column whose value is made here if an INSERT has none.
+/// A column whose value the proxy generates if an INSERT omits it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GeneratedKey {
     pub column: String,
@@ -102,17 +102,18 @@ pub(crate) struct GeneratedKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Generator {
     Snowflake {
-        /// The sequence of a millisecond begins between 0 and this.
+        /// Maximum sequence number with which a millisecond starts (`max-vibration-offset`).
         vibration_max: u16,
     },
     Uuid,
-    /// ShardingSphere's tests have one that always gives the same.
+    /// A generator that returns a constant, as in ShardingSphere's tests.
     #[cfg(test)]
     Fixed(u64),
 }
 
 impl Rules {
-    /// Reads the items of `rules:` that have these three tags; `sources` are the keys of `dataSources`, in their order.
+    /// Parses the `!SHARDING`, `!BROADCAST` and `!SINGLE` items of `rules:`. `sources` holds the
+    /// keys of `dataSources`, in order.
     pub fn read(rules: &[&Node], sources: &[&str]) -> (Self, Vec<Diagnostic>) {
         read::read(rules, sources)
     }
@@ -123,7 +124,8 @@ impl Rules {
             .position(|table| table.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether one server has everything as clients see it, so that every statement may go there as it is.
+    /// Returns whether there is one data source and no sharded table, so that statements need no
+    /// rewriting.
     pub fn is_plain(&self) -> bool {
         self.sources.len() == 1 && self.tables.is_empty()
     }
@@ -139,11 +141,11 @@ impl Strategy {
 }
 
 impl ShardedTable {
-    /// Groups the nodes once they are final.
+    /// Groups the data nodes by source. Call this once the nodes are final.
     fn lay_out(&mut self, sources: &[Arc<str>]) {
         self.layout.clear();
         for (at, node) in self.nodes.iter().enumerate() {
-            // Tables of `autoTables` are numbered over all sources.
+            // `autoTables` are numbered across all sources, so they form one group.
             let is_it = |group: &&mut SourceTables| self.is_auto || group.source == node.source;
             match self.layout.iter_mut().find(is_it) {
                 Some(group) => {
@@ -164,7 +166,7 @@ impl ShardedTable {
         self.source_names = names.collect();
     }
 
-    /// All columns that decide where a row lies, each once, in lower case.
+    /// Returns the distinct shard key columns, in lower case.
     pub(crate) fn key_columns(&self) -> Vec<&str> {
         let mut columns: Vec<&str> = Vec::new();
         let all = self
@@ -181,17 +183,18 @@ impl ShardedTable {
     }
 }
 
-/// What a planner starts with beside its rules.
+/// Settings of a planner other than its rules.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The database's name for clients: `name.table` is `table`.
+    /// Logical database name. A qualifier with this name is removed from table names.
     pub database: String,
-    /// The tables that there are.
+    /// Initial table metadata.
     pub schema: Schema,
-    /// SNOWFLAKE's, 0 to 1023: no two proxies that run at the same time may have the same. None: SNOWFLAKE's keys are refused.
+    /// SNOWFLAKE worker ID from 0 to 1023, unique among running proxies. With `None`, SNOWFLAKE key
+    /// generation fails.
     pub worker: Option<u16>,
-    /// Any number that no other run has, for UUIDs.
+    /// Seed for UUIDs, which must differ between runs.
     pub seed: u128,
-    /// Bytes that parsed statements may take.
+    /// Maximum size of the statement cache, in bytes.
     pub cache_bytes_max: usize,
 }

@@ -1,5 +1,6 @@
-//! ShardingSphere's YAML. What cannot be honoured is named with its line, never ignored.
-//! Source: apache/shardingsphere:features/sharding/core/src/main/java/org/apache/shardingsphere/sharding/yaml/config
+//! Parsing of ShardingSphere's YAML rules. Unsupported settings are reported with their line and
+//! never silently ignored. Source:
+//! apache/shardingsphere:features/sharding/core/src/main/java/org/apache/shardingsphere/sharding/yaml/config
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,11 +17,11 @@ use crate::groovy;
 struct Reader<'a> {
     problems: Vec<Diagnostic>,
     rules: Rules,
-    /// Of the `!SHARDING` rule that is being read, in lower case.
+    /// Algorithms of the current `!SHARDING` rule, by lower-case name.
     algorithms: HashMap<String, Arc<Algorithm>>,
     generators: HashMap<String, Generator>,
     auditors: Vec<String>,
-    /// The nodes of all tables.
+    /// The data nodes used by any table so far.
     taken: HashSet<DataNode>,
     default_column: Option<&'a str>,
 }
@@ -43,7 +44,7 @@ pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>
             "SHARDING" => reader.sharding(rule),
             "BROADCAST" => reader.broadcast(rule),
             "SINGLE" => reader.single(rule),
-            tag => reader.fail(rule.line, format!("rules: !{tag} is no rule of sharding")),
+            tag => reader.fail(rule.line, format!("rules: unsupported rule !{tag}")),
         }
     }
     for table in &mut reader.rules.tables {
@@ -84,17 +85,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Names the keys that nothing here reads.
+    /// Reports every key of `node` that is not in `keys`.
     fn known(&mut self, node: &Node, place: &str, keys: &[&str]) {
         if !matches!(node.value, Value::Map(_) | Value::Null) {
             self.fail(
                 node.line,
-                format!("{place}: an object is expected, not {}", node.kind()),
+                format!("{place}: expected an object, found {}", node.kind()),
             );
         }
         for entry in entries(Some(node)) {
             if !keys.contains(&&*entry.key) && entry.key != TAG {
-                self.fail(entry.line, format!("{place}.{} is not known", entry.key));
+                self.fail(entry.line, format!("unknown key {place}.{}", entry.key));
             }
         }
     }
@@ -116,7 +117,7 @@ impl<'a> Reader<'a> {
         ];
         self.known(rule, "!SHARDING", &keys);
         if let Some(cache) = rule.get("shardingCache") {
-            self.note(cache.line, "shardingCache has no effect here");
+            self.note(cache.line, "shardingCache is ignored");
         }
         self.default_column = rule.get("defaultShardingColumn").and_then(text);
         for entry in entries(rule.get("shardingAlgorithms")) {
@@ -141,7 +142,7 @@ impl<'a> Reader<'a> {
                     self.auditors.push(entry.key.to_lowercase());
                 }
                 Some((kind, _)) => {
-                    self.fail(entry.line, format!("{place}: type {kind} is not known"))
+                    self.fail(entry.line, format!("{place}: unknown auditor type {kind}"))
                 }
                 None => {}
             }
@@ -161,7 +162,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// `type` and `props`.
+    /// Reads the `type` and `props` of an entry.
     fn kind(&mut self, entry: &Entry, place: &str) -> Option<(String, Vec<(String, String)>)> {
         self.known(&entry.node, place, &["type", "props"]);
         let Some(kind) = entry.node.get("type").and_then(text) else {
@@ -189,14 +190,17 @@ impl<'a> Reader<'a> {
                 "max-vibration-offset" if kind == "SNOWFLAKE" => {
                     match value.parse().ok().filter(|&value: &u16| value < 4096) {
                         Some(value) => vibration_max = value,
-                        None => self.fail(entry.line, format!("{place}: {name} is 0 to 4095")),
+                        None => self.fail(
+                            entry.line,
+                            format!("{place}: {name} must be between 0 and 4095"),
+                        ),
                     }
                 }
-                // The proxy's own number is `worker`, and no clock is waited for.
+                // The proxy has its own `worker` setting and never waits for the clock.
                 "worker-id" | "max-tolerate-time-difference-milliseconds"
                     if kind == "SNOWFLAKE" =>
                 {
-                    self.note(entry.line, format!("{place}: {name} has no effect here"));
+                    self.note(entry.line, format!("{place}: {name} is ignored"));
                 }
                 _ => self.fail(
                     entry.line,
@@ -209,12 +213,17 @@ impl<'a> Reader<'a> {
             "UUID" => Generator::Uuid,
             #[cfg(test)]
             "REWRITE.FIXTURE" => Generator::Fixed(1),
-            _ => return self.fail(entry.line, format!("{place}: type {kind} is not known")),
+            _ => {
+                return self.fail(
+                    entry.line,
+                    format!("{place}: unknown key generator type {kind}"),
+                );
+            }
         };
         self.generators.insert(entry.key.to_lowercase(), generator);
     }
 
-    /// A strategy, or the default one of the rule.
+    /// Reads a table's strategy, falling back to the rule's default strategy.
     fn strategy(
         &mut self,
         rule: &Node,
@@ -228,7 +237,7 @@ impl<'a> Reader<'a> {
         self.known(node, place, &["standard", "complex", "hint", "none"]);
         let [entry] = entries(Some(node)) else {
             if !entries(Some(node)).is_empty() {
-                self.fail(node.line, format!("{place}: one strategy is expected"));
+                self.fail(node.line, format!("{place}: expected exactly one strategy"));
             }
             return Strategy::None;
         };
@@ -245,10 +254,7 @@ impl<'a> Reader<'a> {
             .and_then(text)
             .unwrap_or_default();
         let Some(algorithm) = self.algorithms.get(&name.to_lowercase()).cloned() else {
-            self.fail(
-                entry.line,
-                format!("{place}: there is no algorithm '{name}'"),
-            );
+            self.fail(entry.line, format!("{place}: unknown algorithm '{name}'"));
             return Strategy::None;
         };
         if entry.key == "hint" {
@@ -276,7 +282,7 @@ impl<'a> Reader<'a> {
             if let Some(missing) = missing {
                 self.fail(
                     entry.line,
-                    format!("{place}: the expression does not name {missing}"),
+                    format!("{place}: the expression does not use the column {missing}"),
                 );
             }
         }
@@ -293,7 +299,7 @@ impl<'a> Reader<'a> {
         };
         let column = of("column")?.to_owned();
         let name = of("keyGeneratorName").map(str::to_lowercase);
-        // Without a name it is SNOWFLAKE.
+        // The default generator is SNOWFLAKE.
         let generator = match &name {
             None => Some(Generator::Snowflake { vibration_max: 1 }),
             Some(name) => self.generators.get(name).copied(),
@@ -304,7 +310,7 @@ impl<'a> Reader<'a> {
                 let name = name.unwrap_or_default();
                 self.fail(
                     node.line,
-                    format!("{place}: there is no key generator '{name}'"),
+                    format!("{place}: unknown key generator '{name}'"),
                 );
                 None
             }
@@ -323,7 +329,7 @@ impl<'a> Reader<'a> {
         for name in names {
             let name = text(name).unwrap_or_default().to_lowercase();
             if !self.auditors.contains(&name) {
-                self.fail(node.line, format!("{place}: there is no auditor '{name}'"));
+                self.fail(node.line, format!("{place}: unknown auditor '{name}'"));
             }
         }
         !names.is_empty()
@@ -342,7 +348,7 @@ impl<'a> Reader<'a> {
         self.known(node, &place, &keys);
         let names = match node.get("actualDataNodes").and_then(text) {
             Some(names) => names.to_owned(),
-            // In every source, under its own name.
+            // By default, the table exists under its logical name in every data source.
             None => {
                 let names = self
                     .rules
@@ -397,7 +403,7 @@ impl<'a> Reader<'a> {
             _ => None,
         };
         let Some(count) = count else {
-            let text = "MOD, HASH_MOD, VOLUME_RANGE, BOUNDARY_RANGE or AUTO_INTERVAL is expected";
+            let text = "expected MOD, HASH_MOD, VOLUME_RANGE, BOUNDARY_RANGE or AUTO_INTERVAL";
             return self.fail(entry.line, format!("{place}: {text}"));
         };
         let nodes: Vec<String> = (0..count as usize)
@@ -419,12 +425,15 @@ impl<'a> Reader<'a> {
         let mut nodes: Vec<DataNode> = Vec::with_capacity(names.len());
         for name in names {
             let Some((source, table)) = name.split_once('.') else {
-                return self.fail(entry.line, format!("{place}: '{name}' is no SOURCE.TABLE"));
+                return self.fail(
+                    entry.line,
+                    format!("{place}: '{name}' is not of the form SOURCE.TABLE"),
+                );
             };
             let Some(at) = self.rules.sources.iter().position(|it| **it == *source) else {
                 return self.fail(
                     entry.line,
-                    format!("{place}: there is no data source '{source}'"),
+                    format!("{place}: unknown data source '{source}'"),
                 );
             };
             let node = DataNode {
@@ -432,7 +441,9 @@ impl<'a> Reader<'a> {
                 table: table.into(),
             };
             if !self.taken.insert(node.clone()) {
-                let text = format!("{place}: '{name}' is named twice, here or by another table");
+                let text = format!(
+                    "{place}: data node '{name}' is listed twice, here or by another table"
+                );
                 return self.fail(entry.line, text);
             }
             nodes.push(node);
@@ -441,7 +452,7 @@ impl<'a> Reader<'a> {
             return self.fail(entry.line, format!("{place} has no data nodes"));
         }
         if self.rules.table(place).is_some() {
-            return self.fail(entry.line, format!("{place} is there twice"));
+            return self.fail(entry.line, format!("table {place} is defined twice"));
         }
         let key = self.key(rule, entry.node.get("keyGenerateStrategy"), place);
         let needs_key = self.needs_key(rule, entry.node.get("auditStrategy"), place);
@@ -466,7 +477,7 @@ impl<'a> Reader<'a> {
         });
     }
 
-    /// `t_order, t_item` or `name:t_order,t_item`.
+    /// Parses a binding group such as `t_order, t_item` or `name:t_order,t_item`.
     fn bind(&mut self, group: &Node) {
         let names = text(group).unwrap_or_default();
         let names = names.split_once(':').map_or(names, |(_, names)| names);
@@ -475,7 +486,7 @@ impl<'a> Reader<'a> {
             let Some(at) = self.rules.table(name) else {
                 self.fail(
                     group.line,
-                    format!("bindingTables: '{name}' is no sharded table"),
+                    format!("bindingTables: '{name}' is not a sharded table"),
                 );
                 continue;
             };
@@ -486,7 +497,7 @@ impl<'a> Reader<'a> {
             if let Err(why) = binding::align(first, &mut self.rules.tables[at]) {
                 self.fail(
                     group.line,
-                    format!("bindingTables: {why}, so that they cannot be bound"),
+                    format!("bindingTables: {why}, so they cannot be bound"),
                 );
             }
         }
@@ -497,7 +508,10 @@ impl<'a> Reader<'a> {
         for table in rule.get("tables").map(Node::items).unwrap_or_default() {
             let name = text(table).unwrap_or_default();
             if self.rules.table(name).is_some() {
-                self.fail(table.line, format!("!BROADCAST: {name} is sharded already"));
+                self.fail(
+                    table.line,
+                    format!("!BROADCAST: {name} is already a sharded table"),
+                );
             }
             self.rules.broadcast.insert(name.to_lowercase());
         }
@@ -510,27 +524,28 @@ impl<'a> Reader<'a> {
             let name = text(node).unwrap_or_default();
             match source(&self.rules, name) {
                 Some(at) => self.rules.default_source = at,
-                None => self.fail(
-                    node.line,
-                    format!("!SINGLE: there is no data source '{name}'"),
-                ),
+                None => self.fail(node.line, format!("!SINGLE: unknown data source '{name}'")),
             }
         }
         for table in rule.get("tables").map(Node::items).unwrap_or_default() {
             for name in text(table).unwrap_or_default().split(',').map(str::trim) {
-                // `*.*.*` and `ds_0.public.t` name a schema, which MySQL has none of.
+                // `*.*.*` and `ds_0.public.t` include a schema name, which is ignored because MySQL
+                // has none.
                 let parts: Vec<&str> = name.split('.').collect();
                 let (Some(&first), Some(&last), true) =
                     (parts.first(), parts.last(), parts.len() > 1)
                 else {
-                    self.fail(table.line, format!("!SINGLE: '{name}' is no SOURCE.TABLE"));
+                    self.fail(
+                        table.line,
+                        format!("!SINGLE: '{name}' is not of the form SOURCE.TABLE"),
+                    );
                     continue;
                 };
                 let at = source(&self.rules, first);
                 if at.is_none() && first != "*" {
                     self.fail(
                         table.line,
-                        format!("!SINGLE: there is no data source '{first}'"),
+                        format!("!SINGLE: unknown data source '{first}'"),
                     );
                 }
                 self.rules.single.push(SinglePattern {

@@ -1,4 +1,4 @@
-//! Functions over many rows.
+//! Detection of aggregate and window functions.
 
 use super::{Expression, ExpressionKind, Item, ItemValue, Select};
 use crate::lexer::Lexed;
@@ -27,7 +27,7 @@ const AGGREGATES: [&str; 21] = [
     "PERCENTILE_CONT",
 ];
 
-/// Whether a value is that of a group, not of a row.
+/// Returns whether an expression contains an aggregate function.
 pub(crate) fn has_aggregate(lexed: &Lexed<'_>, value: &Expression) -> bool {
     let is_one = match &value.kind {
         ExpressionKind::Call(call) if !call.window => {
@@ -38,14 +38,14 @@ pub(crate) fn has_aggregate(lexed: &Lexed<'_>, value: &Expression) -> bool {
     is_one || value.children().any(|child| has_aggregate(lexed, child))
 }
 
-/// Whether it has an aggregate that takes each value once.
+/// Returns whether an expression contains a DISTINCT aggregate.
 pub(crate) fn has_distinct_aggregate(lexed: &Lexed<'_>, value: &Expression) -> bool {
     let is_one = matches!(&value.kind, ExpressionKind::Call(call) if call.distinct);
     is_one && has_aggregate(lexed, value)
         || (value.children()).any(|child| has_distinct_aggregate(lexed, child))
 }
 
-/// Whether an item depends on the rows around its own.
+/// Returns whether a select item contains a window function.
 pub(crate) fn has_window(item: &Item) -> bool {
     fn inner(value: &Expression) -> bool {
         matches!(&value.kind, ExpressionKind::Call(call) if call.window)
@@ -55,7 +55,7 @@ pub(crate) fn has_window(item: &Item) -> bool {
 }
 
 impl Select {
-    /// The items that are expressions.
+    /// Returns the select items that are expressions, skipping `*`.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Expression> {
         self.items.iter().filter_map(|item| match &item.value {
             ItemValue::Expression(value) => Some(value),
@@ -63,7 +63,7 @@ impl Select {
         })
     }
 
-    /// Whether all rows become one.
+    /// Returns whether the SELECT aggregates all rows into one.
     pub(crate) fn is_one_row(&self, lexed: &Lexed<'_>) -> bool {
         self.group.is_empty()
             && (self.having.is_some() || self.values().any(|value| has_aggregate(lexed, value)))

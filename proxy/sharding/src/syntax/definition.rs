@@ -1,4 +1,4 @@
-//! DDL as far as its tables go, and SHOW.
+//! Parsing of SHOW and of the table references in DDL.
 
 use super::{Definition, Inspected, Inspection, Parser, Span, Statement, TableName, Verb};
 use crate::Rejection;
@@ -45,7 +45,8 @@ impl Parser<'_> {
             "LOCAL",
         ]) {}
         if self.takes("INDEX") {
-            // CREATE INDEX i ON t, DROP INDEX i ON t: an index's name belongs to its table.
+            // `CREATE INDEX i ON t` and `DROP INDEX i ON t`. Index names are scoped to their table
+            // and need no rewriting.
             if self.takes("IF") {
                 self.takes("NOT");
                 self.needs("EXISTS")?;
@@ -80,7 +81,7 @@ impl Parser<'_> {
         Ok(definition)
     }
 
-    /// What follows the tables: only the names of constraints and of other tables matter.
+    /// Scans the rest of a DDL statement for the names of constraints and other tables.
     fn details(&mut self, definition: &mut Definition) -> Result<(), Rejection> {
         let changes = matches!(definition.verb, Verb::Create | Verb::Alter);
         while self.kind().is_some() {
@@ -156,12 +157,12 @@ impl Parser<'_> {
             inspection.kind = Inspected::Create;
             inspection.table = Some(self.table_name()?);
         } else if self.is("TABLE") {
-            // SHOW TABLE STATUS has one row for each physical table.
+            // SHOW TABLE STATUS is not supported, because it returns one row per physical table.
             return Err(self.unexpected());
         } else {
             self.at = from;
         }
-        // LIKE 'pattern', WHERE ..
+        // Skip any LIKE or WHERE clause.
         self.at = self.lexed.tokens.len();
         Ok(inspection)
     }
@@ -173,7 +174,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `FROM database`: clients know one that servers may call differently.
+    /// Parses `FROM database`, whose logical name may differ from the name on the servers.
     fn database(&mut self, inspection: &mut Inspection) -> Result<(), Rejection> {
         let from = self.at;
         if self.takes("FROM") || self.takes("IN") {
@@ -183,7 +184,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `EXPLAIN SELECT ..` or `DESCRIBE t`.
+    /// Parses `EXPLAIN SELECT ..` or `DESCRIBE t`.
     pub(super) fn explain(&mut self) -> Result<Statement, Rejection> {
         self.at += 1;
         if self.takes("FORMAT") {

@@ -1,4 +1,5 @@
-//! Expressions: exact in what decides on shards (AND, OR, comparisons, IN, BETWEEN), generous in all else.
+//! Expression parser. It is exact for what affects routing (AND, OR, comparisons, IN, BETWEEN) and
+//! lenient otherwise.
 
 use super::{Call, Column, Comparison, Expression, ExpressionKind, Parser, is_reserved};
 use crate::Rejection;
@@ -21,7 +22,7 @@ const ARITHMETIC: [&str; 14] = [
     "+", "-", "*", "/", "%", "DIV", "MOD", "|", "&", "^", "<<", ">>", "->", "->>",
 ];
 
-/// What may stand between the expressions of a call.
+/// Keywords that may appear between the arguments of a function call.
 const IN_CALLS: [&str; 20] = [
     "FROM",
     "FOR",
@@ -46,7 +47,8 @@ const IN_CALLS: [&str; 20] = [
 ];
 
 impl Parser<'_> {
-    /// OR and `||` bind the loosest. Under PIPES_AS_CONCAT `||` is something else, so that it restricts nothing.
+    /// Parses an expression, starting with OR and `||`, which have the lowest precedence. `||`
+    /// never restricts routing, because PIPES_AS_CONCAT changes its meaning.
     pub(super) fn expression(&mut self) -> Result<Expression, Rejection> {
         self.deeper(|it| {
             let from = it.at;
@@ -133,7 +135,8 @@ impl Parser<'_> {
                     kind: Compare(*operator, Box::new([value, other])),
                 }
             } else {
-                // `a = b = c` compares a truth value.
+                // In `a = b = c`, the left operand is a boolean result, so it cannot restrict
+                // routing.
                 self.other(from, vec![value, other])
             };
         }
@@ -186,7 +189,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Which operator binds tighter than another does not matter here.
+    /// Parses arithmetic as a flat list, because operator precedence does not affect routing.
     fn arithmetic(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         let mut items = vec![self.simple()?];
@@ -216,7 +219,7 @@ impl Parser<'_> {
             Some(Kind::Text) => {
                 self.at += 1;
                 if self.kind() == Some(Kind::Text) {
-                    // 'a' 'b' is 'ab'.
+                    // Adjacent string literals are concatenated: 'a' 'b' is 'ab'.
                     while self.kind() == Some(Kind::Text) {
                         self.at += 1;
                     }
@@ -260,7 +263,7 @@ impl Parser<'_> {
             inner.span = self.span(from);
             return Ok(inner);
         }
-        // ODBC's {d '2026-01-01'}
+        // An ODBC escape such as `{d '2026-01-01'}`.
         if self.takes("{") {
             self.at += 1;
             let value = self.expression()?;
@@ -314,7 +317,7 @@ impl Parser<'_> {
                 }
                 Other(items)
             }
-            // BINARY x compares bytes: a row that it finds, x alone would find too.
+            // `BINARY x` can be routed like `x`, because it matches a subset of the same rows.
             b"BINARY" => {
                 self.at += 1;
                 let mut value = self.deeper(Self::simple)?;
@@ -331,7 +334,7 @@ impl Parser<'_> {
                 self.at += 2;
                 Other(Vec::new())
             }
-            // _utf8mb4'..', N'..'
+            // A string with a character set introducer, such as `_utf8mb4'..'` or `N'..'`.
             word if next == Some(Kind::Text) && (word[0] == b'_' || word == b"N") => {
                 self.at += 2;
                 Constant(from + 1)
@@ -361,7 +364,8 @@ impl Parser<'_> {
         })
     }
 
-    /// INTERVAL (1) DAY is a time, INTERVAL(1, 2, 3) a function.
+    /// Distinguishes the time interval `INTERVAL (1) DAY` from the function call
+    /// `INTERVAL(1, 2, 3)`.
     fn is_interval(&self) -> bool {
         let mut depth = 0u32;
         for at in self.at + 1.. {
@@ -389,7 +393,7 @@ impl Parser<'_> {
             names.push(self.name()?);
         }
         if self.is("(") {
-            // `database.function(..)`
+            // A qualified call: `database.function(..)`.
             return self.call(from);
         }
         let column = match names[..] {
@@ -470,7 +474,8 @@ impl Parser<'_> {
         if self.takes("OVER") {
             call.window = true;
             if self.takes("(") {
-                // PARTITION BY a ORDER BY b ROWS ..: its columns are read for their tables' names.
+                // In a window specification, only the column references matter, for their table
+                // names.
                 while !self.takes(")") {
                     let is_column = matches!(self.kind(), Some(Kind::Word | Kind::Name))
                         && !is_reserved(self.lexed.text(self.at));
@@ -495,7 +500,7 @@ impl Parser<'_> {
     }
 }
 
-/// Reserved words that are functions before a parenthesis.
+/// Returns whether a reserved word is a function name when a parenthesis follows.
 fn is_function(word: &[u8]) -> bool {
     [
         "IF", "LEFT", "RIGHT", "MOD", "INSERT", "VALUES", "MATCH", "INTERVAL", "REPLACE", "ANY",

@@ -1,4 +1,5 @@
-//! MySQL's statements as trees over the numbers of tokens: a tree fits every statement that differs in its literals alone.
+//! MySQL parser. Syntax trees refer to tokens by index, so one tree serves all statements that
+//! differ only in their literals.
 
 mod aggregate;
 mod definition;
@@ -15,7 +16,7 @@ pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate};
 pub(crate) use session::command;
 pub(crate) use tree::*;
 
-/// Parentheses and subqueries inside each other: each takes some kilobytes of stack.
+/// Maximum nesting depth of parentheses and subqueries. Each level uses several kilobytes of stack.
 const DEPTH_MAX: u32 = 60;
 
 pub(crate) struct Parser<'a> {
@@ -24,7 +25,7 @@ pub(crate) struct Parser<'a> {
     depth: u32,
 }
 
-/// Reads a statement that is no [`command`].
+/// Parses a statement that is not a session [`command`].
 pub(crate) fn parse(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
     let mut parser = Parser {
         lexed,
@@ -71,7 +72,7 @@ impl<'a> Parser<'a> {
         is_next
     }
 
-    /// Takes the first of these that comes, if one does.
+    /// Consumes the next token if it is one of `words`, and returns whether it did.
     fn takes_any(&mut self, words: &[&str]) -> bool {
         words.iter().any(|word| self.takes(word))
     }
@@ -88,7 +89,7 @@ impl<'a> Parser<'a> {
         self.lexed.kind(self.at)
     }
 
-    /// A name, quoted or not.
+    /// Parses a quoted or unquoted identifier.
     fn name(&mut self) -> Result<At, Rejection> {
         match self.kind() {
             Some(Kind::Word | Kind::Name) => {
@@ -99,7 +100,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `name` or `database.name`.
+    /// Parses `name` or `database.name`.
     fn table_name(&mut self) -> Result<TableName, Rejection> {
         if self.kind() == Some(Kind::Word) && is_reserved(self.lexed.text(self.at)) {
             return Err(self.unexpected());
@@ -118,7 +119,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `AS name`, or a name that begins no clause. A text is one too where `may_be_text`.
+    /// Parses an optional alias: `AS name`, or a name that is not reserved. A string literal is
+    /// accepted if `may_be_text` is set.
     fn alias(&mut self, may_be_text: bool) -> Result<Option<At>, Rejection> {
         let has_as = self.takes("AS");
         let is_alias = match self.kind() {
@@ -137,7 +139,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `(a, b)`
+    /// Parses a list of names such as `(a, b)`.
     fn names(&mut self) -> Result<Vec<At>, Rejection> {
         self.needs("(")?;
         let mut names = Vec::new();
@@ -150,7 +152,7 @@ impl<'a> Parser<'a> {
         Ok(names)
     }
 
-    /// Goes over everything up to the `)` that closes the `(` before.
+    /// Skips past the `)` that matches the preceding `(`.
     fn skip_parentheses(&mut self) -> Result<(), Rejection> {
         let mut depth = 1u32;
         while depth > 0 {
@@ -172,8 +174,8 @@ impl<'a> Parser<'a> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(Rejection::unsupported(
-                format!("the statement has more than {DEPTH_MAX} parentheses inside each other"),
-                "Write it flatter",
+                format!("the statement nests more than {DEPTH_MAX} levels of parentheses"),
+                "Reduce the nesting",
             ));
         }
         let result = read(self);
@@ -186,7 +188,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Words that go on with a statement and so name nothing unless they are quoted.
+/// Reserved words, which are identifiers only when quoted.
 const RESERVED: [&str; 73] = [
     "ALL",
     "AND",

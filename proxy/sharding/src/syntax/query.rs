@@ -1,4 +1,4 @@
-//! SELECT, UNION, WITH, and the tables that they read.
+//! Parsing of SELECT, UNION, WITH and FROM clauses.
 
 use super::{
     Body, Common, Item, ItemValue, Join, JoinKind, Limit, Order, Parser, Query, Select, Set,
@@ -18,7 +18,7 @@ const OPTIONS: [&str; 8] = [
     "SQL_CACHE",
 ];
 
-/// Tables of one FROM: MySQL has the same limit.
+/// Maximum number of tables in a FROM clause, as in MySQL.
 const TABLES_MAX: usize = 61;
 
 impl Parser<'_> {
@@ -130,7 +130,7 @@ impl Parser<'_> {
                 break;
             }
         }
-        // INTO may stand before FROM, too: whoever asks for it finds it there.
+        // MySQL also allows INTO before FROM. That form is not parsed here.
         if self.takes("FROM") {
             select.from = Some(self.sources()?);
         }
@@ -289,7 +289,8 @@ impl Parser<'_> {
             return Ok(Source::Nothing);
         }
         let name = self.table_name()?;
-        // A function such as JSON_TABLE(..), or PARTITION (p0), which names a part of one physical table.
+        // Reject table functions such as JSON_TABLE(..), and PARTITION (p0), which refers to one
+        // physical table.
         if self.is("(") || self.is("PARTITION") {
             return Err(self.unexpected());
         }
@@ -362,8 +363,8 @@ impl Parser<'_> {
         let from = self.at;
         if self.takes("OUTFILE") || self.takes("DUMPFILE") {
             return Err(Rejection::unsupported(
-                "INTO OUTFILE writes a file at one of several servers",
-                "Read the rows and write them yourself",
+                "INTO OUTFILE is not supported, because it would write a file on one of several servers",
+                "Read the rows and write the file in the application",
             ));
         }
         while self.kind() == Some(Kind::UserVariable) || self.is(",") {
@@ -379,7 +380,7 @@ impl Parser<'_> {
                 if !self.takes("UPDATE") && !self.takes("SHARE") {
                     return Err(self.unexpected());
                 }
-                // `OF t` would need the table's real name.
+                // `OF t` is not supported, because it would need the physical table name.
                 if self.takes("SKIP") {
                     self.needs("LOCKED")?;
                 } else if self.takes("WAIT") {
@@ -399,7 +400,7 @@ impl Parser<'_> {
     }
 }
 
-/// A SELECT of a UNION as a query of its own.
+/// Wraps a SELECT of a UNION in a query of its own.
 fn alone(from: usize, body: Body) -> Body {
     let to = match &body {
         Body::Select(select) => select.end,

@@ -1,10 +1,10 @@
-//! Statements about transactions and sessions: the proxy answers them itself.
+//! Parsing of the transaction and session statements that the proxy executes itself.
 
 use super::{At, Parser};
 use crate::lexer::{Kind, Lexed};
 use crate::{Assignment, Command, Context, Rejection, Target};
 
-/// Reads a statement that belongs to the proxy. None: it is another one.
+/// Parses a session command, or returns `None` if the statement is not one.
 pub(crate) fn command(lexed: &Lexed<'_>, context: &Context) -> Result<Option<Command>, Rejection> {
     let mut parser = Parser {
         lexed,
@@ -94,7 +94,7 @@ impl Parser<'_> {
                     b"WARNINGS" | b"ERRORS" => Command::ShowDiagnostics,
                     _ => return Ok(None),
                 };
-                // LIKE and LIMIT are for whoever answers.
+                // Skip LIKE and LIMIT clauses, which are left to the session.
                 self.at = self.lexed.tokens.len();
                 command
             }
@@ -108,7 +108,7 @@ impl Parser<'_> {
         Ok(self.lexed.name(at).into_bytes())
     }
 
-    /// `[AND [NO] CHAIN] [[NO] RELEASE]`
+    /// Parses `[AND [NO] CHAIN] [[NO] RELEASE]`.
     fn ending(&mut self) -> Result<(bool, bool), Rejection> {
         let mut chain = false;
         if self.takes("AND") {
@@ -155,7 +155,7 @@ impl Parser<'_> {
                     session: is_session,
                 }
             };
-            // ISOLATION LEVEL .., READ ONLY: the comma is part of it.
+            // Take the rest of the statement, because commas separate the characteristics here.
             let value = self.lexed.bytes(self.at, self.lexed.tokens.len());
             self.at = self.lexed.tokens.len();
             return Ok(Assignment {
@@ -197,7 +197,7 @@ impl Parser<'_> {
         self.assignment(target, from, context)
     }
 
-    /// The value: up to the next comma outside of parentheses.
+    /// Parses an assignment's value, up to the next comma outside of parentheses.
     fn assignment(
         &mut self,
         target: Target,

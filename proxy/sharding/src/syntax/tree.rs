@@ -1,9 +1,9 @@
-//! What statements consist of.
+//! Syntax tree types.
 
-/// The number of a token.
+/// Index of a token.
 pub(crate) type At = usize;
 
-/// Tokens from one to another, which is not included.
+/// A half-open range of token indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Span {
     pub from: At,
@@ -17,24 +17,24 @@ pub(crate) enum Statement {
     Update(Update),
     Delete(Delete),
     Define(Definition),
-    /// SHOW and DESCRIBE of a table, CHECKSUM and the like.
+    /// A SHOW or DESCRIBE statement.
     Inspect(Inspection),
-    /// EXPLAIN, ANALYZE: the statement follows.
+    /// EXPLAIN, with the statement to explain.
     Explain(Box<Statement>),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     pub span: Span,
-    /// WITH
+    /// Common table expressions of the WITH clause.
     pub with: Vec<Common>,
     pub first: Body,
     pub others: Vec<(Set, Body)>,
     pub order: Vec<Order>,
     pub limit: Option<Limit>,
-    /// FOR UPDATE, LOCK IN SHARE MODE.
+    /// Whether the query has a locking clause such as FOR UPDATE or LOCK IN SHARE MODE.
     pub locks: bool,
-    /// INTO @a, INTO OUTFILE.
+    /// First token after INTO, if the query has that clause.
     pub into: Option<At>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum Set {
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Select(Box<Select>),
-    /// In parentheses.
+    /// A query in parentheses.
     Query(Box<Query>),
 }
 
@@ -63,19 +63,19 @@ pub(crate) struct Common {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Select {
     pub distinct: Option<At>,
-    /// SQL_CALC_FOUND_ROWS
+    /// Whether SQL_CALC_FOUND_ROWS is specified.
     pub counts: bool,
     pub items: Vec<Item>,
     pub from: Option<Source>,
     pub condition: Option<Expression>,
     pub group: Vec<Order>,
-    /// From GROUP to its last item.
+    /// Tokens of the GROUP BY clause.
     pub group_span: Span,
     pub rollup: bool,
     pub having: Option<Expression>,
     pub having_span: Span,
     pub windows: bool,
-    /// Behind the last clause that belongs to this SELECT alone.
+    /// Index of the token after the last clause of this SELECT, before any ORDER BY or LIMIT.
     pub end: At,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct Item {
 
 #[derive(Clone, Debug)]
 pub(crate) enum ItemValue {
-    /// `*` or `t.*`
+    /// A wildcard: `*` or `t.*`.
     All(Option<TableName>),
     Expression(Expression),
 }
@@ -111,7 +111,7 @@ pub(crate) enum Source {
         columns: Vec<At>,
     },
     Join(Box<Join>),
-    /// DUAL
+    /// The dummy table DUAL.
     Nothing,
 }
 
@@ -152,25 +152,25 @@ pub(crate) struct Expression {
 
 #[derive(Clone, Debug)]
 pub(crate) enum ExpressionKind {
-    /// One token: a number, a text, NULL, TRUE, FALSE, or a parameter.
+    /// A single token: a number, string, NULL, TRUE, FALSE or placeholder.
     Constant(At),
-    /// The same behind a minus.
+    /// A constant token preceded by a minus sign.
     Negative(At),
     Column(Column),
     And(Vec<Expression>),
     Or(Vec<Expression>),
     Compare(Comparison, Box<[Expression; 2]>),
-    /// The value, then the list.
+    /// An IN predicate: the tested value followed by the list items.
     In(Vec<Expression>),
     InQuery(Box<Expression>, Box<Query>),
-    /// The value, the lower and the upper end.
+    /// A BETWEEN predicate: the value, the lower bound and the upper bound.
     Between(Box<[Expression; 3]>),
     Row(Vec<Expression>),
     Call(Call),
-    /// A subquery's value.
+    /// A scalar subquery.
     Query(Box<Query>),
     Exists(Box<Query>),
-    /// Whatever else: what is in it.
+    /// Any other expression, with its operands.
     Other(Vec<Expression>),
 }
 
@@ -188,9 +188,9 @@ pub(crate) enum Comparison {
     LessOrEqual,
     Greater,
     GreaterOrEqual,
-    /// `<>`, `!=`
+    /// The operator `<>` or `!=`.
     Different,
-    /// `<=>`: NULL is like NULL.
+    /// The NULL-safe equality operator `<=>`.
     Same,
 }
 
@@ -198,33 +198,33 @@ pub(crate) enum Comparison {
 pub(crate) struct Call {
     pub name: At,
     pub distinct: bool,
-    /// COUNT(*)
+    /// Whether the argument is `*`, as in COUNT(*).
     pub star: bool,
     pub arguments: Vec<Expression>,
-    /// Its arguments are expressions and commas, nothing else such as ORDER BY.
+    /// Whether the arguments are only comma-separated expressions, without keywords such as ORDER
+    /// BY.
     pub is_plain: bool,
-    /// OVER ..
+    /// Whether the call has an OVER clause.
     pub window: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Insert {
-    /// The table.
     pub target: Source,
-    /// None: all, in the table's order.
+    /// The column list, or `None` for all columns in table order.
     pub columns: Option<Vec<At>>,
     pub rows: Rows,
-    /// ON DUPLICATE KEY UPDATE
+    /// Assignments of ON DUPLICATE KEY UPDATE.
     pub update: Vec<(Column, Expression)>,
-    /// RETURNING
+    /// Whether the statement has a RETURNING clause.
     pub returning: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Rows {
-    /// Each with its parentheses.
+    /// VALUES rows, each with its span including the parentheses.
     Values(Vec<(Span, Vec<Expression>)>),
-    /// SET a = 1, ..
+    /// Assignments of the `INSERT .. SET a = 1` form.
     Set(Vec<(Column, Expression)>),
     Query(Box<Query>),
 }
@@ -239,7 +239,7 @@ pub(crate) struct Update {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Delete {
-    /// `DELETE a, b FROM ..`
+    /// Target tables of a multi-table `DELETE a, b FROM ..`.
     pub targets: Vec<TableName>,
     pub source: Source,
     pub condition: Option<Expression>,
@@ -250,15 +250,15 @@ pub(crate) struct Delete {
 #[derive(Clone, Debug)]
 pub(crate) struct Definition {
     pub verb: Verb,
-    /// Those that are made, changed or dropped.
+    /// Tables that are created, altered or dropped.
     pub tables: Vec<TableName>,
-    /// Those that foreign keys name.
+    /// Tables that foreign keys reference.
     pub references: Vec<TableName>,
-    /// Names of constraints, which MySQL wants to be unique in a database.
+    /// Constraint names, which MySQL requires to be unique within a database.
     pub constraints: Vec<At>,
     pub is_view: bool,
     pub is_temporary: bool,
-    /// It takes rows or columns from another table, or renames one.
+    /// First keyword that copies rows or columns from another table, or renames a table.
     pub other: Option<At>,
 }
 
@@ -268,7 +268,7 @@ pub(crate) enum Verb {
     Alter,
     Drop,
     Truncate,
-    /// ANALYZE, OPTIMIZE, CHECK, REPAIR TABLE.
+    /// ANALYZE, OPTIMIZE, CHECK, REPAIR or CHECKSUM TABLE.
     Maintain,
 }
 
@@ -276,26 +276,26 @@ pub(crate) enum Verb {
 pub(crate) struct Inspection {
     pub kind: Inspected,
     pub table: Option<TableName>,
-    /// `FROM database`, which is taken out.
+    /// The `FROM database` clause, which rewriting removes.
     pub database: Option<Span>,
-    /// LIKE or WHERE of SHOW TABLES.
+    /// The LIKE or WHERE clause of SHOW TABLES.
     pub filter: Option<Span>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inspected {
-    /// SHOW TABLES
+    /// The SHOW TABLES statement.
     Tables,
-    /// SHOW COLUMNS, SHOW INDEX, DESCRIBE.
+    /// SHOW COLUMNS, SHOW INDEX or DESCRIBE.
     Columns,
-    /// SHOW CREATE TABLE
+    /// The SHOW CREATE TABLE statement.
     Create,
-    /// SHOW VARIABLES and whatever else any server may answer.
+    /// A statement that any server can serve, such as SHOW VARIABLES.
     Server,
 }
 
 impl Comparison {
-    /// The same with its sides exchanged.
+    /// Returns the equivalent comparison for swapped operands.
     pub(crate) fn turned(self) -> Self {
         match self {
             Self::Less => Self::Greater,
@@ -308,7 +308,7 @@ impl Comparison {
 }
 
 impl Expression {
-    /// Whether it names a column, or asks something of a server's data.
+    /// Returns whether the expression contains a column reference or a subquery.
     pub(crate) fn has_column(&self) -> bool {
         match &self.kind {
             ExpressionKind::Column(_) | ExpressionKind::Query(_) | ExpressionKind::Exists(_) => {
@@ -318,7 +318,7 @@ impl Expression {
         }
     }
 
-    /// The expressions in it; those of subqueries are not among them.
+    /// Returns the direct subexpressions, excluding those inside subqueries.
     pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
         use ExpressionKind::*;
         let items: &[Self] = match &self.kind {

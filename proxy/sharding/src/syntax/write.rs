@@ -1,4 +1,4 @@
-//! INSERT, REPLACE, UPDATE and DELETE.
+//! Parsing of INSERT, REPLACE, UPDATE and DELETE.
 
 use super::{Column, Delete, Expression, Insert, Parser, Rows, Source, Update};
 use crate::Rejection;
@@ -49,7 +49,7 @@ impl Parser<'_> {
         } else {
             Rows::Query(Box::new(self.query()?))
         };
-        // MySQL 8 gives the new row a name.
+        // MySQL 8 allows an alias for the inserted row.
         if self.takes("AS") {
             self.name()?;
             if self.is("(") {
@@ -159,7 +159,7 @@ impl Parser<'_> {
             self.needs("FROM")?;
         }
         let source = self.sources()?;
-        // `DELETE FROM a USING a JOIN b`
+        // The form `DELETE FROM a USING a JOIN b` is not supported.
         if self.is("USING") {
             return Err(self.unexpected());
         }

@@ -1,11 +1,12 @@
-//! Whether each shard's answer is its own part of the whole one.
+//! Checks that each shard can compute its part of the result independently.
 
 use super::refuse;
 use crate::Rejection;
 use crate::names::{Block, MemberKind, Names, Role};
 use crate::syntax::{Body, Expression, ExpressionKind, Query, Select};
 
-/// The rows of a SELECT that are inserted shard by shard must be the same as if all were read first.
+/// Verifies that running INSERT .. SELECT per shard inserts the same rows as running it on a single
+/// database.
 pub(in crate::planner) fn check_rows(
     names: &Names<'_, '_>,
     query: &Query,
@@ -14,8 +15,8 @@ pub(in crate::planner) fn check_rows(
     closed(names)?;
     let Body::Select(select) = &query.first else {
         return refuse(
-            "INSERT .. SELECT of a SELECT in parentheses",
-            "Leave the parentheses out",
+            "INSERT .. SELECT across shards does not support a SELECT in parentheses",
+            "Remove the parentheses",
         );
     };
     let is_source = |block: &Block<'_>| block.role == Role::Top && block.select.is_some();
@@ -23,13 +24,14 @@ pub(in crate::planner) fn check_rows(
     match undivided(names, query, select, block, Some(root)) {
         None => Ok(()),
         Some(what) => refuse(
-            format!("{what} of an INSERT .. SELECT would count for each shard on its own"),
-            "Give the shard key a value, or read the rows first",
+            format!("{what} in an INSERT .. SELECT would apply to each shard separately"),
+            "Add a condition on the shard key, or read the rows in a separate statement",
         ),
     }
 }
 
-/// Derived tables must be divided over the shards as their tables are: a group or a LIMIT of several shards is none of one.
+/// Verifies that every derived table can be evaluated per shard. A group or LIMIT that spans shards
+/// cannot.
 pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection> {
     for (at, block) in names.blocks.iter().enumerate() {
         let (Role::Derived, Some(select), Some(query)) = (block.role, block.select, block.query)
@@ -47,22 +49,22 @@ pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection>
         let what = if has_tables {
             undivided(names, query, select, at, root)
         } else if query.limit.is_some() && query.order.is_empty() {
-            // Each copy of a table may give other rows.
+            // Without an order, each copy of a table may return different rows.
             Some("LIMIT without ORDER BY")
         } else {
             None
         };
         if let Some(what) = what {
             return refuse(
-                format!("{what} in a subquery over several shards"),
-                "Group by the shard key there, or give it a value",
+                format!("{what} in a subquery is not supported across shards"),
+                "Group by the shard key in the subquery, or add a condition on it",
             );
         }
     }
     Ok(())
 }
 
-/// The sharded table that gives a block its rows.
+/// Returns the sharded member from which a block's rows originate.
 fn source(names: &Names<'_, '_>, block: usize) -> Option<usize> {
     let members = names.members.iter().enumerate();
     let own = members.filter(|(_, member)| member.block == block && !member.nullable);
@@ -75,7 +77,7 @@ fn source(names: &Names<'_, '_>, block: usize) -> Option<usize> {
     })
 }
 
-/// What of a SELECT is about rows of several shards.
+/// Returns the clause of a SELECT that needs rows from several shards, if there is one.
 fn undivided(
     names: &Names<'_, '_>,
     query: &Query,
@@ -94,7 +96,7 @@ fn undivided(
         () if select.is_one_row(names.lexed) => Some("an aggregate"),
         () if !select.group.is_empty() => {
             let is_whole = covered(&mut select.group.iter().map(|group| &group.value));
-            // Groups of several shards may look the same.
+            // With DISTINCT, groups from different shards may produce equal rows.
             let is_plain = select.distinct.is_none() || covered(&mut select.values());
             (!is_whole || !is_plain).then_some("GROUP BY")
         }
@@ -103,7 +105,8 @@ fn undivided(
     }
 }
 
-/// Whether equal values of these expressions lie in one shard: the shard keys are among them.
+/// Returns whether the expressions include all shard keys, so that rows with equal values are in
+/// one shard.
 pub(super) fn covers<'e>(
     names: &Names<'_, '_>,
     root: usize,

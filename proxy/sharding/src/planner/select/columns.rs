@@ -1,4 +1,4 @@
-//! Columns of the answer by which rows are put in order, and those that are added for it.
+//! Resolution of sort keys to result columns, adding helper columns where needed.
 
 use super::{Builder, refuse};
 use crate::Rejection;
@@ -11,18 +11,20 @@ use crate::schema::Class;
 use crate::syntax::{Column, Expression, ExpressionKind, Item, ItemValue, Order, has_aggregate};
 
 impl<'r> Builder<'r, '_, '_> {
-    /// The column of an item: from the start, or from the end behind a `*`.
+    /// Returns the position of a select item, counted from the start, or from the end if a `*`
+    /// precedes it.
     pub(super) fn place(&self, item: usize) -> Option<ColumnPosition> {
         let is_all = |item: &Item| matches!(item.value, ItemValue::All(_));
         if !self.select.items[..item].iter().any(is_all) {
             return Some(ColumnPosition::Start(item));
         }
         let rest = &self.select.items[item..];
-        // Resolved once it is known how many columns are added.
+        // The position is adjusted once the number of helper columns is known.
         (!rest.iter().any(is_all)).then(|| ColumnPosition::End(rest.len() - 1))
     }
 
-    /// Adds a column; gives a place that counts from the last client's column.
+    /// Appends a helper column and returns its provisional position, which `finish_derived`
+    /// resolves.
     pub(super) fn derive(
         &mut self,
         name: &str,
@@ -35,7 +37,7 @@ impl<'r> Builder<'r, '_, '_> {
         ColumnPosition::End(usize::MAX - self.derived.len() + 1)
     }
 
-    /// Places are final once all columns are added.
+    /// Resolves all provisional positions and adds the helper columns to the statement.
     pub(super) fn finish_derived(&mut self) {
         let count = self.derived.len();
         let fix = |place: &mut ColumnPosition| {
@@ -116,7 +118,7 @@ impl<'r> Builder<'r, '_, '_> {
             ExpressionKind::And(_) | ExpressionKind::Or(_) | ExpressionKind::Compare(..) => {
                 Some(Class::Double)
             }
-            // Arithmetic gives a number, but for times with an INTERVAL.
+            // Arithmetic yields a number, except for date arithmetic with INTERVAL.
             ExpressionKind::Other(items) => {
                 let lexed = self.names.lexed;
                 let is_calculated = |pair: &[Expression]| {
@@ -134,29 +136,34 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
-    /// Adds the sort key of a text, which only a server knows.
+    /// Adds a helper column with the collation sort key of a string, which only a server can
+    /// compute.
     pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Rejection> {
         let class = self.class(value);
         let (start, end) = match class {
             Some(Class::Text {
                 is_unpadded: true, ..
             }) => ("WEIGHT_STRING(", ")"),
-            // Spaces at the end do not count, and what is longer comes before or after a space.
+            // Emulate PAD SPACE: trailing spaces are ignored, and a longer string compares against
+            // a space.
             None | Some(Class::Text { .. }) => ("WEIGHT_STRING(CONCAT(RTRIM(", "), ' '))"),
-            // ENUM and SET have the order of their list.
+            // ENUM and SET values sort by their position in the definition.
             Some(Class::Listed) => ("(", " + 0)"),
             Some(Class::Other) => {
                 let text = self.text(value.span);
                 return refuse(
-                    format!("the order of {text} over several shards is not known"),
-                    "Order by a number, a text or a time",
+                    format!(
+                        "cannot order by {text} across shards, because its type has a special order"
+                    ),
+                    "Order by a number, string or time value",
                 );
             }
             Some(_) => return Ok(None),
         };
         let number = self.derived.len();
         let copy = Bit::Copy(self.bytes(value.span));
-        // In a group all keys are equal; with ONLY_FULL_GROUP_BY a server must be told so.
+        // The sort key is the same for all rows of a group, but ONLY_FULL_GROUP_BY requires an
+        // aggregate around it.
         let is_grouped = self.splits_groups || !self.select.group.is_empty() && !self.drops_group;
         let (start, end) = if is_grouped && !has_aggregate(self.names.lexed, value) {
             (format!("MAX({start}"), format!("{end})"))
@@ -170,7 +177,7 @@ impl<'r> Builder<'r, '_, '_> {
         }))
     }
 
-    /// The item that an expression of ORDER BY or GROUP BY means.
+    /// Returns the select item to which an ORDER BY or GROUP BY expression refers.
     pub(super) fn item(&self, value: &Expression, is_group: bool) -> Option<usize> {
         let column = match &value.kind {
             ExpressionKind::Column(column) => Some(column),
@@ -195,7 +202,7 @@ impl<'r> Builder<'r, '_, '_> {
                 other.as_ref() == Some(own)
             })
         });
-        // ORDER BY sees aliases first, GROUP BY the tables' columns.
+        // ORDER BY prefers aliases, whereas GROUP BY prefers table columns.
         let is_column = own
             .as_ref()
             .is_some_and(|(member, name)| self.names.definition(*member, name).is_some());
@@ -213,7 +220,7 @@ impl<'r> Builder<'r, '_, '_> {
         })
     }
 
-    /// Whether a `*` has the column.
+    /// Returns the position of a column that a `*` in the select list includes.
     pub(super) fn in_star(&self, column: &Column) -> Option<ColumnPosition> {
         let (member, name) = self.names.column(self.block, column)?;
         let qualifier = &self.names.members[member].name;
@@ -230,7 +237,8 @@ impl<'r> Builder<'r, '_, '_> {
             .names
             .definition(member, &name)
             .is_none_or(|column| !column.is_invisible);
-        // A table without an alias is called otherwise in a shard.
+        // A table without an alias has a different name in each shard, so it cannot identify the
+        // column.
         let has_alias = !matches!(
             self.names.members[member].kind,
             MemberKind::Table {
@@ -251,7 +259,8 @@ impl<'r> Builder<'r, '_, '_> {
             .then_some(ColumnPosition::Name(table, name))
     }
 
-    /// The place of a sort key, which is added if the answer lacks it.
+    /// Returns the sort key for an ORDER BY or GROUP BY item, adding a helper column if it is not
+    /// selected.
     pub(super) fn key(
         &mut self,
         order: &'r Order,
@@ -265,8 +274,9 @@ impl<'r> Builder<'r, '_, '_> {
         if matches!(value.kind, ExpressionKind::Constant(at) if self.names.lexed.parameter(at).is_some())
         {
             return refuse(
-                "ORDER BY or GROUP BY a parameter: to some servers it is a column's number",
-                "Write the column's name",
+                "ORDER BY or GROUP BY a parameter is ambiguous, because some servers treat it \
+                 as a column position",
+                "Use the column name",
             );
         }
         if let Some(Literal::Integer(position)) = self.request.constants().value(value) {
@@ -274,7 +284,7 @@ impl<'r> Builder<'r, '_, '_> {
                 .ok()
                 .and_then(|position| position.checked_sub(1));
             let Some(position) = position else {
-                return refuse("ORDER BY a number that is no column's", "");
+                return refuse("invalid column position in ORDER BY or GROUP BY", "");
             };
             let item = self
                 .select
@@ -320,7 +330,7 @@ impl<'r> Builder<'r, '_, '_> {
                     "DISTINCT is ordered by {}, which is not selected",
                     self.text(value.span)
                 ),
-                "Select it, too",
+                "Add it to the select list",
             );
         }
         let text = self.text(value.span);
@@ -345,7 +355,7 @@ impl<'r> Builder<'r, '_, '_> {
         Ok(key)
     }
 
-    /// Servers do not agree on what a name means that several columns have.
+    /// Rejects a name that matches several columns, because servers resolve it differently.
     fn check_name(&self, value: &Expression, is_group: bool) -> Result<(), Rejection> {
         let ExpressionKind::Column(column) = &value.kind else {
             return Ok(());
@@ -362,16 +372,16 @@ impl<'r> Builder<'r, '_, '_> {
         if column.table.is_none() && is_unclear {
             refuse(
                 format!(
-                    "several columns are called {name}, by which the answers of several shards are to be put in order"
+                    "several columns are called {name}, so the sort order across shards is ambiguous"
                 ),
-                "Give each another name, or order by a column's number",
+                "Give them distinct aliases, or order by column position",
             )
         } else {
             Ok(())
         }
     }
 
-    /// Whether a name is both an alias and a column of a table that the alias does not mean.
+    /// Returns whether a name is both a table column and the alias of a different expression.
     pub(super) fn is_two_things(&self, column: &Column) -> bool {
         let name = self.names.lexed.name(column.name);
         let own = self.names.column(self.block, column);
@@ -388,7 +398,7 @@ impl<'r> Builder<'r, '_, '_> {
         column.table.is_none() && is_column && self.select.items.iter().any(is_other)
     }
 
-    /// A column that is added cannot use another one's alias.
+    /// Rejects an expression that uses a select alias, because a helper column cannot refer to one.
     pub(super) fn check_aliases(&self, value: &Expression) -> Result<(), Rejection> {
         if let ExpressionKind::Column(column) = &value.kind {
             let name = self.names.lexed.name(column.name);
@@ -401,8 +411,8 @@ impl<'r> Builder<'r, '_, '_> {
                 own.is_some_and(|(member, name)| self.names.definition(member, &name).is_some());
             if column.table.is_none() && !is_column && self.select.items.iter().any(is_alias) {
                 return refuse(
-                    format!("the order uses {name}, an alias, in an expression"),
-                    "Select that expression, and order by it",
+                    format!("the sort order uses the alias {name} inside an expression"),
+                    "Add that expression to the select list and order by it",
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! Numbers and conditions of aggregates that can be computed once these are merged.
+//! Translation of expressions over aggregates into formulas that the merger evaluates.
 
 use super::{Builder, refuse};
 use crate::Rejection;
@@ -11,31 +11,31 @@ use crate::syntax::{
     Call, Column, Comparison, Expression, ExpressionKind, ItemValue, Order, has_aggregate,
 };
 
-/// What a formula needs of the parts.
+/// An operand of a formula that the shards must supply.
 pub(super) struct Leaf<'r> {
-    /// Where the statement has it: the answer may have that column already.
+    /// The operand's expression in the statement, used to reuse a column that is already selected.
     whole: Option<&'r Expression>,
-    /// What is selected for it.
+    /// SQL text to select for the operand.
     text: Vec<Bit>,
-    /// How it is merged. None: it is the same in all rows of a group.
+    /// Aggregate function that merges the operand, or `None` if it is constant within a group.
     function: Option<Function>,
-    /// Its values count once.
+    /// The argument of a DISTINCT aggregate.
     distinct: Option<&'r Expression>,
 }
 
-/// A formula that still speaks of the statement.
+/// A formula whose operands have not been assigned to columns yet.
 pub(super) type Draft<'r> = Formula<Leaf<'r>>;
 
-/// What a name means.
+/// The scope in which names are resolved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Names {
-    /// A table's column.
+    /// Names refer to table columns.
     Columns,
-    /// A column of the answer first, as in HAVING.
+    /// Names refer to select items first, as in HAVING.
     Answer,
 }
 
-/// More are none of a server's.
+/// Maximum number of decimals for ROUND, equal to MySQL's limit.
 const ROUND_DIGITS_MAX: i128 = 30;
 
 fn both<'r>(operation: Operation, one: Draft<'r>, other: Draft<'r>) -> Draft<'r> {
@@ -43,7 +43,8 @@ fn both<'r>(operation: Operation, one: Draft<'r>, other: Draft<'r>) -> Draft<'r>
 }
 
 impl<'r> Builder<'r, '_, '_> {
-    /// None: it has something that only a server can compute, such as a text.
+    /// Translates an expression, or returns `None` if only a server can evaluate it, as with
+    /// strings.
     pub(super) fn formula(&self, value: &'r Expression, names: Names) -> Option<Draft<'r>> {
         if let Some(literal) = self.request.constants().value(value) {
             return Some(Formula::Constant(match literal {
@@ -140,7 +141,8 @@ impl<'r> Builder<'r, '_, '_> {
             }))
         };
         match function {
-            // The quotient has more digits than AVG shows.
+            // Divide SUM by COUNT, because the intermediate quotient has more digits than AVG
+            // displays.
             Function::Average(..) => Some(both(
                 Operation::Divide,
                 part("SUM", Function::Sum)?,
@@ -198,7 +200,7 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
-    /// `NOT x`, `-x`, `x IS NULL`, `x NOT IN (..)`.
+    /// Translates `NOT x`, `-x`, `x IS NULL` and `x NOT IN (..)`.
     fn prefixed(
         &self,
         value: &'r Expression,
@@ -233,7 +235,7 @@ impl<'r> Builder<'r, '_, '_> {
         is("-").then(|| Some(both(Operation::Subtract, zero, self.formula(item, names)?)))?
     }
 
-    /// `CASE WHEN a THEN b ELSE c END`
+    /// Translates `CASE WHEN a THEN b ELSE c END`.
     fn case(&self, items: &'r [Expression], names: Names) -> Option<Draft<'r>> {
         let is_behind = |(at, item): (usize, &Expression)| {
             let word = match at % 2 {
@@ -254,7 +256,8 @@ impl<'r> Builder<'r, '_, '_> {
         ))
     }
 
-    /// `a + b * c`: the signs stand between the items.
+    /// Translates arithmetic such as `a + b * c`, reading the operators from the tokens between the
+    /// items.
     fn arithmetic(&self, items: &'r [Expression], names: Names) -> Option<Draft<'r>> {
         const SIGNS: [(&str, Operation); 4] = [
             ("+", Operation::Add),
@@ -263,7 +266,7 @@ impl<'r> Builder<'r, '_, '_> {
             ("/", Operation::Divide),
         ];
         let (first, rest) = items.split_first()?;
-        // A sum, and the product that is added to it next.
+        // Apply precedence by tracking the sum so far and the product that is added to it next.
         let mut sum: Option<(Draft<'r>, Operation)> = None;
         let mut product = self.formula(first, names)?;
         let mut last = first;
@@ -291,7 +294,7 @@ impl<'r> Builder<'r, '_, '_> {
         })
     }
 
-    /// A name in HAVING.
+    /// Translates a name in HAVING.
     fn named(&self, value: &'r Expression, column: &Column) -> Option<Draft<'r>> {
         if self.is_two_things(column) {
             return None;
@@ -307,7 +310,7 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
-    /// A number that is the same in all rows of a group.
+    /// Translates a numeric expression that is constant within a group.
     fn of_group(&self, value: &'r Expression, names: Names) -> Option<Draft<'r>> {
         let is_known = names == Names::Columns || !self.has_names_of_items(value);
         let is_one = is_known
@@ -340,7 +343,7 @@ impl<'r> Builder<'r, '_, '_> {
         )
     }
 
-    /// Whether a value is made of nothing but what is grouped.
+    /// Returns whether an expression depends only on the GROUP BY expressions.
     fn is_grouped(&self, value: &Expression) -> bool {
         let column = |value: &Expression| match &value.kind {
             ExpressionKind::Column(column) => self.names.column(self.block, column),
@@ -372,7 +375,7 @@ impl<'r> Builder<'r, '_, '_> {
         is_part || self.select.group.iter().any(is_group)
     }
 
-    /// Adds the columns that a formula needs.
+    /// Assigns columns to a formula's operands, adding helper columns where needed.
     pub(super) fn with_columns(&mut self, draft: Draft<'r>) -> Result<Formula, Rejection> {
         draft.map(&mut |leaf| self.leaf(leaf))
     }
@@ -401,7 +404,7 @@ impl<'r> Builder<'r, '_, '_> {
         Ok(place)
     }
 
-    /// The column of the answer that is merged to just this value.
+    /// Returns the selected column whose merged value equals this expression.
     fn selected(&self, whole: &Expression) -> Option<ColumnPosition> {
         let text = self.text(whole.span);
         let is_it = |value: &ItemValue| match value {
@@ -418,7 +421,7 @@ impl<'r> Builder<'r, '_, '_> {
         item.and_then(|item| self.place(item))
     }
 
-    /// A function over values that parts give one by one, each for itself.
+    /// Registers the argument of a DISTINCT aggregate, whose values the shards return individually.
     pub(super) fn once(
         &mut self,
         function: Function,
@@ -427,10 +430,10 @@ impl<'r> Builder<'r, '_, '_> {
         if matches!(&argument.kind, ExpressionKind::Column(column) if self.is_two_things(column)) {
             return refuse(
                 format!(
-                    "{} is a column and another one's alias",
+                    "{} is both a column and the alias of another expression",
                     self.text(argument.span)
                 ),
-                "Give the alias another name",
+                "Rename the alias",
             );
         }
         let text = self.text(argument.span);

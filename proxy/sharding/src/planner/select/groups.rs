@@ -1,4 +1,4 @@
-//! Aggregates, GROUP BY and DISTINCT.
+//! Planning of aggregates, GROUP BY and DISTINCT across shards.
 
 use std::ops::Range;
 
@@ -11,7 +11,8 @@ use crate::rewrite::{Bit, Edit};
 use crate::syntax::{Call, Expression, ExpressionKind, ItemValue, has_aggregate};
 
 impl<'r> Builder<'r, '_, '_> {
-    /// An aggregate that can be merged: itself, or with 0 for no rows, as in `IFNULL(SUM(x), 0)`.
+    /// Returns the call and its merge function if the expression is an aggregate that can be
+    /// merged.
     pub(super) fn aggregate<'e>(&self, value: &'e Expression) -> Option<(&'e Call, Function)> {
         let ExpressionKind::Call(call) = &value.kind else {
             return None;
@@ -50,7 +51,7 @@ impl<'r> Builder<'r, '_, '_> {
         Some((call, function))
     }
 
-    /// `GROUP_CONCAT(x)` or `GROUP_CONCAT(x SEPARATOR ' ')`.
+    /// Returns the separator of `GROUP_CONCAT(x)` or `GROUP_CONCAT(x SEPARATOR ' ')`.
     pub(super) fn separator(&self, call: &Call) -> Option<Vec<u8>> {
         let lexed = self.names.lexed;
         match &call.arguments[..] {
@@ -73,17 +74,23 @@ impl<'r> Builder<'r, '_, '_> {
         Ok(())
     }
 
-    /// Equal rows are next to each other once they are ordered by all columns.
+    /// Plans DISTINCT by sorting on all columns, which makes duplicates adjacent.
     pub(super) fn distinct(&mut self) -> Result<(), Rejection> {
         let mut keys = Vec::new();
         let mut missing = Vec::new();
         let select = self.select;
         for (at, item) in select.items.iter().enumerate() {
             let ItemValue::Expression(value) = &item.value else {
-                return refuse("DISTINCT * over several shards", "Name the columns");
+                return refuse(
+                    "DISTINCT * is not supported across shards",
+                    "List the columns explicitly",
+                );
             };
             let Some(place) = self.place(at) else {
-                return refuse("DISTINCT * over several shards", "Name the columns");
+                return refuse(
+                    "DISTINCT * is not supported across shards",
+                    "List the columns explicitly",
+                );
             };
             let known = self
                 .merge
@@ -118,7 +125,7 @@ impl<'r> Builder<'r, '_, '_> {
         let spans: Vec<Range<usize>> = missing
             .into_iter()
             .map(|(item, span)| match item.alias {
-                // A name given to an expression is shorter, and cannot mean another column.
+                // Prefer the alias, which is shorter and cannot be confused with another column.
                 Some(alias) => self.request.lexed.bytes(alias, alias + 1),
                 None => self.bytes(span),
             })
@@ -127,7 +134,7 @@ impl<'r> Builder<'r, '_, '_> {
         Ok(())
     }
 
-    /// Writes ORDER BY, or goes on with the one there is.
+    /// Adds an ORDER BY clause or extends the existing one.
     pub(super) fn add_order(&mut self, spans: &[Range<usize>]) {
         if spans.is_empty() {
             return;
@@ -162,7 +169,7 @@ impl<'r> Builder<'r, '_, '_> {
         });
     }
 
-    /// A function with the columns that it needs.
+    /// Adds the helper columns that an aggregate needs and returns the completed function.
     pub(super) fn with_parts(
         &mut self,
         value: &Expression,
@@ -208,14 +215,17 @@ impl<'r> Builder<'r, '_, '_> {
                 continue;
             }
             let Some(place) = self.place(at) else {
-                return refuse("an aggregate between two *", "Put it first");
+                return refuse(
+                    "an aggregate between two * items is not supported across shards",
+                    "Move it to the start of the select list",
+                );
             };
             self.merge_column(value, place)?;
         }
         Ok(())
     }
 
-    /// Says how a column with an aggregate is merged.
+    /// Records how a column that contains an aggregate is merged.
     pub(super) fn merge_column(
         &mut self,
         value: &'r Expression,
@@ -228,8 +238,8 @@ impl<'r> Builder<'r, '_, '_> {
         let Some((_, function)) = plain else {
             let Some(formula) = self.formula(value, Names::Columns) else {
                 return refuse(
-                    "an expression of aggregates over several shards",
-                    "Select the plain aggregates, and go on from there",
+                    "this expression of aggregates is not supported across shards",
+                    "Select the plain aggregates and compute the expression in the application",
                 );
             };
             let formula = self.with_columns(formula)?;
@@ -238,7 +248,7 @@ impl<'r> Builder<'r, '_, '_> {
         };
         let function = self.with_parts(value, function)?;
         if let Function::Min(Some(weight)) | Function::Max(Some(weight)) = &function {
-            // The sort key of the least is the least sort key.
+            // The sort key of the minimum is the minimum sort key, and likewise for the maximum.
             let same = match function {
                 Function::Min(_) => Function::Min(None),
                 _ => Function::Max(None),
@@ -250,15 +260,16 @@ impl<'r> Builder<'r, '_, '_> {
         Ok(())
     }
 
-    /// `COUNT(DISTINCT x)` becomes `x` in a SELECT DISTINCT: the values are counted here.
+    /// Rewrites `COUNT(DISTINCT x)` and similar aggregates to select `x`, so that the merger
+    /// aggregates the values.
     pub(super) fn distinct_values(&mut self) -> Result<(), Rejection> {
         let select = self.select;
         let mut number = 0;
         for (at, item) in select.items.iter().enumerate() {
             let ItemValue::Expression(value) = &item.value else {
                 return refuse(
-                    "* beside a DISTINCT aggregate over several shards",
-                    "Name the columns",
+                    "* together with a DISTINCT aggregate is not supported across shards",
+                    "List the columns explicitly",
                 );
             };
             let Some((call, function)) = self.aggregate(value).filter(|(call, _)| call.distinct)
@@ -293,14 +304,16 @@ impl<'r> Builder<'r, '_, '_> {
             self.edits.push(Edit::replace(start..start, "DISTINCT "));
         }
         if !select.group.is_empty() {
-            // The rows are those of the groups; their order keeps the groups together.
+            // The shards return individual values instead of groups. The sort order keeps each
+            // group together.
             self.edits
                 .push(Edit::replace(self.bytes(select.group_span), ""));
         }
         Ok(())
     }
 
-    /// Each group comes in one row for each value that counts once, with the other aggregates of the rows that have it.
+    /// Extends GROUP BY with the arguments of DISTINCT aggregates. Each group then has one row per
+    /// distinct value, with partial results of the other aggregates.
     pub(super) fn split_groups(&mut self) {
         if !self.splits_groups {
             return;
@@ -313,7 +326,7 @@ impl<'r> Builder<'r, '_, '_> {
             with.push(Bit::Text(before.to_owned()));
             with.push(Bit::Copy(self.bytes(*span)));
         }
-        // An ORDER BY that is added at the same place comes behind it.
+        // Insert the edit first, so that it precedes an ORDER BY added at the same position.
         let edit = Edit {
             range: end..end,
             with,
@@ -336,6 +349,8 @@ impl<'r> Builder<'r, '_, '_> {
                         .text(order.value.span)
                         .eq_ignore_ascii_case(&self.text(group.value.span))
             });
+        // If the shards sort by the group key, the merger can stream one group at a time. Any other
+        // order requires it to hold all groups in memory.
         if query.order.is_empty() || is_same {
             if !is_same {
                 let spans: Vec<Range<usize>> = select
@@ -351,8 +366,8 @@ impl<'r> Builder<'r, '_, '_> {
         }
         if !may_add {
             return refuse(
-                "a DISTINCT aggregate over several shards whose groups have another order",
-                "Order by what is grouped, or group by the shard key",
+                "a DISTINCT aggregate across shards requires ORDER BY to match GROUP BY",
+                "Order by the GROUP BY columns, or group by the shard key",
             );
         }
         let mut number = 0;

@@ -11,7 +11,8 @@ impl Builder<'_, '_, '_> {
         having.all(|having| self.formula(having, Names::Answer).is_some())
     }
 
-    /// Takes HAVING out of the parts: only the merged groups can be asked.
+    /// Moves HAVING from the shards' statements to the merger, because it must see the merged
+    /// groups.
     pub(super) fn having(&mut self) -> Result<(), Rejection> {
         let select = self.select;
         let draft = select.having.as_ref();

@@ -1,5 +1,5 @@
-//! SELECT over several shards: how it reads there, and how the answers become one.
-//! Source for how it reads: apache/shardingsphere:test/it/rewriter (the names of columns that are added, and their places)
+//! Rewriting of a SELECT across shards, and planning of its merge. Source for the rewritten form:
+//! apache/shardingsphere:test/it/rewriter (names and positions of the helper columns)
 
 mod closed;
 mod columns;
@@ -24,14 +24,14 @@ use crate::syntax::{
 };
 use crate::{Value, lexer::Kind};
 
-/// ShardingSphere's "all rows": Integer.MAX_VALUE.
+/// LIMIT that ShardingSphere uses to fetch all rows: Integer.MAX_VALUE.
 const ROWS_MAX: i128 = 2_147_483_647;
 
-/// What is changed in the statement for its parts, and how their rows are merged.
+/// The edits to a statement for its shards, and the merge for their rows.
 pub(super) struct Merging {
     pub edits: Vec<Edit>,
     pub merge: RowMerge,
-    /// Parts of the same source may be asked in one statement.
+    /// Whether parts in the same data source may be combined with UNION ALL.
     pub may_unite: bool,
 }
 
@@ -41,17 +41,17 @@ struct Builder<'r, 's, 'l> {
     query: &'r Query,
     select: &'r Select,
     block: usize,
-    /// Columns that are added at the end, as text and its copies of the statement.
+    /// SQL fragments of the helper columns appended to the select list.
     derived: Vec<Vec<Bit>>,
-    /// Keys that were added, by what the statement says.
+    /// Sort keys that have helper columns, by their expression text.
     added: Vec<(String, SortKey)>,
-    /// Columns that were added for formulas, by what they select and how they are merged.
+    /// Helper columns for formulas, with their SQL and merge function.
     needed: Vec<(Vec<Bit>, Option<Function>, ColumnPosition)>,
-    /// What DISTINCT aggregates count.
+    /// Arguments of the DISTINCT aggregates.
     values: Vec<Span>,
-    /// Parts have a row for each value of a group that is counted once.
+    /// Whether the shards return one row per group and distinct value.
     splits_groups: bool,
-    /// Parts have the rows of all groups, each once, and no GROUP BY.
+    /// Whether GROUP BY is removed, so that the shards return distinct rows instead of groups.
     drops_group: bool,
     merge: RowMerge,
     edits: Vec<Edit>,
@@ -74,8 +74,8 @@ pub(super) fn merging<'s>(
     let tops: Vec<usize> = tops.collect();
     let ([block], crate::syntax::Body::Select(select)) = (&tops[..], &query.first) else {
         return refuse(
-            "UNION, INTERSECT or EXCEPT over several shards",
-            "Send the SELECTs one by one, or give their shard key the same value",
+            "UNION, INTERSECT or EXCEPT is not supported here across shards",
+            "Run the SELECTs separately, or restrict them to the same shard key value",
         );
     };
     let what = match () {
@@ -87,8 +87,8 @@ pub(super) fn merging<'s>(
     };
     if let Some(what) = what {
         return refuse(
-            format!("{what} over several shards"),
-            "Give the shard key a value",
+            format!("{what} is not supported across shards"),
+            "Add a condition on the shard key",
         );
     }
     let builder = Builder {
@@ -112,7 +112,7 @@ pub(super) fn merging<'s>(
 pub(super) use closed::{check_rows, closed};
 
 impl Request<'_> {
-    /// The numbers of a LIMIT: how many rows are left out, and how many follow.
+    /// Returns the offset and row count of a LIMIT clause.
     pub(super) fn limit(&self, limit: Limit) -> Result<(u64, Option<u64>), Rejection> {
         let number = |at: usize| {
             let value = self
@@ -120,7 +120,7 @@ impl Request<'_> {
                 .token(at)
                 .and_then(|literal| literal.whole());
             value.filter(|&value| value >= 0).ok_or_else(|| {
-                Rejection::new(1210, b"HY000", "LIMIT is no whole number above 0", "")
+                Rejection::new(1210, b"HY000", "LIMIT must be a non-negative integer", "")
             })
         };
         let offset = limit.offset.map_or(Ok(0), number)?;
@@ -129,16 +129,16 @@ impl Request<'_> {
     }
 }
 
-/// How a SELECT over several shards is answered.
+/// Merge strategy for a SELECT across shards.
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
-    /// Each row of a shard is one of the answer.
+    /// Each shard row is a result row.
     Rows,
-    /// Equal rows are one.
+    /// Duplicate rows are removed.
     Distinct,
-    /// Groups, or all rows, with aggregates.
+    /// Rows are aggregated, with or without GROUP BY.
     Grouped,
-    /// The same, where an aggregate wants each value once.
+    /// Rows are aggregated, and at least one aggregate uses DISTINCT.
     DistinctValues,
 }
 
@@ -211,8 +211,8 @@ impl Builder<'_, '_, '_> {
         let (select, lexed) = (self.select, self.names.lexed);
         if select.has_windows() {
             return refuse(
-                "a window function over several shards",
-                "Give the shard key a value",
+                "a window function is not supported across shards",
+                "Add a condition on the shard key",
             );
         }
         let is_grouped = !select.group.is_empty();
@@ -220,17 +220,23 @@ impl Builder<'_, '_, '_> {
             || (self.query.order.iter()).any(|order| has_aggregate(lexed, &order.value));
         if !is_grouped && !has_aggregates {
             if select.having.is_some() {
-                return refuse("HAVING without a group over several shards", "Write WHERE");
+                return refuse(
+                    "HAVING without grouping is not supported across shards",
+                    "Use WHERE instead",
+                );
             }
             let is_all = |item: &Item| matches!(item.value, ItemValue::All(None));
             return match select.distinct {
                 None => Ok(Mode::Rows),
                 Some(_) if self.is_star_free() => Ok(Mode::Distinct),
-                // Rows with all their columns have their shard key, and so lie in one shard.
+                // Complete rows include the shard key, so duplicates are always in the same shard.
                 Some(_) if select.items.iter().any(is_all) && self.has_exact_key(root) => {
                     Ok(Mode::Rows)
                 }
-                Some(_) => refuse("DISTINCT * over several shards", "Name the columns"),
+                Some(_) => refuse(
+                    "DISTINCT * is not supported across shards",
+                    "List the columns explicitly",
+                ),
             };
         }
         let (mut mixed, mut plain, mut constants) = (0, 0, 0);
@@ -250,23 +256,23 @@ impl Builder<'_, '_, '_> {
         let mut all = all.chain(self.query.order.iter().map(|order| &order.value));
         let has_distinct = all.any(|value| has_distinct_aggregate(lexed, value));
         plain += select.items.len() - select.values().count();
-        // Without a row nobody says what a constant is.
+        // With a DISTINCT aggregate, the shards may return no row to supply a constant's value.
         plain += if has_distinct { constants } else { 0 };
         let what = if !self.has_plain_filters() {
             "HAVING"
         } else if select.distinct.is_some() && (has_distinct || !self.may_leave_groups_out()) {
-            "DISTINCT beside aggregates"
+            "DISTINCT together with aggregates"
         } else if mixed > 0 {
-            "an expression of aggregates"
+            "this expression of aggregates"
         } else if !is_grouped && plain > 0 {
-            // A shard without rows has NULL there.
-            "a value beside aggregates without GROUP BY"
+            // A shard without matching rows returns NULL for such a column.
+            "a non-aggregated value without GROUP BY"
         } else if has_distinct {
             return Ok(Mode::DistinctValues);
         } else {
             return Ok(Mode::Grouped);
         };
-        // Each group lies in one shard, which knows all about it.
+        // If the groups include the shard key, each shard computes its groups completely.
         let mut groups = select.group.iter().map(|group| &group.value);
         if is_grouped
             && select.distinct.is_none()
@@ -275,18 +281,20 @@ impl Builder<'_, '_, '_> {
             return Ok(Mode::Rows);
         }
         refuse(
-            format!("{what} over several shards"),
-            "Group by the shard key, or select the plain aggregates and go on from there",
+            format!("{what} is not supported across shards"),
+            "Group by the shard key, or select plain aggregates and compute the rest in the application",
         )
     }
 
-    /// Whether all that is grouped is in the answer, so that no two groups look alike.
+    /// Returns whether all GROUP BY expressions are selected, so that no two groups produce equal
+    /// rows.
     fn has_groups_apart(&self) -> bool {
         let mut groups = self.select.group.iter();
         groups.all(|group| self.item(&group.value, true).is_some())
     }
 
-    /// Whether the order is one of the answer's columns: of groups that look alike, any may stay.
+    /// Returns whether DISTINCT can keep any one of several equal groups without affecting the
+    /// order.
     fn may_leave_groups_out(&self) -> bool {
         let mut order = self.query.order.iter();
         let is_selected =
@@ -294,7 +302,7 @@ impl Builder<'_, '_, '_> {
         self.has_groups_apart() || order.all(|order| is_selected(&order.value))
     }
 
-    /// A UNION gives some columns another type: a text for an ENUM, for example.
+    /// Returns whether a UNION would change a column's type, for example from ENUM to a string.
     fn changes_in_union(&self) -> bool {
         let is_concat =
             |(_, function): &(ColumnPosition, Function)| matches!(function, Function::Concat(_));
@@ -337,9 +345,9 @@ impl Builder<'_, '_, '_> {
         let offset = i128::from(self.merge.offset);
         let rows = match self.merge.grouping {
             Grouping::Unsorted(_) => ROWS_MAX,
-            // Groups that HAVING leaves out are known only once they are merged.
+            // The groups that HAVING or DISTINCT removes are known only after merging.
             _ if self.merge.filter.is_some() || self.merge.distinct_parts > 0 => ROWS_MAX,
-            // A group comes in several rows.
+            // With a DISTINCT aggregate, one group spans several rows.
             _ if self
                 .merge
                 .functions
@@ -361,6 +369,8 @@ impl Builder<'_, '_, '_> {
                 with: vec![with],
             });
         };
+        // Any shard may hold all of the skipped rows. Each one therefore returns `offset + count`
+        // rows from the start, and the merger applies the offset.
         if let Some(offset) = limit.offset {
             write(offset, 0);
         }
