@@ -40,7 +40,7 @@ pub async fn copy(
     node: Option<&PeerId>,
     logs: &[String],
     timeout: Duration,
-    report: fn(&str, Option<&Copied>),
+    report: impl Fn(&str, Option<&Copied>),
 ) -> Result<(), LogCopyError> {
     let engine = async |url: &str| -> Result<Client, LogCopyError> {
         Ok(Client::connect(&url.parse()?, timeout).await?)

@@ -32,7 +32,7 @@ use crate::audit::{Audit, NotDone, audited};
 use crate::backup::Backups;
 use crate::cluster::conflict;
 use crate::console::{self, Console, PageCounts};
-use crate::meta::{self, Registers};
+use crate::meta::Registers;
 use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, limits};
 use access::authorize;

@@ -24,8 +24,9 @@ const WITHOUT_FAST: &[u8] = b"MySQL Connector/J";
 /// Returns a random salt of printable ASCII characters, as servers generate it.
 fn salt() -> [u8; SALT_BYTES] {
     let mut salt = [0; SALT_BYTES];
-    // A failure of the system's random number generator is ignored here.
-    let _ = SystemRandom::new().fill(&mut salt);
+    // A constant salt would let an eavesdropper replay a login, so this must not continue.
+    let filled = SystemRandom::new().fill(&mut salt);
+    filled.expect("the system's random number generator has failed");
     salt.map(|byte| byte % 94 + 33)
 }
 

@@ -32,7 +32,7 @@ const ROUTES: &str = "\
 GET  /registry/v1/nodes           list the registry nodes, if this node is one; also services, instances, subscribers,
                                   push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
 POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
-DELETE /registry/v1/keys          ?name=
+DELETE /registry/v1/keys          ?key=
 ";
 
 /// Descriptor of the registry role, for the node's table of roles.

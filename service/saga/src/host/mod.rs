@@ -211,12 +211,13 @@ impl Host {
     /// Returns an error if the engine rejects the saga or the log did not accept the command.
     pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
         let id: Arc<str> = start.id.as_str().into();
+        // Declared before the receiver, so that it is dropped after it.
+        let _cleanup = WaiterCleanup(&self.waiting, &id);
         // Register the waiter first, because the saga may stop immediately.
         let (tell, mut told) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
             let all = waiting.entry(id.clone()).or_default();
-            all.retain(|one| !one.is_closed());
             all.push(tell);
         }
         let answer = self
@@ -247,13 +248,6 @@ impl Host {
             Ok(_) => self.find(&id).await,
             Err(_) => {
                 let seen = tokio::time::timeout(LAG_MOST, self.seen(&id, told)).await;
-                let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(all) = waiting.get_mut(&id) {
-                    all.retain(|one| !one.is_closed());
-                    if all.is_empty() {
-                        waiting.remove(&id);
-                    }
-                }
                 seen.unwrap_or(Ok(None))
             }
         };
@@ -425,5 +419,20 @@ impl Host {
     /// Returns an error if the saga is running or the log did not accept the command.
     pub async fn forget(&self, saga: String) -> Result<(), HostError> {
         self.carry_out(Command::Forget { saga }).await
+    }
+}
+
+/// Removes the closed waiters of a saga when a start request ends, however it ends.
+struct WaiterCleanup<'a>(&'a Mutex<Waiting>, &'a str);
+
+impl Drop for WaiterCleanup<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(all) = waiting.get_mut(self.1) {
+            all.retain(|one| !one.is_closed());
+            if all.is_empty() {
+                waiting.remove(self.1);
+            }
+        }
     }
 }
