@@ -118,8 +118,9 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     };
     let before = refused();
     std::thread::scope(|scope| {
-        for _ in 0..100 {
-            scope.spawn(|| (0..10).for_each(|_| assert_eq!(log_in("guessed").0, 401)));
+        // Each login waits for those of the other threads, which must fit into the read timeout.
+        for _ in 0..20 {
+            scope.spawn(|| (0..50).for_each(|_| assert_eq!(log_in("guessed").0, 401)));
         }
         assert_eq!(ask(&tx, globals, &token, &Value::Null).0, 200);
     });
