@@ -71,7 +71,7 @@ fn no_acknowledged_release_is_lost() {
     for seed in diwan_sim::seeds(0..200) {
         let report = live(seed, Publishers::default());
         assert!(report.violation.is_none(), "{report}");
-        deaths += report.counts.get("leaders dead");
+        deaths += report.counts.get("leaders crashed");
     }
     assert!(deaths > 200, "{deaths}");
 }

@@ -356,7 +356,7 @@ fn an_acknowledged_message_is_there_once_while_leaders_die() {
     for seed in diwan_sim::seeds(0..100) {
         let report = live(seed, World::default());
         assert!(report.violation.is_none(), "{report}");
-        repeated += report.counts.get("leaders dead");
+        repeated += report.counts.get("leaders crashed");
     }
     assert!(repeated > 100, "{repeated}");
     for flaw in [

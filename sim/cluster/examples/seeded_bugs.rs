@@ -1,4 +1,6 @@
-//! Looks for the first seeds that catch each seeded bug: `seeded_bugs FIRST COUNT [BUG [PART OF THE VIOLATION]]`.
+//! Searches for the first seeds that detect each seeded bug.
+//!
+//! Usage: `seeded_bugs FIRST COUNT [BUG [PART OF THE VIOLATION]]`.
 
 use diwan_raft::seeded_bugs::{Bug, Bugs};
 

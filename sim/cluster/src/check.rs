@@ -1,4 +1,4 @@
-//! What must always hold, checked from outside the core.
+//! Safety and liveness invariants, checked from outside the Raft core.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use crate::disk_loss::DiskLoss;
 use crate::group;
 use crate::simulation::Simulation;
 
-/// What the group has promised so far.
+/// Leaders, committed entries and acknowledged writes observed so far in one Raft group.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     leaders: BTreeMap<u64, usize>,
-    /// Every entry that any member was told to apply.
+    /// All entries that Raft delivered to any member for applying, by index.
     committed: BTreeMap<u64, Committed>,
-    /// Every put that a client was told is done: index, value.
+    /// Values of the puts that were acknowledged to a client, by log index.
     acknowledged: BTreeMap<u64, u64>,
 }
 
-/// An entry that is committed, and the term of who was told so first.
+/// A committed entry, with the term of the first member that applied it.
 #[derive(Debug)]
 struct Committed {
     entry: (u64, Option<Bytes>),
@@ -38,7 +38,7 @@ impl Promises {
         self.committed.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// Election safety and leader completeness.
+    /// Checks election safety and leader completeness for a node that became the leader.
     pub(crate) fn leads(&mut self, node: usize, raft: &Raft) -> Result<(), String> {
         let term = raft.term();
         let first = *self.leaders.entry(term).or_insert(node);
@@ -47,8 +47,8 @@ impl Promises {
         }
         let compacted = raft.status().compacted.index;
         for (index, known) in self.committed.range(compacted + 1..) {
-            // Votes that come late make a leader of a term that is over: it need not have what later terms committed, and
-            // commits nothing.
+            // Delayed votes can elect a leader for a term that is already over. Such a leader
+            // commits nothing, so it may lack entries that later terms committed.
             if known.told_in > term {
                 continue;
             }
@@ -63,7 +63,7 @@ impl Promises {
         Ok(())
     }
 
-    /// State-machine safety: every member applies the same entry at an index.
+    /// Checks state machine safety: all members apply the same entry at a given index.
     pub(crate) fn applies(&mut self, node: usize, term: u64, entry: &Entry) -> Result<(), String> {
         let found = (entry.id.term, data(entry));
         let known = &self
@@ -84,12 +84,12 @@ impl Promises {
         }
     }
 
-    /// A client was told that its put is done.
+    /// Records that a put was acknowledged to a client.
     pub(crate) fn acknowledges(&mut self, index: u64, value: u64) {
         self.acknowledged.insert(index, value);
     }
 
-    /// Nothing acknowledged is lost: what a client was told is what was applied.
+    /// Checks that every acknowledged put was applied at the acknowledged index.
     pub(crate) fn nothing_lost(&self) -> Result<(), String> {
         for (index, value) in &self.acknowledged {
             let applied = self
@@ -101,7 +101,8 @@ impl Promises {
                 .is_none_or(|last| u64::from_be_bytes(*last) != *value)
             {
                 return Err(format!(
-                    "the acknowledged put of {value} at {index} is not what was applied: {applied:?}"
+                    "the acknowledged put of {value} at index {index} is lost: the applied \
+                     entry is {applied:?}"
                 ));
             }
         }
@@ -122,8 +123,10 @@ impl Simulation {
             }
         }
         if let Some((key, operations)) = self.history.first_violation() {
-            let what = format!("no order explains what clients saw of key {key}: {operations:?}");
-            // A wrong answer weighs more than a group that stands still.
+            let what = format!(
+                "history is not linearizable: no order explains the operations on key {key}: {operations:?}"
+            );
+            // A safety violation takes precedence over an earlier liveness violation.
             self.violation = None;
             self.violated(what);
         }
@@ -132,7 +135,8 @@ impl Simulation {
         }
     }
 
-    /// Every group must have served so many puts of busy clients in the calm.
+    /// Checks that every group acknowledged at least `puts` puts in the fault-free phase. The
+    /// threshold is lower in runs with idle clients.
     pub(crate) fn check_busy(&mut self, puts: u64, when: &str) {
         for group in self.all_groups() {
             let done = self.groups[group].acknowledged_in_calm;
@@ -140,7 +144,7 @@ impl Simulation {
                 let states = self.nodes.iter().map(|node| node.describe(group));
                 let states: Vec<String> = states.collect();
                 self.violated(format!(
-                    "only {done} puts {when} in {}: {}",
+                    "only {done} puts were acknowledged {when} in group {}: {}",
                     group::name(group),
                     states.join("; ")
                 ));
@@ -148,9 +152,10 @@ impl Simulation {
         }
     }
 
-    /// When faults have stopped the groups must serve, and their members must become alike.
+    /// Checks liveness: after faults stop, every group must serve writes and its members must
+    /// converge.
     pub(crate) fn check_alive(&mut self) {
-        self.check_busy(50, "in the calm");
+        self.check_busy(50, "in the fault-free phase");
         if self.violation.is_none() {
             self.all_groups().for_each(|group| self.check_alike(group));
         }
@@ -164,19 +169,22 @@ impl Simulation {
         for member in members.unwrap_or_default() {
             let node = &self.nodes[self.place_of(&member)];
             if node.id != member {
-                return self.violated(format!("{member}, whose disk is gone, is still a member"));
+                return self.violated(format!(
+                    "{member} is still a member although its disk was replaced"
+                ));
             }
             let applied = node.member(group).map_or(0, |it| it.applied);
             if applied + 500 < last {
                 return self.violated(format!(
-                    "{member} stands at {applied} after the calm, {} at {last}",
+                    "{member} has applied only up to index {applied} after the fault-free \
+                     phase, but group {} has committed index {last}",
                     group::name(group)
                 ));
             }
         }
     }
 
-    /// The configuration that a member has in force is the one that its own log holds.
+    /// Checks that a member's active configuration is the latest one in its own log.
     pub(crate) fn check_configuration(&mut self, node: usize, group: usize) {
         let Some(member) = self.nodes[node].member(group) else {
             return;
@@ -185,7 +193,9 @@ impl Simulation {
         let logged = member.configurations.values().next_back();
         let is_reset = matches!(self.faults.disk_loss, Some(DiskLoss::Reset { .. }));
         if !is_reset && logged.is_some_and(|logged| logged != in_force) {
-            let what = format!("node {node} has [{in_force}] in force, its log says {logged:?}");
+            let what = format!(
+                "node {node} has configuration [{in_force}] in force, but its log contains {logged:?}"
+            );
             self.violated(what);
         }
     }

@@ -1,4 +1,4 @@
-//! Clients that put and get, and remember what they saw.
+//! Simulated clients that issue puts and gets and record the results.
 
 use std::collections::BTreeMap;
 
@@ -8,36 +8,38 @@ use crate::linear::{Action, Operation, is_linearizable};
 use crate::machine;
 use crate::simulation::{Event, Simulation};
 
-/// An operation under way or done.
+/// A client operation that has been issued.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingOperation {
     pub(crate) client: Client,
     pub(crate) key: u64,
-    /// None: a get.
+    /// Value to write, or `None` for a get.
     pub(crate) put: Option<u64>,
     pub(crate) called: u64,
 }
 
-/// What clients saw, by key.
+/// Completed client operations, by key.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     done: BTreeMap<u64, Vec<Operation>>,
 }
 
-/// Who asks.
+/// Strategy by which a client selects a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Client {
-    /// Asks any group, and guesses which node leads it.
+    /// Picks a random group and guesses its leader.
     Guesser,
-    /// Asks one group, and one node after the other until one leads, as real clients do: when faults have stopped it finds any
-    /// leader soon, where those who guess may not find the only member of a group among six nodes.
+    /// Uses one group and tries the nodes in turn until it finds the leader, as real clients do.
+    /// After faults stop, this finds any leader quickly. Guessing may miss the only member of a
+    /// group among six nodes.
     Searcher {
-        /// Which one.
+        /// Index of the group.
         group: usize,
     },
 }
 
-/// A key is left for the next one after this many operations: the search for an order grows with them.
+/// Number of operations after which clients move to the next key. The cost of the linearizability
+/// check grows with this number.
 pub(crate) const OPERATIONS_PER_KEY: u64 = 60;
 
 impl History {
@@ -53,7 +55,7 @@ impl History {
         });
     }
 
-    /// The first key whose operations no order explains.
+    /// Returns the first key whose history is not linearizable, with its operations.
     pub(crate) fn first_violation(&self) -> Option<(u64, &[Operation])> {
         let broken = self
             .done
@@ -117,7 +119,7 @@ impl Simulation {
                 let put = machine::put(asked.key, value, self.options.padding_bytes);
                 if member.group.propose(put, ask).is_err() {
                     if alive.queue.is_full() && member.group.raft().role() == Role::Leader {
-                        self.counts.add("proposals refused by a full disk");
+                        self.counts.add("proposals rejected by a full disk");
                     }
                     let leader = member.group.raft().leader().cloned();
                     if asked.client != Client::Guesser {
@@ -177,14 +179,14 @@ impl Simulation {
             return;
         };
         if let Some(asked) = self.finish(ask) {
-            self.counts.add("gets answered");
+            self.counts.add("gets completed");
             self.history.record(asked, Some(value), self.now);
         }
     }
 
     pub(crate) fn finish_failed(&mut self, ask: u64) {
         if self.finish(ask).is_some() {
-            self.counts.add("operations refused");
+            self.counts.add("operations rejected");
         }
     }
 

@@ -1,8 +1,9 @@
-//! A disk that keeps what was synced and, of the rest, what chance leaves.
+//! A simulated disk that keeps synced data and a random part of unsynced data after a crash.
 //!
-//! A file is what was synced plus, for each sector of 512 bytes, the versions written since. A crash keeps one of those
-//! versions or the old one, for each sector by itself; names that were created, renamed or removed since the directory was
-//! synced are kept or lost one by one. Faults happen on demand, and each is counted.
+//! A file consists of its synced content plus, for each 512-byte sector, the versions written since
+//! the last sync. A crash keeps either the synced version or one of the later versions,
+//! independently for each sector. Each create, rename or remove since the last directory sync is
+//! also kept or lost independently. Faults are injected on demand and counted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +13,14 @@ use diwan_wal::{Directory, File};
 
 use crate::random::Random;
 
-/// What a disk writes whole or not at all.
+/// Unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
-/// What the page cache writes at once.
+/// Unit of page cache writeback, in bytes.
 const BLOCK: u64 = 4096;
 
 type Sector = [u8; SECTOR];
 
-/// What the disk did and suffered.
+/// Counters of disk operations and injected faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskCounts {
     pub reads: u64,
@@ -28,11 +29,11 @@ pub struct DiskCounts {
     pub directory_operations: u64,
     pub directory_syncs: u64,
     pub crashes: u64,
-    /// Sectors whose newest version a crash lost.
+    /// Number of unsynced sectors lost in crashes.
     pub sectors_lost: u64,
-    /// Unsynced sectors of which a crash kept a version.
+    /// Number of unsynced sectors for which a version survived a crash.
     pub sectors_kept: u64,
-    /// Blocks that a crash filled with garbage.
+    /// Number of blocks that crashes filled with random bytes.
     pub blocks_garbled: u64,
     pub names_lost: u64,
     pub syncs_failed: u64,
@@ -46,11 +47,11 @@ pub struct DiskCounts {
 #[derive(Default)]
 struct FileState {
     durable: Vec<u8>,
-    /// The length that readers see.
+    /// File length visible to readers.
     bytes: usize,
-    /// Versions since the last sync, oldest first.
+    /// Versions of each sector written since the last sync, oldest first.
     pending: BTreeMap<usize, Vec<Sector>>,
-    /// What a failed sync dropped: still seen by readers, never written any more.
+    /// Sectors dropped by a failed sync. They remain visible to readers but never become durable.
     dropped: BTreeMap<usize, Sector>,
 }
 
@@ -112,14 +113,14 @@ struct State {
     files: BTreeMap<u64, FileState>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
-    /// Not yet durable; each entry is one operation.
+    /// Directory changes that are not yet durable. Each element is one atomic operation.
     name_changes: Vec<Vec<NameChange>>,
     file_next: u64,
-    /// Counts restarts: a handle from before a crash is dead.
+    /// Number of restarts. Handles from before the last restart are invalid.
     life: u64,
     capacity_bytes: Option<u64>,
     read_only: bool,
-    /// Operations until the power fails.
+    /// Number of modifying operations left until the simulated power failure.
     power: Option<u64>,
     power_failed: bool,
     sync_failures: u64,
@@ -133,12 +134,12 @@ struct State {
 impl State {
     fn alive(&self, life: u64) -> io::Result<()> {
         if self.power_failed || life != self.life {
-            return Err(io::Error::other("the power failed"));
+            return Err(io::Error::other("simulated power failure"));
         }
         Ok(())
     }
 
-    /// Every changing operation passes here: the power may fail before it.
+    /// Checks that a modifying operation may proceed, and triggers a scheduled power failure.
     fn change(&mut self, life: u64) -> io::Result<()> {
         self.alive(life)?;
         if let Some(power) = &mut self.power {
@@ -168,7 +169,8 @@ impl State {
     }
 }
 
-/// The disk: a handle whose clones share it. As a [`Directory`] it serves until the next crash.
+/// Handle to a simulated disk. Clones share the disk. As a [`Directory`], a handle is valid until
+/// the next crash.
 #[derive(Clone)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
@@ -183,7 +185,7 @@ pub struct SimFile {
 }
 
 impl SimDisk {
-    /// An empty disk; the seed decides what crashes keep.
+    /// Creates an empty disk. The seed determines which data survives crashes.
     pub fn new(seed: u64) -> SimDisk {
         let state = State {
             random: Some(Random::new(seed)),
@@ -199,7 +201,7 @@ impl SimDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The handle to use now; those from before the last crash are dead.
+    /// Returns a valid handle. Handles from before the last crash are invalid.
     pub fn current(&self) -> SimDisk {
         SimDisk {
             state: self.state.clone(),
@@ -207,34 +209,35 @@ impl SimDisk {
         }
     }
 
-    /// What happened so far.
+    /// Returns the operation and fault counters.
     pub fn counts(&self) -> DiskCounts {
         self.state().counts
     }
 
-    /// Lets the power fail after so many further operations that change something: from then on all fail until
-    /// [`SimDisk::crash`].
+    /// Schedules a power failure after `operations` more modifying operations. All later operations
+    /// fail until [`SimDisk::crash`] is called.
     pub fn fail_power_after(&self, operations: u64) {
         self.state().power = Some(operations);
     }
 
-    /// Whether the power has failed.
+    /// Returns whether the simulated power failure has occurred.
     pub fn has_failed(&self) -> bool {
         self.state().power_failed
     }
 
-    /// Power loss and restart. Returns the handle to go on with.
+    /// Simulates a power loss and a restart. Returns a new valid handle.
     pub fn crash(&self) -> SimDisk {
         self.lose_power(false)
     }
 
-    /// Power loss on a disk that does not write sectors whole: a block of 4096 bytes that was being written may hold
-    /// anything afterwards, what was synced there before included.
+    /// Simulates a power loss on a disk without atomic sector writes. A 4096-byte block that was
+    /// being written may contain arbitrary bytes afterwards, even where it held synced data.
     pub fn crash_garbling(&self) -> SimDisk {
         self.lose_power(true)
     }
 
-    /// The end of the process alone: what was written is still there, synced or not, and so are the names.
+    /// Simulates a process crash without power loss. All writes and directory changes remain
+    /// visible, whether or not they were synced.
     pub fn kill(&self) -> SimDisk {
         let mut state = self.state();
         state.life += 1;
@@ -273,14 +276,14 @@ impl SimDisk {
             }
         }
         *names = durable_names.clone();
-        // Sometimes nearly all survives, sometimes nearly nothing.
+        // Vary the survival rate between crashes, from none of the unsynced sectors to all.
         let kept_of_8 = random.below(9);
         for file in files.values_mut() {
             file.dropped.clear();
             for (nth, versions) in std::mem::take(&mut file.pending) {
                 let version = random.below(versions.len() as u64) as usize;
                 if random.chance(kept_of_8, 8) {
-                    // Mostly the newest one.
+                    // The newest version is the most likely to survive.
                     let version = if random.chance(3, 4) {
                         versions.len() - 1
                     } else {
@@ -290,7 +293,7 @@ impl SimDisk {
                     counts.sectors_kept += 1;
                 } else {
                     counts.sectors_lost += 1;
-                    // The length may be kept where the content is not.
+                    // The new file length may survive even if the content does not.
                     if random.chance(1, 2) && file.durable.len() < (nth + 1) * SECTOR {
                         file.durable.resize((nth + 1) * SECTOR, 0);
                     }
@@ -316,47 +319,49 @@ impl SimDisk {
         self.current()
     }
 
-    /// The next syncs of files fail: some of what they should have written is lost, and no later sync will write it.
+    /// Makes the next `count` file syncs fail. A failed sync loses some of the unsynced data, and
+    /// later syncs do not write that data.
     pub fn fail_syncs(&self, count: u64) {
         self.state().sync_failures = count;
     }
 
-    /// The next writes fail, after a part of them.
+    /// Makes the next `count` writes fail after writing a random prefix.
     pub fn fail_writes(&self, count: u64) {
         self.state().write_failures = count;
     }
 
-    /// The next writes go to another place of the same file.
+    /// Redirects the next `count` writes to a random offset in the same file.
     pub fn misdirect_writes(&self, count: u64) {
         self.state().misdirections = count;
     }
 
-    /// Settling a file does not drop what a failed sync left in the page cache, as if `File::settle` only synced.
+    /// Makes `File::settle` only sync, so that data dropped by a failed sync stays in the page
+    /// cache.
     pub fn keep_cached(&self, stays: bool) {
         self.state().cached_stays = stays;
     }
 
-    /// Sets how much the disk holds.
+    /// Sets the disk capacity. `None` means unlimited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity_bytes = bytes;
     }
 
-    /// Refuses all changes, or no more.
+    /// Enables or disables read-only mode.
     pub fn set_read_only(&self, read_only: bool) {
         self.state().read_only = read_only;
     }
 
-    /// What all files take.
+    /// Returns the total size of all files.
     pub fn used_bytes(&self) -> u64 {
         self.state().used_bytes()
     }
 
-    /// The names of all files, sorted.
+    /// Returns the names of all files, sorted.
     pub fn names(&self) -> Vec<String> {
         self.state().names.keys().cloned().collect()
     }
 
-    /// A file's content as a reader would see it.
+    /// Returns the content of a file as visible to readers.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
         let file = &state.files[state.names.get(name)?];
@@ -366,7 +371,7 @@ impl SimDisk {
         Some(content)
     }
 
-    /// Puts a file there, durable, in place of what may have that name.
+    /// Creates a durable file, replacing any file with the same name.
     pub fn put(&self, name: &str, content: &[u8]) {
         let mut state = self.state();
         let id = state.file_next;
@@ -381,7 +386,7 @@ impl SimDisk {
         state.durable_names.insert(name.to_owned(), id);
     }
 
-    /// Damages a byte of what is durable, and of what is not yet.
+    /// Corrupts the byte at `offset` by XOR with `with`, in both the synced and the unsynced data.
     pub fn corrupt(&self, name: &str, offset: u64, with: u8) {
         let mut state = self.state();
         let Some(&id) = state.names.get(name) else {
@@ -399,7 +404,7 @@ impl SimDisk {
         }
     }
 
-    /// The file is gone, as if someone had deleted it.
+    /// Deletes a file durably, simulating a deletion from outside the process.
     pub fn delete(&self, name: &str) {
         let mut state = self.state();
         state.names.remove(name);
@@ -521,7 +526,7 @@ impl File for SimFile {
         let mut state = self.state();
         let cut_off = state.power == Some(0) && !state.power_failed;
         if cut_off && state.life == self.life && !state.read_only {
-            // The power fails in the middle of this write.
+            // The power fails during this write, so only a prefix is written.
             let bytes = &bytes[..state.chance().below(bytes.len() as u64 + 1) as usize];
             if let Some(file) = state.files.get_mut(&self.id) {
                 file.write(bytes, offset as usize);
@@ -536,7 +541,7 @@ impl File for SimFile {
             if let Some(file) = state.files.get_mut(&self.id) {
                 file.write(&bytes[..part], offset as usize);
             }
-            return Err(io::Error::other("a write failed, as the simulation wanted"));
+            return Err(io::Error::other("simulated write failure"));
         }
         let used = state.used_bytes();
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
@@ -586,7 +591,7 @@ impl File for SimFile {
         }
         state.sync_failures -= 1;
         state.counts.syncs_failed += 1;
-        Err(io::Error::other("a sync failed, as the simulation wanted"))
+        Err(io::Error::other("simulated sync failure"))
     }
 
     fn settle(&self) -> io::Result<()> {

@@ -14,7 +14,7 @@ const DOWNTIME_MICROS: u64 = 3_200_000;
 const SECOND_CLUSTER_MICROS: u64 = 16_000_000;
 const CHECK_INTERVAL_MICROS: u64 = 300_000;
 
-/// A loss that the cluster has not recovered from yet. There is at most one at a time.
+/// A disk loss that the cluster has not recovered from yet. There is at most one at a time.
 #[derive(Clone, Debug)]
 pub(crate) enum DiskLoss {
     /// One node is empty or still catching up.
@@ -26,7 +26,7 @@ pub(crate) enum DiskLoss {
 }
 
 impl Simulation {
-    /// Whether `node` runs the second cluster, whose promises are not checked.
+    /// Returns whether `node` belongs to the second cluster, whose invariants are not checked.
     pub(crate) fn is_in_second_cluster(&self, node: usize) -> bool {
         matches!(self.faults.disk_loss, Some(DiskLoss::Majority { intact, .. }) if intact != node)
     }
@@ -126,8 +126,8 @@ impl Simulation {
         }
     }
 
-    /// The second half of the fault "disk loss followed by a restart": once a leader has reached the
-    /// empty node, both are cut off or restarted before the node can catch up.
+    /// Injects the second half of the fault "disk loss followed by a restart". Once a leader has
+    /// reached the empty node, both crash before the node can catch up.
     pub(crate) fn maybe_restart_empty_node(&mut self, node: usize, leader: &PeerId) {
         if let Some(DiskLoss::One {
             node: empty,

@@ -1,11 +1,11 @@
-//! What a node's log has told a group's member to be durable: whatever the other groups do to the same log, it is there when the
-//! node starts again.
+//! Checks that writes reported as durable to a group survive a restart, regardless of what other
+//! groups write to the shared WAL.
 
 use std::collections::BTreeMap;
 
 use diwan_raft::{HardState, LogId, LogState, Start, Write};
 
-/// What is durable of one group, and what was asked for since.
+/// Durable state of one group, and the writes submitted since.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     hard_state: HardState,
@@ -13,7 +13,7 @@ pub(crate) struct Durable {
     asked: BTreeMap<u64, PendingWrite>,
 }
 
-/// What a write changes.
+/// Changes to the hard state and the last log ID made by one write.
 #[derive(Debug)]
 struct PendingWrite {
     hard_state: Option<HardState>,
@@ -38,7 +38,7 @@ impl Durable {
         self.asked.insert(write.sequence, asked);
     }
 
-    /// Everything up to this write was told to be durable.
+    /// Records that all writes up to `sequence` were reported as durable.
     pub(crate) fn persisted(&mut self, sequence: u64) {
         self.hard_state_persisted(sequence);
         let later = self.asked.split_off(&(sequence + 1));
@@ -48,7 +48,7 @@ impl Durable {
         }
     }
 
-    /// Terms and votes up to this write were.
+    /// Records that the terms and votes of all writes up to `sequence` were reported as durable.
     pub(crate) fn hard_state_persisted(&mut self, sequence: u64) {
         let mut done = self.asked.range(..=sequence).rev();
         if let Some(state) = done.find_map(|(_, asked)| asked.hard_state.clone()) {
@@ -56,7 +56,8 @@ impl Durable {
         }
     }
 
-    /// The member starts from what is there now, which is durable.
+    /// Checks the recovered state against what was reported as durable, and makes it the new
+    /// baseline.
     pub(crate) fn starts(&mut self, start: &Start) -> Result<(), String> {
         let found = Self {
             hard_state: start.hard_state.clone(),
@@ -68,12 +69,15 @@ impl Durable {
         let kept = now.term > before.term
             || now.term == before.term && (before.vote.is_none() || now.vote == before.vote);
         if !kept {
-            return Err(format!("{before:?} was durable, {now:?} is there"));
+            return Err(format!(
+                "hard state {before:?} was reported as durable, but {now:?} was recovered"
+            ));
         }
-        // What was asked for and not yet durable may be there or not, and may replace entries.
+        // Pending writes may or may not have survived, and may have replaced entries. The end of
+        // the log is therefore only known if no write was pending.
         if told.asked.is_empty() && told.last != self.last {
             return Err(format!(
-                "the log that was durable ended at {:?}, the one that is there ends at {:?}",
+                "the durable log ended at {:?}, but the recovered log ends at {:?}",
                 told.last, self.last
             ));
         }

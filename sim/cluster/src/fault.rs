@@ -1,4 +1,4 @@
-//! What goes wrong, and when it stops.
+//! Fault injection, and the end of the fault phase.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +9,28 @@ use crate::network::Network;
 use crate::random::Random;
 use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 
-/// What kind of bad luck a world has. Worlds differ: one that suffers everything at once rarely gets far enough for the
-/// rare coincidences that a world with one kind of trouble meets every minute.
+/// Fault probabilities of one simulation run.
+///
+/// The rates differ between runs. A run with all fault types at once rarely makes enough progress
+/// to reach the rare interleavings that a run with a single fault type reaches every minute.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FaultRates {
-    /// How often each kind of fault comes, as weights.
+    /// Relative frequency of each fault type.
     weights: [u64; 13],
-    /// Longest time between faults.
+    /// Maximum time between two faults.
     pause_micros: u64,
-    /// Power failures right after a member said something that others count on, in so many of 1000 such messages.
+    /// Probability, in permille, of a power failure right after a member sends a message that
+    /// others rely on, such as a vote.
     pub(crate) crash_after_word_permille: u64,
-    /// Partitions right after a membership change has begun.
+    /// Probability, in permille, of a partition right after a membership change starts.
     part_after_change_permille: u64,
 }
 
 impl FaultRates {
     pub(crate) fn draw(random: &mut Random) -> Self {
-        // kill, blackout, pause, partition, heal, disturb, slow disk, clock, transfer, full disk, damage, lost disk,
-        // members / snapshot
+        // Order of the weights: crash, power failure of all nodes, pause, partition, heal, network
+        // disturbance, slow disk, clock change, leadership transfer, full disk, disk corruption,
+        // disk loss, membership change or snapshot.
         let mut weights = [4, 1, 2, 3, 1, 1, 1, 1, 2, 1, 1, 2, 3];
         for weight in &mut weights {
             *weight = match random.below(4) {
@@ -48,7 +52,8 @@ impl FaultRates {
         }
     }
 
-    /// Elections that go wrong all the time: members lose power as soon as they have said something, and links fail.
+    /// Returns rates that stress elections: members often lose power right after sending a message,
+    /// and links fail.
     pub(crate) fn of_elections() -> Self {
         Self {
             weights: [6, 1, 1, 6, 3, 3, 4, 0, 2, 1, 0, 2, 0],
@@ -58,7 +63,8 @@ impl FaultRates {
         }
     }
 
-    /// Members that change all the time, in a group that falls apart whenever they do.
+    /// Returns rates that stress membership changes: changes are frequent and usually followed by a
+    /// partition.
     pub(crate) fn of_changes() -> Self {
         Self {
             weights: [3, 1, 1, 4, 2, 1, 1, 0, 2, 0, 0, 1, 8],
@@ -80,22 +86,22 @@ impl FaultRates {
     }
 }
 
-/// What the faults need to remember.
+/// State of the fault injector.
 pub(crate) struct Faults {
     pub(crate) first_members: usize,
-    /// Which node works on which question of a client.
+    /// Node that is processing each client operation, by operation ID.
     held: BTreeMap<u64, usize>,
     pub(crate) luck: FaultRates,
-    /// The machine whose disk was damaged, until that is settled: one at a time.
+    /// Node whose disk was corrupted and has not been repaired yet. There is at most one at a time.
     pub(crate) damaged: Option<Damaged>,
     pub(crate) disk_loss: Option<DiskLoss>,
 }
 
-/// A machine whose disk was damaged.
+/// A node whose disk was corrupted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Damaged {
     pub(crate) node: usize,
-    /// Its disk was replaced; what is left is the group's membership.
+    /// Whether the disk has been replaced, so that only the membership change remains.
     pub(crate) replaced: bool,
 }
 
@@ -128,7 +134,7 @@ impl Faults {
 }
 
 impl Simulation {
-    /// One fault, and the time of the next one.
+    /// Injects one fault and schedules the next.
     pub(crate) fn inject(&mut self) {
         if self.in_calm() {
             return;
@@ -151,8 +157,8 @@ impl Simulation {
                 self.after(down, Event::Start { node: victim });
             }
             1 => {
-                // All lose power at once.
-                self.counts.add("power failures of all");
+                // All nodes lose power simultaneously.
+                self.counts.add("power failures of all nodes");
                 for node in 0..self.nodes.len() {
                     self.crash(node, true);
                     let down = self.random.between(1_000, 1_000_000);
@@ -242,7 +248,7 @@ impl Simulation {
                 }
             }
             _ => {
-                // Two halves that only the victim can reach: nobody has a majority's view but it.
+                // Split the nodes into two halves. Only the victim can reach both.
                 self.counts.add("bridges");
                 for a in (0..all).filter(|a| *a != victim) {
                     for b in (0..all).filter(|b| *b != victim && (*b < all / 2) != (a < all / 2)) {
@@ -290,7 +296,7 @@ impl Simulation {
             return;
         };
         let voters = self.random.between(1, 5).max(self.random.between(1, 5));
-        // Nobody counts on a machine whose disk may be gone.
+        // Exclude a node whose disk may have to be replaced.
         let sound = (0..self.nodes.len()).filter(|node| self.faults.damaged_node() != Some(*node));
         let mut places: Vec<PeerId> = sound.map(|node| self.nodes[node].id.clone()).collect();
         for at in (1..places.len()).rev() {
@@ -322,7 +328,8 @@ impl Simulation {
         self.turn(leader, group);
     }
 
-    /// Whoever leads a group hears nobody from now on, though all hear it: the others must find another leader.
+    /// Cuts all inbound links of a group's leader while its outbound links keep working. The other
+    /// members must elect a new leader.
     pub(crate) fn deafen_leader(&mut self) {
         let group = self.pick_group();
         let Some(leader) = self.leader(group) else {
@@ -332,7 +339,8 @@ impl Simulation {
             return;
         };
         let others = member.group.raft().configuration().peers.len() >= 3;
-        // In the middle of a change the leader may be one of two whose votes are both needed.
+        // During a membership change, the leader may be one of two members whose votes are both
+        // required.
         if others && self.faults.disk_loss.is_none() && self.can_do_without(leader) {
             self.counts.add("deaf leaders");
             for other in (0..self.nodes.len()).filter(|other| *other != leader) {
@@ -341,7 +349,8 @@ impl Simulation {
         }
     }
 
-    /// Whether all members of a group's `configuration` are up and have it in force.
+    /// Returns whether all members of `configuration` are running and use it as their active
+    /// configuration.
     pub(crate) fn all_agree(&self, group: usize, configuration: &Configuration) -> bool {
         configuration.members().iter().all(|member| {
             let other = &self.nodes[self.place_of(member)];
@@ -350,7 +359,7 @@ impl Simulation {
         })
     }
 
-    /// All faults stop, and everybody is up.
+    /// Stops all faults and starts every node.
     pub(crate) fn calm(&mut self) {
         self.network = Network::calm();
         for node in 0..self.nodes.len() {

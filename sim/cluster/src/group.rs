@@ -1,4 +1,5 @@
-//! Groups: the nodes of a world may host several, over one log each and in common packets.
+//! Raft groups of a simulation. A node may host several groups, which share its WAL and its
+//! packets.
 
 use std::ops::Range;
 
@@ -7,18 +8,18 @@ use diwan_wal::GroupId;
 use crate::check::Promises;
 use crate::simulation::Simulation;
 
-/// What the world knows of a group.
+/// State that the simulator tracks for one Raft group.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     pub(crate) promises: Promises,
-    /// Where clients believe the leader is.
+    /// Node that clients believe to be the leader.
     pub(crate) last_leader: usize,
-    /// Which node the client that searches asks next.
+    /// Node that the searching client tries next.
     pub(crate) searched: usize,
     pub(crate) acknowledged_in_calm: u64,
 }
 
-/// The name of a group in messages.
+/// Returns the group name used in Raft messages.
 pub(crate) fn name(group: usize) -> String {
     match group {
         0 => "sim".into(),
@@ -26,12 +27,12 @@ pub(crate) fn name(group: usize) -> String {
     }
 }
 
-/// A group's number in logs and batches.
+/// Returns the ID of a group in the WAL and in message batches.
 pub(crate) fn wal_id(group: usize) -> GroupId {
     GroupId(1 + group as u64)
 }
 
-/// The group with this number, whether there is one or not.
+/// Converts a WAL group ID to a group index, without checking that the group exists.
 pub(crate) fn of_wal_id(id: GroupId) -> usize {
     usize::try_from(id.0.wrapping_sub(1)).unwrap_or(usize::MAX)
 }
@@ -41,7 +42,7 @@ impl Simulation {
         0..self.groups.len()
     }
 
-    /// One of them; a world with one leaves nothing to chance.
+    /// Picks a random group. With a single group, no random number is consumed.
     pub(crate) fn pick_group(&mut self) -> usize {
         match self.groups.len() {
             1 => 0,
@@ -49,7 +50,7 @@ impl Simulation {
         }
     }
 
-    /// The group in which clients put and get a key.
+    /// Returns the group that stores `key`.
     pub(crate) fn group_of_key(&self, key: u64) -> usize {
         usize::try_from(key % self.groups.len() as u64).unwrap_or(0)
     }

@@ -1,6 +1,8 @@
-//! A simulated world that tries to break a Raft group: the production core, groups and wire codecs run unchanged on a
-//! network, disks and clocks that follow from a seed. [`run`] lives through one world and returns its [`Report`]; the same
-//! seed always gives the same report, digest included.
+//! Deterministic simulator for Raft groups.
+//!
+//! The production Raft core, groups and wire codecs run unchanged on a simulated network, disks and
+//! clocks that are derived from a seed. Start at [`run`], which executes one simulation run and
+//! returns its [`Report`]. The same seed always produces the same report, including the digest.
 
 mod check;
 mod client;

@@ -1,4 +1,4 @@
-//! How a machine starts, and how it ends.
+//! Startup and crash of a simulated node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Simulation {
         self.turn_all(node);
     }
 
-    /// A group's member as it comes from the disk.
+    /// Creates a group member from its recovered state.
     fn new_member(&self, node: usize, group: usize, start: Start, now: Time) -> Member {
         let snapshot = self.nodes[node].store.snapshots.get(&group);
         let machine = snapshot.map_or_else(Machine::default, |it| it.state.clone());
@@ -98,7 +98,7 @@ impl Simulation {
         config.seed =
             options.seed ^ (node as u64) << 32 ^ (group as u64) << 40 ^ it.life << 48 ^ 0x5eed;
         config.lease_reads = options.lease_reads;
-        // The election rules of a production node, with and without `raft.begin_with_all`.
+        // Use the election rules of a production node, with and without `raft.begin_with_all`.
         config.blank_abstains = true;
         config.begins_with_all = options.seed.is_multiple_of(7) && second_cluster.is_none();
         config.new_cluster_id = Some(ClusterId {
@@ -125,7 +125,7 @@ impl Simulation {
         config
     }
 
-    /// A node's process dies, or its machine loses power.
+    /// Crashes a node: a power loss if `power` is set, otherwise only a process crash.
     pub(crate) fn crash(&mut self, node: usize, power: bool) {
         let it = &mut self.nodes[node];
         if let Some(alive) = it.alive.take() {

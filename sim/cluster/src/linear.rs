@@ -1,16 +1,18 @@
-//! Is a history of puts and gets on one register linearizable? The search of Wing and Gong with the memory of Lowe:
-//! a set of finished operations and the value they leave need to be looked at only once.
+//! Linearizability checker for a history of puts and gets on one register.
+//!
+//! Uses the Wing and Gong search with Lowe's memoization: each combination of completed operations
+//! and resulting value is visited only once.
 
 use std::collections::BTreeSet;
 
-/// One operation as its client saw it.
+/// An operation as observed by its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What was done.
     pub action: Action,
-    /// When it was asked for.
+    /// Invocation time.
     pub called: u64,
-    /// When it was answered; `u64::MAX` if its outcome is unknown: it may take effect at any time, or never.
+    /// Response time. `u64::MAX` means that the outcome is unknown: the operation may take effect
+    /// at any time, or never.
     pub returned: u64,
 }
 
@@ -23,23 +25,25 @@ impl Operation {
     }
 }
 
-/// What an operation did. Values are unique; 0 is the value of a register nobody wrote.
+/// Kind and value of an operation. Written values are unique, and 0 is the initial value of the
+/// register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Wrote this value.
+    /// A put that wrote this value.
     Put(u64),
-    /// Saw this value.
+    /// A get that returned this value.
     Get(u64),
 }
 
-/// Whether the operations on one register, at most 512, have an order that explains them.
+/// Returns whether a history of at most 512 operations on one register is linearizable.
 pub fn is_linearizable(history: &[Operation]) -> bool {
     assert!(
         history.len() <= 512,
-        "rotate keys before a history grows this long"
+        "history exceeds 512 operations; rotate keys earlier"
     );
     let seen_values: BTreeSet<u64> = history.iter().filter_map(Operation::seen).collect();
-    // A put without an answer whose value nobody saw may as well never have happened. With many of them the search would not end.
+    // A put with an unknown outcome whose value no get returned can be treated as never applied.
+    // Keeping many such puts would make the search intractable.
     let matters = |operation: &&Operation| match operation.action {
         Action::Put(value) => operation.returned != u64::MAX || seen_values.contains(&value),
         Action::Get(_) => true,
@@ -63,7 +67,8 @@ impl Done {
     }
 }
 
-/// `first`: everything before it is done.
+/// Searches for a valid order of the remaining operations. All operations before `first` are
+/// already ordered.
 fn search(
     operations: &[Operation],
     done: &mut Done,
@@ -82,7 +87,7 @@ fn search(
     if !seen.insert((*done, value)) {
         return false;
     }
-    // Whatever returned before another was called comes before it.
+    // An operation that returned before another was invoked must be ordered first.
     let earliest_return = open()
         .map(|place| operations[place].returned)
         .min()

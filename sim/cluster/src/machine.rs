@@ -1,16 +1,16 @@
-//! The state machine under test: registers.
+//! The state machine under test: a map of registers.
 
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Registers by key.
+/// Register values by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Machine {
     pub(crate) registers: BTreeMap<u64, u64>,
 }
 
-/// A put as it lies in the log: the key, so many bytes of no meaning, the value.
+/// Encodes a put as a log command: the key, `padding_bytes` of padding, and the value.
 pub(crate) fn put(key: u64, value: u64, padding_bytes: usize) -> Bytes {
     let mut bytes = BytesMut::with_capacity(16 + padding_bytes);
     bytes.put_u64(key);
@@ -19,7 +19,7 @@ pub(crate) fn put(key: u64, value: u64, padding_bytes: usize) -> Bytes {
     bytes.freeze()
 }
 
-/// The key of a put, which is 0 if it is none.
+/// Returns the key of an encoded put, or 0 if the input is too short.
 pub(crate) fn key(put: &[u8]) -> u64 {
     put.first_chunk().map_or(0, |key| u64::from_be_bytes(*key))
 }

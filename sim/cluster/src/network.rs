@@ -1,16 +1,17 @@
-//! Links that lose, double, delay and reorder, one way or both.
+//! Simulated network links that drop, duplicate, delay and reorder packets, in one or both
+//! directions.
 
 use std::collections::BTreeSet;
 
 use crate::random::Random;
 
-/// How packets fare.
+/// Current fault settings of the network.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) loss_permille: u64,
     pub(crate) duplicate_permille: u64,
     pub(crate) delay_micros: (u64, u64),
-    /// Of packets that take much longer.
+    /// Probability, in permille, that a packet is delayed by up to 3 s more.
     pub(crate) slow_permille: u64,
     /// Directed links that are cut.
     pub(crate) cut: BTreeSet<(usize, usize)>,
@@ -27,7 +28,8 @@ impl Network {
         }
     }
 
-    /// When the copies of a packet arrive, in microseconds from now: none, one or two.
+    /// Returns the delay in microseconds of each delivered copy of a packet. There are zero, one or
+    /// two copies.
     pub(crate) fn arrivals(&self, from: usize, to: usize, random: &mut Random) -> Vec<u64> {
         if self.cut.contains(&(from, to)) || random.permille(self.loss_permille) {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! A simulated machine: its disk, its clock, and its members, one of each group.
+//! A simulated node with a disk, a clock and one member of each group.
 
 use std::collections::BTreeMap;
 
@@ -10,38 +10,39 @@ use crate::machine::Machine;
 use crate::store::{Snapshot, Store};
 use crate::traffic::Outboxes;
 
-/// One machine of the world.
+/// A simulated host.
 pub(crate) struct Node {
     pub(crate) id: PeerId,
     pub(crate) store: Store,
     pub(crate) clock: Clock,
-    /// What is lost in a crash.
+    /// State of the running process, which a crash discards.
     pub(crate) alive: Option<Alive>,
-    /// Grows with every start: what belongs to an earlier life is ignored.
+    /// Incarnation number, incremented on every start. Events of earlier incarnations are ignored.
     pub(crate) life: u64,
-    /// Until then it does nothing, though its clock goes on.
+    /// Time until which the process is paused. Its clock keeps running.
     pub(crate) paused_until: u64,
-    /// Its disk takes this many times longer.
+    /// Multiplier for the disk latency.
     pub(crate) disk_factor: u64,
-    /// A fault was injected that its disk will report.
+    /// Whether a disk fault was injected, so that an I/O error is expected.
     pub(crate) disk_may_fail: bool,
-    /// It has restarted with an empty disk under its old name, as if with `--join`.
+    /// Whether the node restarted with an empty disk under its old name, as if with `--join`.
     pub(crate) has_lost_disk: bool,
-    /// It cannot start before this time.
+    /// Earliest time at which the node can start.
     pub(crate) down_until: u64,
-    /// Milliseconds by which its wall clock is wrong.
+    /// Error of the node's wall clock, in milliseconds.
     pub(crate) wall_error_ms: i64,
 }
 
 impl Node {
-    /// The name of a machine's member. It is the machine's number and how often its disk was replaced: a disk that lost what
-    /// its member had promised never comes back under the same name.
+    /// Returns the peer ID of a node, built from the node index and the number of disk
+    /// replacements. A node whose disk was replaced after corruption therefore rejoins under a new
+    /// ID.
     pub(crate) fn name(place: usize, disks_replaced: u32) -> PeerId {
         let port = 7000 + u16::try_from(place).unwrap_or(0);
         PeerId::with("10.0.0.1", port, disks_replaced, Priority::Off)
     }
 
-    /// Its member of a group, while it is up.
+    /// Returns the node's member of `group`, or `None` if the node is down.
     pub(crate) fn member(&self, group: usize) -> Option<&Member> {
         self.alive.as_ref().map(|alive| &alive.members[group])
     }
@@ -50,7 +51,7 @@ impl Node {
         self.alive.as_mut().map(|alive| &mut alive.members[group])
     }
 
-    /// One line for people.
+    /// Returns a one-line status for diagnostics.
     pub(crate) fn describe(&self, group: usize) -> String {
         let Some(member) = self.member(group) else {
             return format!("{} is down", self.id);
@@ -74,39 +75,40 @@ impl Node {
 
 pub(crate) struct Alive {
     pub(crate) members: Vec<Member>,
-    /// Writes that wait for the disk, which makes one sync at a time.
+    /// Writes waiting for the disk, which runs one sync at a time.
     pub(crate) queue: WriteQueue,
-    /// What the sync under way makes durable.
+    /// Writes covered by the sync in progress.
     pub(crate) syncing: Option<Flushed>,
-    /// What it knows of the other nodes.
+    /// Liveness of the other nodes as seen by this node.
     pub(crate) liveness: Liveness<usize>,
-    /// What it is about to say, where it hosts several groups.
+    /// Outgoing message batches. Used only when the node hosts several groups.
     pub(crate) outboxes: Outboxes,
 }
 
 pub(crate) struct Member {
     pub(crate) group: Group,
     pub(crate) machine: Machine,
-    /// The next timer that the world knows of.
+    /// Time of the timer event that is currently scheduled.
     pub(crate) timer: u64,
-    /// This leader was asked for a membership change that has not ended.
+    /// Whether a membership change requested from this leader is in progress.
     pub(crate) changing: bool,
-    /// Requests that wait for this member's answer.
+    /// Requests that this member has not responded to yet.
     pub(crate) asked: BTreeMap<(PeerId, Token), RequestKind>,
-    /// The configurations in its log, from what it wrote.
+    /// Configurations in the member's log by index, tracked from its writes.
     pub(crate) configurations: BTreeMap<u64, Configuration>,
     pub(crate) applied: u64,
 }
 
 impl Member {
-    /// Asks this leader for a membership change; whether it has begun.
+    /// Requests a membership change from this leader. Returns whether the change started.
     pub(crate) fn change_members(&mut self, target: Configuration) -> bool {
         let begun = self.group.raft_mut().change_members(target).is_ok();
         self.changing |= begun;
         begun
     }
 
-    /// Whether this leader's configuration is committed and no change of it is under way.
+    /// Returns whether this leader's configuration is committed and no membership change is in
+    /// progress.
     pub(crate) fn is_settled(&self) -> bool {
         let raft = self.group.raft();
         let since = self.configurations.keys().next_back();
@@ -115,7 +117,7 @@ impl Member {
             && since.is_some_and(|since| raft.committed() >= *since)
     }
 
-    /// What a write does to the configurations in the log.
+    /// Updates the tracked configurations for a write to the log.
     pub(crate) fn note_configurations(&mut self, write: &Write, snapshot: Option<&Snapshot>) {
         if let Some(reset) = write.reset {
             self.configurations.clear();
@@ -136,12 +138,12 @@ impl Member {
     }
 }
 
-/// A monotonic clock that runs a little wrong.
+/// A monotonic clock with drift.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     base_world: u64,
     base_local: u64,
-    /// Local microseconds in a million of the world's.
+    /// Clock rate, in local microseconds per million simulated microseconds.
     rate_ppm: u64,
 }
 
@@ -158,7 +160,7 @@ impl Clock {
         Time(self.base_local + (world - self.base_world) * self.rate_ppm / 1_000_000)
     }
 
-    /// The first moment of the world at which this clock shows `local` or more.
+    /// Returns the earliest simulated time at which this clock reads at least `local`.
     pub(crate) fn world(&self, local: Time) -> u64 {
         let ahead = local.0.saturating_sub(self.base_local);
         self.base_world + ahead.saturating_mul(1_000_000).div_ceil(self.rate_ppm)

@@ -1,8 +1,9 @@
-//! Disks that are damaged while their member is down, and the operator who does what the log's error says: the member is
-//! removed, and the machine joins again with an empty disk and another name.
+//! Disk corruption while a node is down, and a simulated operator who follows the advice in the
+//! WAL's error.
 //!
-//! Another name, because somebody who knows an old configuration alone might ask the empty member for its vote, which an
-//! earlier life had given.
+//! The operator removes the member, and the node rejoins with an empty disk and a new peer ID. The
+//! ID must be new because a candidate with an old configuration could otherwise get a second vote
+//! from the empty member in the same term.
 
 use diwan_raft::{Configuration, Start};
 use diwan_replica::store::StoreError;
@@ -14,7 +15,8 @@ use crate::simulation::{Event, Simulation};
 use crate::store::{Store, Survived};
 
 impl Simulation {
-    /// A sector of the machine's log goes bad while it is down, if all groups can do without it for good.
+    /// Crashes a node and corrupts a sector of its WAL, provided that all groups can tolerate
+    /// losing the node permanently.
     pub(crate) fn damage_disk(&mut self, node: usize) {
         let is_recovering = self.faults.damaged.is_some() || self.faults.disk_loss.is_some();
         if is_recovering || !self.can_do_without(node) {
@@ -36,8 +38,9 @@ impl Simulation {
         self.after(down, Event::Start { node });
     }
 
-    /// Whether every configuration that still matters has a majority without this machine. The last committed one of each
-    /// group has to be in force at all its members, and no change may be under way.
+    /// Returns whether every relevant configuration has a majority without this node. This requires
+    /// that all members of each group use the last committed configuration and that no change is in
+    /// progress.
     pub(crate) fn can_do_without(&self, node: usize) -> bool {
         self.all_groups().all(|group| {
             let leader = self.leader(group);
@@ -52,7 +55,8 @@ impl Simulation {
         })
     }
 
-    /// What is to be done with what opening the log has shown. None if the node does not start now.
+    /// Checks the result of opening the WAL and reacts to it. Returns `None` if the node cannot
+    /// start now.
     pub(crate) fn judge_opening(
         &mut self,
         node: usize,
@@ -63,31 +67,32 @@ impl Simulation {
         match opened {
             Ok((starts, Survived::All)) => {
                 if damaged {
-                    self.counts.add("damage that nothing in use suffered");
+                    self.counts.add("corruptions of unused data");
                     self.faults.damaged = None;
                 }
                 return Some(starts);
             }
-            // The documented limit: nothing behind the last batch says that it was durable.
+            // Documented limitation: no later batch proves that the last batch was durable, so
+            // corruption in it looks like a torn write.
             Ok((_, Survived::Proven)) if damaged => {
                 self.counts.add("corrupt ends cut like torn tails");
                 self.replace_disk(node);
             }
             Ok((_, kept)) => self.violated(format!(
-                "node {node} opens a log that has lost what was durable: {kept:?}"
+                "node {node} lost durable data in WAL recovery: {kept:?}"
             )),
             Err(StoreError::Wal(Error::Corrupt { .. })) if damaged => {
-                self.counts.add("corrupt logs refused");
+                self.counts.add("corrupt logs rejected");
                 self.replace_disk(node);
             }
             Err(StoreError::Wal(Error::Full)) => {
-                self.counts.add("starts put off by a full disk");
+                self.counts.add("starts delayed by a full disk");
                 self.nodes[node].store.kill();
                 self.after(700_000, Event::Start { node });
             }
             Err(error) => {
                 self.nodes[node].life += 1;
-                self.disk_failed(node, format!("it cannot start: {error}"));
+                self.disk_failed(node, format!("the node cannot start: {error}"));
             }
         }
         None
@@ -110,7 +115,8 @@ impl Simulation {
         self.after(1_000, Event::Operator);
     }
 
-    /// Puts the machine's new member, or nobody, in place of the one whose disk is gone, in each group.
+    /// In each group, removes the member whose disk was replaced or substitutes the node's new
+    /// member for it.
     pub(crate) fn replace_member(&mut self) {
         let with_new = self.random.permille(500);
         let delay = self.random.between(300_000, 1_500_000);
@@ -124,7 +130,7 @@ impl Simulation {
         }
     }
 
-    /// Whether nobody is left to be replaced in this group.
+    /// Advances the replacement in one group. Returns true if no member remains to be replaced.
     fn replace_member_of(&mut self, group: usize, with_new: bool) -> bool {
         let Some(leader) = self.leader(group) else {
             return false;
@@ -149,7 +155,7 @@ impl Simulation {
         if let Some(member) = self.nodes[leader].member_mut(group)
             && member.change_members(target)
         {
-            self.counts.add("replacements begun");
+            self.counts.add("replacements started");
         }
         self.turn(leader, group);
         false

@@ -1,44 +1,47 @@
-//! What a world is like.
+//! Parameters of a simulation run.
 
 use std::time::Duration;
 
-/// What a world is like.
+/// Parameters of a simulation run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Everything follows from it.
+    /// Seed that determines the whole run.
     pub seed: u64,
-    /// Simulated minutes with faults; a calm phase follows.
+    /// Length of the fault phase, in simulated minutes. A fault-free phase follows.
     pub minutes: u64,
-    /// Machines that exist; three or five of them are members at first.
+    /// Number of nodes. Three or five of them are the initial members.
     pub nodes: usize,
-    /// Groups that every node hosts, at least one. Where there are several they share each node's log, its disk and its packets.
+    /// Number of groups that every node hosts, at least one. The groups share each node's WAL, disk
+    /// and packets.
     pub groups: usize,
-    /// Followers may learn so much later what is committed.
+    /// Maximum time for which a leader delays sending a new commit index to followers.
     pub commit_delay: Duration,
-    /// Whether leaders answer reads from their leases.
+    /// Whether leaders serve reads from their leases.
     pub lease_reads: bool,
-    /// Whether elections go wrong all the time, and entries travel one by one.
+    /// Whether faults target elections and each message carries at most one entry.
     pub hostile_elections: bool,
-    /// Whether members change all the time, and the group falls apart while they do.
+    /// Whether membership changes are frequent and usually followed by a partition.
     pub hostile_changes: bool,
-    /// Whether clients take their time, and nodes watch each other so that an idle group may be silent.
+    /// Whether clients pause between operations and nodes ping each other, so that idle groups can
+    /// quiesce.
     pub idles: bool,
-    /// What puts carry beside key and value: large ones fill disks.
+    /// Padding added to each put, in bytes. Large puts fill disks.
     pub padding_bytes: usize,
-    /// Largest clock error in parts per million.
+    /// Maximum clock drift, in parts per million.
     pub drift_ppm: u64,
-    /// Old bugs that are to be present.
+    /// Seeded bugs to enable.
     #[cfg(feature = "seeded-bugs")]
     pub bugs: diwan_raft::seeded_bugs::Bugs,
-    /// Whether the log trusts what a failed sync left in the page cache.
+    /// Enables the seeded bug in which the WAL trusts data that a failed sync left in the page
+    /// cache.
     #[cfg(feature = "seeded-bugs")]
     pub trusts_page_cache: bool,
 }
 
 impl Options {
-    /// A world as the tests use it: everything but the seed at its usual value.
+    /// Returns the options that the tests use for `seed`.
     pub fn new(seed: u64) -> Self {
-        // As on Diwan's nodes, and as on JRaft's.
+        // The first case resembles a Diwan node, the second a JRaft node.
         let (groups, commit_delay_ms) = if seed % 13 == 4 { (3, 2) } else { (1, 0) };
         Self {
             seed,

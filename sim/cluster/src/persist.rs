@@ -1,4 +1,5 @@
-//! How the writes of a node's members reach its disk, one sync at a time, and what it does when the disk fails or is full.
+//! Writing and syncing the WAL of a node, one sync at a time, and handling of failed and full
+//! disks.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +9,14 @@ use crate::group;
 use crate::simulation::{Event, Simulation};
 use crate::store::SEGMENT_BYTES;
 
-/// The groups of which something is made durable.
+/// Returns the groups that have data in `flushed`.
 pub(crate) fn groups_of(flushed: &Flushed) -> BTreeSet<usize> {
     let ids = flushed.groups.keys().chain(flushed.hard_states.keys());
     ids.map(|id| group::of_wal_id(*id)).collect()
 }
 
 impl Simulation {
-    /// Gives the disk what waits for it, if it is free.
+    /// Flushes the queued writes and starts a sync, unless a sync is in progress.
     pub(crate) fn start_sync(&mut self, node: usize) {
         let it = &mut self.nodes[node];
         let Some(alive) = it.alive.as_mut().filter(|alive| alive.syncing.is_none()) else {
@@ -32,7 +33,7 @@ impl Simulation {
                 member.group.raft_mut().disk_full(full);
             }
             if alive.members.len() > 1 {
-                // The others have something to say about it, too.
+                // The change affects all groups of the node, so let each of them run.
                 self.after(0, Event::Resume { node });
             }
         }
@@ -40,12 +41,12 @@ impl Simulation {
         let (life, factor) = (it.life, it.disk_factor);
         match (was_full, full) {
             (false, true) => {
-                self.counts.add("writes refused by a full disk");
+                self.counts.add("writes rejected by a full disk");
                 let delay = self.random.between(20_000, 500_000);
                 self.after(delay, Event::Room { node, life });
             }
-            (true, true) if flushed.bytes > 0 => self.counts.add("writes by way of the reserve"),
-            (true, false) => self.counts.add("full disks with room again"),
+            (true, true) if flushed.bytes > 0 => self.counts.add("writes into the reserve"),
+            (true, false) => self.counts.add("recoveries from a full disk"),
             _ => {}
         }
         if flushed.bytes > 0 {
@@ -60,7 +61,7 @@ impl Simulation {
         }
     }
 
-    /// Entries that were refused are tried again.
+    /// Retries the writes that failed because the disk was full.
     pub(crate) fn look_for_room(&mut self, node: usize) {
         let it = &mut self.nodes[node];
         let life = it.life;
@@ -105,13 +106,14 @@ impl Simulation {
         }
     }
 
-    /// A node whose disk failed stops: it must not go on as if its writes were durable.
+    /// Stops a node whose disk failed. The node must not continue as if its writes were durable.
     pub(crate) fn disk_failed(&mut self, node: usize, error: String) {
         if !std::mem::take(&mut self.nodes[node].disk_may_fail) {
-            return self.violated(format!("the disk of node {node} fails: {error}"));
+            return self.violated(format!("unexpected disk failure on node {node}: {error}"));
         }
         self.counts.add("members stopped by their disk");
-        // With the machine, or alone: then the page cache may show what the disk refused.
+        // Either the host or only the process stops. In the second case, the page cache may still
+        // show data that never reached the disk.
         let power = self.random.chance(1, 2);
         self.crash(node, power);
         let store = &mut self.nodes[node].store;
@@ -124,7 +126,7 @@ impl Simulation {
         self.after(down, Event::Start { node });
     }
 
-    /// Others fill the disk, for a while.
+    /// Fills the disk temporarily, as another process would.
     pub(crate) fn fill_disk(&mut self, node: usize) {
         self.counts.add("disks full");
         let free = self.random.below(2 * u64::from(SEGMENT_BYTES));

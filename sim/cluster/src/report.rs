@@ -1,46 +1,46 @@
-//! What a run tells.
+//! Results of a simulation run.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What the checks found wrong.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("after {seconds}.{micros:06} s: {what}")]
 pub struct Violation {
-    /// Simulated seconds since the start.
+    /// Simulated time of the violation, in whole seconds since the start.
     pub seconds: u64,
-    /// And microseconds.
+    /// Fractional part of the time, in microseconds.
     pub micros: u64,
-    /// What is wrong.
+    /// Description of the violation.
     pub what: String,
 }
 
-/// How often everything happened, by name.
+/// Event counters by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts(BTreeMap<&'static str, u64>);
 
 impl Counts {
-    /// One more.
+    /// Increments a counter.
     pub fn add(&mut self, name: &'static str) {
         self.add_many(name, 1);
     }
 
-    /// Some more; with 0 the name is at least listed.
+    /// Adds `count` to a counter. Adding 0 makes the counter appear in the report.
     pub fn add_many(&mut self, name: &'static str, count: u64) {
         *self.0.entry(name).or_default() += count;
     }
 
-    /// How often `name` happened.
+    /// Returns the value of a counter.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// Everything, by name.
+    /// Iterates over all counters in order of name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.0.iter().map(|(name, count)| (*name, *count))
     }
 
-    /// Adds what another run counted.
+    /// Adds the counters of another run.
     pub fn merge(&mut self, other: &Self) {
         for (name, count) in other.iter() {
             self.add_many(name, count);
@@ -48,18 +48,18 @@ impl Counts {
     }
 }
 
-/// What became of one world.
+/// Result of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The seed it followed from.
+    /// Seed of the run.
     pub seed: u64,
-    /// A hash of everything that happened, in order.
+    /// Hash of all events, in order.
     pub digest: u64,
-    /// How long it lived, in simulated microseconds.
+    /// Simulated duration of the run, in microseconds.
     pub lived_micros: u64,
-    /// Events and faults.
+    /// Counters of events and faults.
     pub counts: Counts,
-    /// The first thing that was wrong, if anything was.
+    /// First violated invariant, if any.
     pub violation: Option<Violation>,
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "seed {} lived {} s",
+            "seed {} ran for {} s",
             self.seed,
             self.lived_micros / 1_000_000
         )?;

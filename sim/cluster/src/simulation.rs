@@ -1,4 +1,4 @@
-//! The event loop: one queue of everything that will happen, in the order of simulated time.
+//! Event loop that processes one queue of events in order of simulated time.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::store::Store;
 use crate::traffic::Packet;
 use crate::watch::Ping;
 
-/// Lives through one world.
+/// Executes one simulation run.
 pub fn run(options: &Options) -> Report {
     let mut world = Simulation::new(options);
     world.live();
@@ -29,7 +29,7 @@ const HALF_CALM_MICROS: u64 = 20_000_000;
 
 pub(crate) enum Event {
     Arrives(Packet),
-    /// What a node's members said meanwhile leaves together.
+    /// A node sends the message batches that its members have accumulated.
     Departs {
         node: usize,
         life: u64,
@@ -66,7 +66,7 @@ pub(crate) enum Event {
         token: Token,
         from: usize,
     },
-    /// The snapshot of a fetch is in the state machine.
+    /// A fetched snapshot has been loaded into the state machine.
     Loaded {
         node: usize,
         group: usize,
@@ -86,20 +86,20 @@ pub(crate) enum Event {
         node: usize,
         life: u64,
     },
-    /// A node whose disk is full looks for room.
+    /// A node with a full disk checks for free space.
     Room {
         node: usize,
         life: u64,
     },
-    /// Somebody has made room on a full disk.
+    /// Space is freed on a full disk.
     Free {
         node: usize,
     },
-    /// The operator looks whether a member that is gone for good is still one.
+    /// The operator checks whether a permanently lost member is still in a configuration.
     Operator,
     /// The next step of the recovery from a lost disk is due.
     DiskLoss,
-    /// A node looks after the others.
+    /// A node runs its periodic liveness check of the other nodes.
     Watch {
         node: usize,
         life: u64,
@@ -117,7 +117,7 @@ pub(crate) enum Event {
     },
     Fault,
     Calm,
-    /// The end of the time in which one member alone is cut off.
+    /// End of the phase in which only one member is partitioned.
     HalfCalm,
 }
 
@@ -279,7 +279,7 @@ impl Simulation {
                         Ok(entries) => entries,
                         Err(error) => {
                             return self.violated(format!(
-                                "node {node} cannot read {low}..={high} back: {error}"
+                                "node {node} cannot read entries {low}..={high} from its WAL: {error}"
                             ));
                         }
                     };
@@ -333,7 +333,7 @@ impl Simulation {
             }
             Event::Crash { node, life } => {
                 if self.nodes[node].life == life {
-                    self.counts.add("power failures after a word");
+                    self.counts.add("power failures after a message");
                     self.crash(node, true);
                     let down = self.random.between(1_000, 2_000_000);
                     self.after(down, Event::Start { node });
@@ -371,13 +371,13 @@ impl Simulation {
         }
     }
 
-    /// When a node that does nothing now goes on: what it should do meanwhile is put off until then.
+    /// Returns the end of the node's pause, if it is paused. Its events are postponed until then.
     pub(crate) fn pause_of(&self, node: usize) -> Option<u64> {
         let until = self.nodes[node].paused_until;
         (until > self.now).then_some(until)
     }
 
-    /// Everything that happens goes into the digest.
+    /// Mixes an event and the current time into the digest.
     pub(crate) fn trace(&mut self, parts: &[u64]) {
         for part in parts.iter().chain([&self.now]) {
             for byte in part.to_le_bytes() {
@@ -409,10 +409,12 @@ impl Simulation {
         for it in &self.nodes {
             for member in it.alive.iter().flat_map(|alive| &alive.members) {
                 let counters = member.group.raft().status().counters;
+                self.counts.add_many(
+                    "appends rejected for a log mismatch",
+                    counters.rejected_appends,
+                );
                 self.counts
-                    .add_many("entries refused as unfitting", counters.rejected_appends);
-                self.counts
-                    .add_many("commits told without entries", counters.commit_messages);
+                    .add_many("commit-only messages", counters.commit_messages);
                 self.counts.add_many(
                     "step-downs without majority",
                     counters.step_downs_without_majority,

@@ -1,4 +1,4 @@
-//! Snapshots: taken, and fetched from others.
+//! Taking, offering and fetching snapshots.
 
 use diwan_raft::{PeerId, Token};
 
@@ -22,7 +22,7 @@ impl Simulation {
         let it = &mut self.nodes[node];
         let Some(alive) = &mut it.alive else { return };
         if it.store.refuses_snapshots() {
-            return self.counts.add("snapshots refused by a full disk");
+            return self.counts.add("snapshots rejected by a full disk");
         }
         let member = &mut alive.members[group];
         let index = member.group.raft().applied_index();
@@ -39,7 +39,7 @@ impl Simulation {
         self.counts.add("snapshots taken");
     }
 
-    /// A follower needs what its leader's log no longer has.
+    /// Offers a snapshot to a follower that needs entries the leader has compacted.
     pub(crate) fn offer_snapshot(&mut self, node: usize, group: usize, peer: &PeerId) {
         let it = &mut self.nodes[node];
         let Some(alive) = &mut it.alive else { return };

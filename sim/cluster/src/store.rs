@@ -1,4 +1,5 @@
-//! What a simulated machine keeps through a crash: a write-ahead log of all groups on a simulated disk, and the last snapshot of each.
+//! Persistent state of a simulated node: a WAL for all groups on a simulated disk, and the latest
+//! snapshot of each group.
 
 use std::collections::BTreeMap;
 
@@ -22,25 +23,27 @@ pub(crate) struct Snapshot {
 
 pub(crate) const SEGMENT_BYTES: u32 = 64 << 10;
 
-/// What an opened log shows of the damage that its disk suffered meanwhile.
+/// Amount of durable data that WAL recovery found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Survived {
-    /// All that was durable.
+    /// All durable data was recovered.
     All,
-    /// All that the log itself proved to be durable, but not all that was: the end was taken for a torn tail.
+    /// All data that the WAL itself proves to be durable was recovered, but a later durable batch
+    /// was truncated as a torn write.
     Proven,
-    /// Less, which nobody was told.
+    /// Data that was provably durable was lost without an error.
     Less,
 }
 
-/// The disk of one machine.
+/// Storage of one simulated node.
 pub(crate) struct Store {
     disk: SimDisk,
     open: Option<(Wal<SimDisk>, Reader<SimFile>)>,
     pub(crate) snapshots: BTreeMap<usize, Snapshot>,
-    /// What each group was told.
+    /// State reported as durable to each group.
     pub(crate) told: BTreeMap<usize, Durable>,
-    /// Up to where the log was durable, and up to where it says so itself.
+    /// Position up to which the WAL was durable. `proven` is the position that the WAL's own
+    /// content proves to be durable.
     durable: Position,
     proven: Position,
     refuses_snapshots: bool,
@@ -59,7 +62,7 @@ impl Store {
         }
     }
 
-    /// Reads what is there of so many groups, as a process that starts does.
+    /// Opens the WAL and recovers the state of `groups` groups, as a starting process does.
     pub(crate) fn open(
         &mut self,
         groups: usize,
@@ -79,7 +82,7 @@ impl Store {
             end if end >= self.proven => Survived::Proven,
             _ => Survived::Less,
         };
-        // The batch that opening writes says what was durable before it.
+        // Opening writes a batch that records the durable position before it.
         (self.proven, self.durable) = (recovery.end, wal.durable());
         let reader = wal.reader();
         let start = |group| {
@@ -92,7 +95,7 @@ impl Store {
         Ok((starts?, kept))
     }
 
-    /// Writes what waits, as far as there is room. Nothing of a disk that is not open.
+    /// Writes the queued data as far as space allows. Does nothing if the WAL is closed.
     pub(crate) fn flush(&mut self, queue: &mut WriteQueue) -> Result<Flushed, diwan_wal::Error> {
         match &mut self.open {
             Some((wal, _)) => queue.flush(wal),
@@ -112,28 +115,29 @@ impl Store {
         wal.maintain(u64::from(SEGMENT_BYTES) / 2).map(drop)
     }
 
-    /// Looks for room as a log with time to do so.
+    /// Runs several rounds of WAL maintenance to reclaim space.
     pub(crate) fn look_for_room(&mut self) -> Result<(), diwan_wal::Error> {
         (0..4).try_for_each(|_| self.sync())
     }
 
-    /// What a failed sync leaves in the page cache is read as if it were on the disk.
+    /// Makes data that a failed sync left in the page cache appear to be on disk.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) fn trust_page_cache(&self) {
         self.disk.keep_cached(true);
     }
 
-    /// The next fdatasync fails, and what it was to save may be lost.
+    /// Makes the next fdatasync fail, which may lose the unsynced data.
     pub(crate) fn fail_next_sync(&mut self) {
         self.disk.fail_syncs(1);
     }
 
-    /// All syncs succeed again.
+    /// Cancels pending sync failures.
     pub(crate) fn heal(&mut self) {
         self.disk.fail_syncs(0);
     }
 
-    /// The disk has so many free bytes left; None for room enough. Snapshots fit or they do not.
+    /// Limits the disk. `full` holds the remaining free bytes and whether snapshots still fit.
+    /// `None` removes the limit.
     pub(crate) fn set_full(&mut self, full: Option<(u64, bool)>) {
         let capacity = full.map(|(free, _)| self.disk.used_bytes() + free);
         self.disk.set_capacity(capacity);
@@ -144,7 +148,8 @@ impl Store {
         self.refuses_snapshots
     }
 
-    /// Damages a sector that holds a batch, of the newest ones or of any, in use or not. Whether there was one.
+    /// Corrupts the first sector of a random batch, with a bias towards the newest two. The batch
+    /// may be obsolete. Returns false if there is no batch.
     pub(crate) fn damage(&mut self, random: &mut Random) -> bool {
         const BLOCK: usize = 4096;
         let mut batches: Vec<(u64, String, usize)> = Vec::new();
@@ -168,19 +173,19 @@ impl Store {
         } else {
             random.pick(&batches)
         };
-        // The header, its records or the zeros behind them.
+        // The bit may be in the header, the records or the padding.
         let at = *offset as u64 + random.below(512);
         self.disk.corrupt(name, at, 1 << random.below(8));
         true
     }
 
-    /// Power is lost: of what was not synced a random part stays.
+    /// Simulates a power loss. A random part of the unsynced data survives.
     pub(crate) fn crash(&mut self) {
         self.open = None;
         self.disk = self.disk.crash();
     }
 
-    /// The process dies; the machine keeps what was written.
+    /// Simulates a process crash. All written data survives.
     pub(crate) fn kill(&mut self) {
         self.open = None;
         self.disk = self.disk.kill();

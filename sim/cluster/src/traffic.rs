@@ -1,5 +1,7 @@
-//! What members say to each other, as bytes on their way. Where nodes host one group each message travels alone, as among
-//! JRaft's nodes; where they host several, what is said to a node in one turn, or in turns that follow soon, is one batch.
+//! Encoding, sending and receiving of Raft messages.
+//!
+//! If nodes host one group, each message is sent alone, as in JRaft. If they host several, the
+//! messages for one node from one turn, or from closely following turns, form one batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +15,10 @@ use diwan_replica::wire::{self, RequestKind};
 use crate::group;
 use crate::simulation::{Event, Simulation};
 
-/// Batches gather for up to this long.
+/// Maximum time for which a batch accumulates messages.
 const GATHER_MICROS: u64 = 4_000;
 
-/// Something on its way.
+/// A packet in flight.
 pub(crate) struct Packet {
     pub(crate) to: PeerId,
     from: PeerId,
@@ -37,10 +39,10 @@ enum Content {
     },
 }
 
-/// Which groups a batch is from, in its order, and with which tokens: what is read of it must be the same.
+/// Group and token of each message in a batch, in order. The decoded batch must match this list.
 type Tokens = Vec<(usize, Token)>;
 
-/// Batches that gather: requests to a member, or answers.
+/// Batches being accumulated, by recipient and by whether they hold requests or responses.
 pub(crate) type Outboxes = BTreeMap<(PeerId, bool), Outbox>;
 
 #[derive(Default)]
@@ -82,14 +84,15 @@ impl Simulation {
             let own = &self.nodes[node].id;
             match wire::request(&group::name(group), own, to, body) {
                 Some(message) => message,
-                None => return self.violated("a request that is none".into()),
+                None => return self.violated("cannot encode the message as a Raft request".into()),
             }
         } else {
             let Some(member) = self.nodes[node].member_mut(group) else {
                 return;
             };
             let Some(kind) = member.asked.remove(&(to.clone(), token)) else {
-                // A request that came twice is answered twice; the second answer finds nobody.
+                // A duplicated request produces two responses. Drop the second, which has no
+                // pending request.
                 return;
             };
             wire::answer(body, kind)
@@ -128,7 +131,7 @@ impl Simulation {
         let outbox = alive.outboxes.entry(to).or_default();
         outbox.said.push((group, token));
         if !batch::push(&mut outbox.bytes, token, group::wal_id(group), message) {
-            return self.violated(format!("no batch takes {message:?}"));
+            return self.violated(format!("cannot add {message:?} to a batch"));
         }
         if first {
             let delay = self.random.below(GATHER_MICROS);
@@ -136,7 +139,7 @@ impl Simulation {
         }
     }
 
-    /// What has gathered at a node leaves.
+    /// Sends the batches that a node has accumulated.
     pub(crate) fn departs(&mut self, node: usize, life: u64) {
         if self.nodes[node].life != life {
             return;
@@ -158,13 +161,13 @@ impl Simulation {
                 self.counts.add(match copies {
                     0 => "batches of several groups lost",
                     1 => "batches of several groups",
-                    _ => "batches of several groups doubled",
+                    _ => "batches of several groups duplicated",
                 });
             }
         }
     }
 
-    /// Puts a packet on its way; how many copies of it will arrive.
+    /// Sends a packet. Returns the number of copies that will arrive.
     fn leave(&mut self, node: usize, to: &PeerId, content: &Content) -> usize {
         let place = self.place_of(to);
         let arrivals = self.network.arrivals(node, place, &mut self.random);
@@ -172,7 +175,7 @@ impl Simulation {
         self.counts.add(match copies {
             0 => "packets lost",
             1 => "packets",
-            _ => "packets doubled",
+            _ => "packets duplicated",
         });
         for delay in arrivals {
             let packet = Packet {
@@ -227,7 +230,7 @@ impl Simulation {
                 .into_iter()
                 .for_each(|group| self.turn(node, group)),
             Err(error) => self.violated(format!(
-                "node {node} cannot read what node {sender} wrote: {error}"
+                "node {node} cannot decode a packet from node {sender}: {error}"
             )),
         }
     }
@@ -247,11 +250,11 @@ impl Simulation {
         if heard == *said {
             Ok(heard)
         } else {
-            Err(format!("{said:?} was said, {heard:?} was heard"))
+            Err(format!("batch mismatch: sent {said:?}, received {heard:?}"))
         }
     }
 
-    /// A message has come; for which group, and with which token.
+    /// Delivers a received message to its group. Returns the group and the token.
     fn receive_item(
         &mut self,
         node: usize,
@@ -263,7 +266,10 @@ impl Simulation {
         let body = if item.is_request {
             let request = wire::read_request(item.message).map_err(|it| it.to_string())?;
             if request.group != group::name(group) {
-                return Err(format!("{} in an item of {group}", request.group));
+                return Err(format!(
+                    "the request for group {} is in a batch item of group {group}",
+                    request.group
+                ));
             }
             request.body
         } else {
@@ -273,7 +279,7 @@ impl Simulation {
         let now = it.clock.local(self.now);
         let members = it.alive.as_mut().map(|alive| &mut alive.members);
         let Some(member) = members.and_then(|it| it.get_mut(group)) else {
-            return Err(format!("there is no group {group}"));
+            return Err(format!("unknown group {group}"));
         };
         if let Some(kind) = RequestKind::of(&body) {
             member.asked.insert((sender.clone(), token), kind);
@@ -285,12 +291,15 @@ impl Simulation {
             .step_identified(sender, identity, token, body)
         {
             Ok(()) => {}
-            Err(StepError::NoRequest(_)) => self.counts.add("answers nobody waited for"),
+            Err(StepError::NoRequest(_)) => self.counts.add("responses without a pending request"),
             Err(StepError::NotMember(_)) => self.counts.add("requests of non-members"),
-            Err(StepError::Blank(_)) => self.counts.add("votes refused by blank members"),
-            // Of one that led before the group became this member alone, or from another cluster.
+            Err(StepError::Blank(_)) => self.counts.add("votes rejected by blank members"),
+            // The sender was the leader before the group was reduced to this member, or it belongs
+            // to another cluster.
             Err(StepError::OwnLog { .. }) => self.counts.add("requests of former leaders"),
-            Err(error) => self.violated(format!("node {node} refuses a message: {error}")),
+            Err(error) => self.violated(format!(
+                "node {node} unexpectedly rejected a message: {error}"
+            )),
         }
         Ok((group, token))
     }

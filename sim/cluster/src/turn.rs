@@ -1,4 +1,4 @@
-//! What a member wants done.
+//! Processing of a member's `Ready` output: writes, messages, reads and committed entries.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 use crate::{group, machine};
 
 impl Simulation {
-    /// Performs what the members of a node want done, one after the other.
+    /// Processes the pending output of all members of a node, in order.
     pub(crate) fn turn_all(&mut self, node: usize) {
         for group in self.all_groups() {
             self.turn(node, group);
         }
     }
 
-    /// Performs what a member wants done.
+    /// Processes the pending output of one member.
     pub(crate) fn turn(&mut self, node: usize, group: usize) {
         let now = self.nodes[node].clock.local(self.now);
         if self.pause_of(node).is_some() {
@@ -120,7 +120,7 @@ impl Simulation {
         }
     }
 
-    /// Has a member look at its timers then.
+    /// Schedules a member's next timer event for time `at`.
     pub(crate) fn arm(&mut self, node: usize, group: usize, at: u64) {
         let it = &mut self.nodes[node];
         let life = it.life;
@@ -193,7 +193,7 @@ impl Simulation {
             if let Payload::Data(data) = &entry.payload {
                 if self.group_of_key(machine::key(data)) != group {
                     self.violated(format!(
-                        "node {node} applies what is another group's at {} of group {group}",
+                        "node {node} applied a command of another group at index {} of group {group}",
                         entry.id.index
                     ));
                 }

@@ -1,4 +1,4 @@
-//! Nodes that ping each other, so that idle groups may be silent.
+//! Liveness pings between nodes, which allow idle groups to quiesce.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 
 const TICK_MICROS: u64 = ELECTION_TIMEOUT_MICROS / 8;
 
-/// A ping or its answer on the way.
+/// A ping or ping response in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ping {
     pub(crate) from: usize,
     pub(crate) to: usize,
-    /// When the ping left, by the clock of who sent it, and in which life.
+    /// Send time of the ping, on the sender's clock. `life` is the sender's incarnation.
     sent: Time,
     life: u64,
-    /// Of an answer: the life of who answers.
+    /// Incarnation of the responding node. `None` in a request.
     answer: Option<u64>,
 }
 
 impl Simulation {
-    /// So many operations of busy clients, or what clients who take their time do meanwhile.
+    /// Scales an expected number of operations down if clients are idle in this run.
     pub(crate) fn busy(&self, operations: u64) -> u64 {
         if self.options.idles {
             operations / 10
@@ -31,14 +31,14 @@ impl Simulation {
         }
     }
 
-    /// What a node that starts knows of the others: nothing.
+    /// Creates the liveness tracker of a starting node, with no responses recorded.
     pub(crate) fn new_liveness(&self, node: usize, now: Time) -> Liveness<usize> {
         let mut liveness = Liveness::new(Duration::from_micros(ELECTION_TIMEOUT_MICROS));
         liveness.watch((0..self.nodes.len()).filter(|other| *other != node), now);
         liveness
     }
 
-    /// Time to look after the others.
+    /// Runs the periodic liveness check and sends the pings that are due.
     pub(crate) fn watch(&mut self, node: usize, life: u64) {
         if self.nodes[node].life != life {
             return;
@@ -88,7 +88,7 @@ impl Simulation {
             let answer = Some(it.life);
             return self.send_ping(Ping { answer, ..ping });
         };
-        // An answer finds nobody after a restart.
+        // Ignore a response to a ping that was sent before a restart.
         if it.life == ping.life
             && alive
                 .liveness
@@ -122,9 +122,9 @@ impl Simulation {
         member.group.raft_mut().nodes_answer(all);
         if quiesced {
             self.counts.add(if all {
-                "looks at silent members"
+                "liveness checks of quiescent members"
             } else {
-                "silent members woken by a silent node"
+                "quiescent members woken by an unresponsive node"
             });
         }
         self.turn(node, group);

@@ -1,4 +1,4 @@
-//! That the simulated disk is as bad as it says, and no worse.
+//! Tests that the simulated disk has exactly the documented failure modes.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::io::ErrorKind;
@@ -6,7 +6,8 @@ use std::io::ErrorKind;
 use diwan_sim::{DiskCounts, SimDisk};
 use diwan_wal::{Directory, File};
 
-/// A durable file of four sectors of 1, of which two have been overwritten by 2, and one of these once more by 3.
+/// Returns a disk with a synced file of four sectors filled with 1. Two sectors are then
+/// overwritten with 2, and one of those again with 3, without a sync.
 fn written(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
     let file = disk.create("a").unwrap();
@@ -84,7 +85,8 @@ fn names_are_kept_or_lost_until_the_directory_is_synced() {
     assert!(kept > 10 && lost > 10);
 }
 
-/// As on Linux: the second sync finds nothing to do, readers see what was written, and the next crash takes it.
+/// As on Linux, the second sync writes nothing, readers still see the data, and the next crash
+/// loses it.
 #[test]
 fn a_failed_sync_loses_what_a_later_one_does_not_write() {
     let mut lost = 0;

@@ -1,34 +1,35 @@
-//! Worlds with a simulated engine, from fixed seeds.
+//! Simulation runs with an external log store, from fixed seeds.
 
 use diwan_sim::Counts;
 use diwan_sim::engine::{Flaw, Options, run};
 
-/// What must have happened at least once in the fixed worlds: a fault that never comes proves nothing.
+/// Events that must occur at least once across the fixed seeds. A fault that is never injected
+/// tests nothing.
 const HAPPENS: [&str; 24] = [
-    "appends refused",
+    "appends rejected",
     "disturbed networks",
-    "gets answered",
+    "gets completed",
     "leaderships",
-    "logs left in good order",
+    "graceful shutdowns",
     "logs taken",
     "nodes cut off",
     "nodes killed",
-    "nodes that stood still",
+    "nodes paused",
     "nodes that were asked to stop",
-    "operations refused",
+    "operations rejected",
     "operations with unknown outcome",
     "puts acknowledged",
-    "puts refused for want of space",
+    "puts rejected by a full store",
     "replies lost",
-    "requests doubled",
-    "requests late",
+    "requests duplicated",
+    "requests delayed",
     "requests lost",
-    "requests to an engine that is away",
+    "requests to an unavailable store",
     "snapshots frozen",
     "snapshots restored",
     "snapshots sealed",
-    "times the engine was away",
-    "times the engine was full",
+    "times the store was unavailable",
+    "times the store was full",
 ];
 
 #[test]
@@ -56,7 +57,7 @@ fn the_same_seed_gives_the_same_world() {
     assert_eq!(run(&options).digest, run(&options).digest);
 }
 
-/// What is left out on purpose is noticed.
+/// The simulation detects every seeded bug.
 #[test]
 #[ignore = "slow mutation test of external logs"]
 fn flaws_are_noticed() {

@@ -1,4 +1,5 @@
-//! What a log makes of an engine whose content is not what it wrote: it stops and says what is wrong, and appends nothing.
+//! Tests of corrupt or unexpected content in the external log store. The log must stop, report the
+//! problem and append nothing.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::cell::RefCell;
@@ -12,7 +13,8 @@ use bytes::Bytes;
 use diwan_external_protocol::{Block, Config, Leadership, Log, Rejection, Step, contract};
 use diwan_sim::engine::Model;
 
-/// Lets a log do what it wants with an engine that answers at once. Returns what it wanted done.
+/// Runs a log against a store that responds immediately, until it is idle. Returns the steps that
+/// the log produced.
 fn pump(log: &mut Log, model: &mut Model, now: &mut Duration) -> Vec<Step> {
     let mut steps = Vec::new();
     log.advance(*now);
@@ -43,7 +45,7 @@ fn config(node: &str) -> Config {
     config
 }
 
-/// An engine with a log of ten blocks that its owner has left.
+/// Returns a store with a log of ten blocks whose owner has resigned.
 fn written(snapshot_log_bytes: u64) -> Model {
     let (mut model, mut now) = (Model::default(), Duration::ZERO);
     let mut config = config("writer");
@@ -63,7 +65,7 @@ fn written(snapshot_log_bytes: u64) -> Model {
     model
 }
 
-/// What a reader that starts says when it stops.
+/// Starts a reader and returns the error with which it stops.
 fn says(model: &mut Model, config: Config) -> String {
     let mut now = Duration::from_secs(100);
     let mut log = Log::new(config, now);
@@ -77,10 +79,10 @@ fn says(model: &mut Model, config: Config) -> String {
         }
         now += Duration::from_secs(1);
     }
-    "it goes on".to_owned()
+    "no error".to_owned()
 }
 
-/// The model is an engine as the real ones are.
+/// The in-memory model satisfies the same contract as the real stores.
 #[test]
 fn the_model_keeps_the_contract() {
     let logs = RefCell::new(BTreeMap::<String, Model>::new());
@@ -95,10 +97,10 @@ fn the_model_keeps_the_contract() {
 #[test]
 fn what_is_whole_is_read() {
     let mut model = written(1 << 20);
-    assert_eq!(says(&mut model, config("reader")), "it goes on");
+    assert_eq!(says(&mut model, config("reader")), "no error");
     let mut model = written(300);
     assert!(model.block(0).is_none(), "a snapshot was taken");
-    assert_eq!(says(&mut model, config("reader")), "it goes on");
+    assert_eq!(says(&mut model, config("reader")), "no error");
 }
 
 #[test]
@@ -108,7 +110,10 @@ fn a_block_that_was_changed_is_named() {
     bytes[60] ^= 1;
     model.damage(4, Some(bytes.into()));
     let says = says(&mut model, config("reader"));
-    assert!(says.starts_with("block 4: its checksum is"), "{says}");
+    assert!(
+        says.starts_with("block 4: corrupt block: stored checksum"),
+        "{says}"
+    );
 }
 
 #[test]
@@ -117,7 +122,7 @@ fn a_block_that_is_missing_is_named() {
     model.damage(4, None);
     let says = says(&mut model, config("reader"));
     assert!(
-        says.starts_with("block 4 is missing, the log goes on to block 10"),
+        says.starts_with("block 4 is missing, but the log continues to block 10"),
         "{says}"
     );
 }
@@ -129,7 +134,10 @@ fn a_block_of_another_version_says_so() {
     bytes[4] = 9;
     model.damage(0, Some(bytes.into()));
     let says = says(&mut model, config("reader"));
-    assert!(says.contains("version 9 of the blocks' format"), "{says}");
+    assert!(
+        says.contains("unsupported block format version 9"),
+        "{says}"
+    );
 }
 
 #[test]
@@ -138,10 +146,10 @@ fn a_block_of_another_history_is_named() {
     let (mut block, _) = Block::read(&model.block(4).unwrap()).unwrap();
     block.commands = vec!["another command".into()];
     model.damage(4, Some(block.write().0));
-    // It is whole; the one after it does not follow it.
+    // The replaced block is valid by itself, but the next block no longer chains to it.
     let said = says(&mut model, config("reader"));
     assert!(
-        said.starts_with("block 5 is not the one that follows"),
+        said.starts_with("block 5 does not continue the log"),
         "{said}"
     );
 
@@ -150,7 +158,7 @@ fn a_block_of_another_history_is_named() {
     other.log = "another log".to_owned();
     let said = says(&mut model, other);
     assert!(
-        said.starts_with("block 0 is not the one that follows"),
+        said.starts_with("block 0 does not continue the log"),
         "{said}"
     );
 }
@@ -170,7 +178,7 @@ fn an_engine_that_lost_what_was_acknowledged_is_noticed() {
     };
     let said = error.to_string();
     assert!(
-        said.starts_with("the engine's log ends before block 8"),
+        said.starts_with("the stored log ends before block 8"),
         "{said}"
     );
 }
@@ -180,13 +188,13 @@ fn a_damaged_snapshot_is_named() {
     let mut model = written(300);
     model.damage_piece("other".into());
     let said = says(&mut model, config("reader"));
-    assert!(said.contains("its checksum is"), "{said}");
+    assert!(said.contains("stored checksum"), "{said}");
 
     let mut model = written(300);
     let mut small = config("reader");
     small.snapshot_bytes_max = 3;
     let said = says(&mut model, small);
-    assert!(said.contains("this node takes 3"), "{said}");
+    assert!(said.contains("this node's limit of 3"), "{said}");
 }
 
 #[test]

@@ -1,10 +1,13 @@
-//! Each published bug is put back in, and the simulator must notice; without it the same worlds hold.
-//! `cargo test -p diwan-sim --features seeded-bugs --test seeded_bugs`; `docs/seeded-bugs.md` tells the stories.
+//! Reintroduces published Raft bugs and checks that the simulator detects each one. The same seeds
+//! must pass without the bug.
+//!
+//! Run with `cargo test -p diwan-sim --features seeded-bugs --test
+//! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
 
 use diwan_raft::seeded_bugs::{Bug, Bugs};
 use diwan_sim::{Options, run};
 
-/// What catches each bug: the seed of a world, and a part of what the checks say.
+/// Each bug with a seed that detects it and a substring of the expected violation.
 const SEEDED_BUGS: [(Bug, u64, &str); 13] = [
     (Bug::VoteRequestBeforePersist, 499, "both lead term"),
     (Bug::VoteAnswerBeforePersist, 184, "both lead term"),
@@ -21,7 +24,7 @@ const SEEDED_BUGS: [(Bug, u64, &str); 13] = [
     (Bug::CatchUpNotPersisted, 196, "without the committed entry"),
 ];
 
-/// The world of the page cache.
+/// Seed that detects the page cache bug.
 const PAGE_CACHE: u64 = 2;
 
 fn world(seed: u64) -> Options {
@@ -58,7 +61,8 @@ fn every_bug_is_caught_and_its_world_holds_without_it() {
     }
 }
 
-/// Our own: after a failed sync and a restart of the process alone the log believed what the page cache showed.
+/// A former Diwan bug: after a failed sync and a process restart, the WAL trusted data that was
+/// only in the page cache.
 #[test]
 fn a_log_that_trusts_the_page_cache_is_caught() {
     let with = Options {

@@ -1,20 +1,21 @@
-//! Worlds that follow from fixed seeds and from fresh ones.
+//! Raft simulation runs from fixed and fresh seeds.
 
 use diwan_sim::{Counts, Options, run};
 
-/// Everything that must have happened at least once in the fixed worlds: a fault that never comes proves nothing.
+/// Events that must occur at least once across the fixed seeds. A fault that is never injected
+/// tests nothing.
 const HAPPENS: [&str; 63] = [
     "batches of several groups",
-    "batches of several groups doubled",
+    "batches of several groups duplicated",
     "batches of several groups lost",
     "bridges",
     "clock changes",
-    "commits told without entries",
+    "commit-only messages",
     "configurations",
     "corrupt ends cut like torn tails",
-    "corrupt logs refused",
+    "corrupt logs rejected",
     "crashes amid syncs of several groups",
-    "damage that nothing in use suffered",
+    "corruptions of unused data",
     "deaf leaders",
     "disks full",
     "disks lost",
@@ -26,50 +27,51 @@ const HAPPENS: [&str; 63] = [
     "younger clusters stopped",
     "disturbed networks",
     "entries read back",
-    "entries refused as unfitting",
+    "appends rejected for a log mismatch",
     "failing syncs",
-    "full disks with room again",
-    "gets answered",
+    "recoveries from a full disk",
+    "gets completed",
     "isolated members",
     "joint configurations",
     "killed processes",
-    "looks at silent members",
+    "liveness checks of quiescent members",
     "leaders elected",
     "members replaced",
     "members stopped by their disk",
     "membership changes completed",
     "membership changes failed",
     "one-way partitions",
-    "operations refused",
+    "operations rejected",
     "operations with unknown outcome",
-    "packets doubled",
+    "packets duplicated",
     "packets for members that are gone",
     "packets lost",
     "partitions",
     "pauses",
     "power failures",
-    "power failures after a word",
-    "power failures of all",
-    "proposals refused by a full disk",
+    "power failures after a message",
+    "power failures of all nodes",
+    "proposals rejected by a full disk",
     "puts acknowledged",
     "requests of non-members",
     "sectors corrupted",
-    "silent members woken by a silent node",
+    "quiescent members woken by an unresponsive node",
     "slow disks",
     "snapshots installed",
-    "snapshots refused by a full disk",
+    "snapshots rejected by a full disk",
     "snapshots taken",
     "step-downs without majority",
     "syncs of several groups",
     "torn tails cut",
     "transfers",
     "transfers failed",
-    "votes refused by blank members",
-    "writes by way of the reserve",
-    "writes refused by a full disk",
+    "votes rejected by blank members",
+    "writes into the reserve",
+    "writes rejected by a full disk",
 ];
 
-/// A leader that does not know the commit index yet reaches a node that has lost its disk.
+/// Seed in which a leader that does not know the commit index yet reaches a node that has lost its
+/// disk.
 const NEW_LEADER_REACHES_EMPTY_NODE: u64 = 656_070_659;
 
 fn live_through(seeds: impl Iterator<Item = u64>) -> Counts {
@@ -87,8 +89,9 @@ fn live_through(seeds: impl Iterator<Item = u64>) -> Counts {
 
 #[test]
 fn fixed_worlds_hold_and_everything_happens_in_them() {
-    // Beyond the first ones: several groups that may be silent, a group of one member that nobody found who guessed, votes so
-    // late that they make a leader of a term that is over, and a member that starts after the first leader has gone.
+    // The extra seeds cover several groups that quiesce, a single-member group that guessing
+    // clients never find, delayed votes that elect a leader for a past term, and a member that
+    // starts after the first leader has failed.
     let total = live_through((0..64).chain([
         95,
         1785,

@@ -1,5 +1,7 @@
-//! `diwan sim job`: three simulated nodes whose leaders die. Each due time is decided once, or accounted for by its misfire rule, and each
-//! run has its result.
+//! Scheduler simulation behind `diwan sim job`: three nodes whose leaders crash.
+//!
+//! Checks that each due time triggers exactly once or is handled by the job's misfire rule, and
+//! that each run has a result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use diwan_scheduler::state::{
     Scheduler, Spec, Why,
 };
 
-/// Lives through one schedule of a minute of faults. With `is_mute`, a flaw, executors answer and nobody listens.
+/// Executes one simulation run with a minute of faults. `is_mute` injects a bug that discards the
+/// executors' results.
 #[must_use]
 pub fn run(seed: u64, is_mute: bool) -> Report {
     let world = Simulation {
@@ -24,7 +27,8 @@ pub fn run(seed: u64, is_mute: bool) -> Report {
     live(seed, world)
 }
 
-/// The same with five seconds of faults, and with jobs that are due as long: a tenth of the work.
+/// Executes a short simulation run, with five seconds of faults and correspondingly short
+/// schedules. It takes a tenth of the work of `run`.
 #[must_use]
 pub fn run_briefly(seed: u64) -> Report {
     let world = Simulation {
@@ -43,15 +47,15 @@ fn version(seed: u64) -> u32 {
     }
 }
 
-/// What operators do, and executors that do as they are told.
+/// Workload of simulated operators and executors.
 #[derive(Clone, Default)]
 struct Simulation {
     changes: u64,
-    /// Runs that executors were given: job, due time, attempt.
+    /// Job, due time and attempt of each run sent to an executor, by run ID.
     seen: BTreeMap<u64, (i32, u64, u32)>,
-    /// What executors will say of runs that they do not have, or whose result they have told.
+    /// Pending spurious results, for runs that the executor does not have or has already reported.
     stray: Vec<Command>,
-    /// The runs of which they say so.
+    /// IDs of the runs that have spurious results.
     mistaken: BTreeSet<u64>,
     is_mute: bool,
     is_brief: bool,
@@ -61,7 +65,8 @@ struct Simulation {
 const BEGINNING_MS: u64 = 1_800_000_000_000;
 
 fn job(random: &mut Random, is_brief: bool) -> Command {
-    // They end with the world's first minutes, on 2027-01-15 from 08:00 on.
+    // The schedules end within the first minutes of the simulation, which starts on 2027-01-15 at
+    // 08:00.
     let cron = |text: &str| Schedule {
         cron: Some(text.into()),
         zone: Some("UTC".into()),
@@ -93,7 +98,7 @@ fn job(random: &mut Random, is_brief: bool) -> Command {
         ]),
         retries: u32::try_from(random.below(3)).unwrap_or_default(),
         on_unknown: *random.pick(&[OnUnknown::DoNothing, OnUnknown::Retry]),
-        // Those behind it only, so that no job follows itself.
+        // Only a job with a higher number can be a child, which prevents cycles.
         children: (number < 4 && random.below(3) == 0)
             .then(|| format!("job-{}", number + 1))
             .into_iter()
@@ -155,7 +160,10 @@ impl Script for Simulation {
         let run = trigger.run;
         let what = (run.job, run.due_ms, run.attempt);
         let known = *self.seen.entry(run.id).or_insert(what);
-        assert_eq!(known, what, "a run that is sent again is the same one");
+        assert_eq!(
+            known, what,
+            "a resent run must have the same job, due time and attempt"
+        );
         if self.is_mute {
             return Command::Tick;
         }
@@ -165,7 +173,8 @@ impl Script for Simulation {
             Command::Result { run, outcome }
         };
         if run.id.is_multiple_of(5) {
-            // Another result; and that of a run which may not be due yet, or not be at all.
+            // Queue a second result for this run, and a result for a run that may not be due yet or
+            // may never exist.
             self.stray
                 .extend([result(run.id, 502), result(run.id + 1, 500)]);
             self.mistaken.extend([run.id, run.id + 1]);
@@ -180,7 +189,7 @@ impl Script for Simulation {
                 outcome,
             };
         }
-        // Every third fails.
+        // Every third run fails.
         let code = if run.id.is_multiple_of(3) { 500 } else { 200 };
         result(run.id, code)
     }
@@ -197,10 +206,13 @@ impl Script for Simulation {
             }
             let is_scheduled = run.request_id.is_none() && run.attempt == 1;
             if is_scheduled && !decided.insert((run.job, run.due_ms, run.shard)) {
-                return Err(format!("{} ran twice for {}", run.name, run.due_ms));
+                return Err(format!(
+                    "job {} ran twice for due time {}",
+                    run.name, run.due_ms
+                ));
             }
             if run.state == RunState::Succeeded && run.id.is_multiple_of(3) {
-                return Err(format!("run {} has the result of another one", run.id));
+                return Err(format!("run {} has the result of another run", run.id));
             }
         }
         for job in state.jobs().iter() {
@@ -221,11 +233,14 @@ impl Script for Simulation {
                                 ..
                             })),
                         ) => misfire == Misfire::DoNothing || is_decided(from_ms),
-                        // Somebody asked for one at that very time.
+                        // A manual trigger coincided with this due time.
                         (_, why) => matches!(why, Ok(Why::Runs(_))),
                     };
                 if !is_accounted {
-                    return Err(format!("{} did not run for {due_ms}", job.name()));
+                    return Err(format!(
+                        "job {} did not run for due time {due_ms}",
+                        job.name()
+                    ));
                 }
                 due = timing.next(due_ms);
             }

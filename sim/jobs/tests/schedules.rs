@@ -1,4 +1,4 @@
-//! Fixed seeds of the scheduler's simulation.
+//! Scheduler simulation runs from fixed seeds.
 
 use diwan_job_sim::{run, run_briefly};
 
@@ -8,7 +8,7 @@ fn each_due_time_is_decided_once_while_leaders_die() {
     for seed in diwan_sim::seeds(0..100) {
         let report = run(seed, false);
         assert!(report.violation.is_none(), "{report}");
-        assert!(report.counts.get("leaders dead") > 0);
+        assert!(report.counts.get("leaders crashed") > 0);
         runs += report.counts.get("effects");
     }
     assert!(runs > 3_000, "{runs}");
@@ -21,7 +21,7 @@ fn brief_schedules_hold() {
     for seed in diwan_sim::seeds(0..2_000) {
         let report = run_briefly(seed);
         assert!(report.violation.is_none(), "{report}");
-        deaths += report.counts.get("leaders dead");
+        deaths += report.counts.get("leaders crashed");
     }
     assert!(deaths > 200, "{deaths}");
 }

@@ -1,4 +1,4 @@
-//! A bank: accounts, and a fence in the same local transaction as each change of them.
+//! Simulated banks. Each change to an account shares a local transaction with its fence record.
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
@@ -17,7 +17,7 @@ pub(crate) enum Side {
     Credit,
 }
 
-/// What a bank is asked.
+/// A request to a bank.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
     pub(crate) key: FenceKey,
@@ -27,14 +27,14 @@ pub(crate) struct Order {
     pub(crate) cents: i64,
 }
 
-/// What it says.
+/// A bank's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// It is done, now or before.
+    /// The operation was executed, by this request or an earlier one.
     Done(Entered),
-    /// The business says no; nothing is changed.
+    /// A business rule rejected the operation. No account changed.
     Refused,
-    /// The fence says no.
+    /// The fence rejected the operation.
     Fenced(Rejection),
 }
 
@@ -45,14 +45,14 @@ pub(crate) struct Account {
     pub(crate) closed: bool,
 }
 
-/// All banks: which account is whose does not matter to them.
+/// Accounts and fence records of all banks. Which bank owns an account is irrelevant here.
 #[derive(Debug)]
 pub(crate) struct Banks {
     pub(crate) accounts: Vec<Account>,
     rows: BTreeMap<FenceKey, FenceStatus>,
 }
 
-/// The rows within a local transaction.
+/// Fence records as seen by one local transaction.
 struct Rows<'a> {
     rows: &'a mut BTreeMap<FenceKey, FenceStatus>,
     before: Option<(FenceKey, Option<FenceStatus>)>,
@@ -108,12 +108,12 @@ impl FenceStore for Rows<'_> {
     }
 }
 
-/// The store's futures are ready at once.
+/// Returns the output of a future that is immediately ready, as all futures of the fence store are.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     let mut context = Context::from_waker(Waker::noop());
     match pin!(future).poll(&mut context) {
         Poll::Ready(value) => value,
-        Poll::Pending => unreachable!("nothing is waited for"),
+        Poll::Pending => unreachable!("the simulated fence store never blocks"),
     }
 }
 
@@ -123,7 +123,7 @@ impl Banks {
         Self { accounts, rows }
     }
 
-    /// Carries an order out in one local transaction.
+    /// Executes an order in one local transaction.
     pub(crate) fn carry_out(&mut self, order: &Order, flaw: Option<Flaw>) -> Reply {
         if flaw == Some(Flaw::NoFence) {
             self.rows.remove(&order.key);
@@ -131,7 +131,7 @@ impl Banks {
         let is_credit = order.side == Side::Credit;
         let tried = self.rows.get(&order.key) == Some(&FenceStatus::Tried);
         if order.operation == Operation::Compensate && is_credit && tried {
-            // What was paid may be spent.
+            // A credit cannot be compensated because the money may already be spent.
             return Reply::Refused;
         }
         let mut rows = Rows {
@@ -142,7 +142,9 @@ impl Banks {
             Ok(Entered::Nothing) => return Reply::Done(Entered::Nothing),
             Ok(Entered::Do) => Entered::Do,
             Err(FenceError::Refused(refusal)) => return Reply::Fenced(refusal),
-            Err(FenceError::Contended) => unreachable!("one after the other"),
+            Err(FenceError::Contended) => {
+                unreachable!("orders execute sequentially, so the fence has no contention")
+            }
             Err(FenceError::Store(never)) => match never {},
         };
         let account = &mut self.accounts[order.account];
@@ -153,7 +155,7 @@ impl Banks {
             Operation::Try | Operation::Act if is_short || is_closed => {
                 rows.roll_back();
                 if order.operation == Operation::Act && flaw != Some(Flaw::RefusalsForgotten) {
-                    // A refusal stands: an earlier attempt that comes later must not be carried out.
+                    // Make the rejection permanent: a delayed earlier attempt must not be executed.
                     self.rows.insert(order.key.clone(), FenceStatus::Suspended);
                 }
                 return Reply::Refused;
@@ -172,19 +174,19 @@ impl Banks {
         Reply::Done(entered)
     }
 
-    /// Whether an order has paid.
+    /// Returns whether the order credited an account.
     pub(crate) fn has_paid(order: &Order, said: Reply) -> bool {
         let pays = matches!(order.operation, Operation::Commit | Operation::Act);
         order.side == Side::Credit && pays && said == Reply::Done(Entered::Do)
     }
 
-    /// An account that has less than nothing.
+    /// Returns an overdrawn account, if any.
     pub(crate) fn short(&self) -> Option<usize> {
         let is_short = |one: &Account| one.held < 0 || one.balance < one.held;
         self.accounts.iter().position(is_short)
     }
 
-    /// What stands of a branch or a step.
+    /// Returns the fence status of a TCC branch or saga step.
     pub(crate) fn row(&self, key: &FenceKey) -> Option<FenceStatus> {
         self.rows.get(key).copied()
     }

@@ -1,9 +1,12 @@
-//! A simulated world that tries to lose money: transfers between banks, as sagas and as TCC transactions. The engine of sagas, the
-//! coordinator, the form of their commands in the log, their snapshots and the participants' fence are the production code;
-//! nodes, messages, the banks' stores and the clock follow from a seed. [`run`] lives through one schedule; the same seed
-//! always gives the same report, digest included.
+//! Deterministic simulation of bank transfers, run as sagas and as TCC transactions, that checks
+//! that no money is lost.
 //!
-//! Whoever is paid may spend it at once, so that a credit that is taken back leaves somebody short.
+//! The saga engine, the coordinator, their log command encoding, their snapshots and the
+//! participants' fence are production code. Nodes, messages, the banks' stores and the clock are
+//! simulated from a seed. Start at [`run`], which executes one run. The same seed always produces
+//! the same report, including the digest.
+//!
+//! A payee may spend a credit immediately, so undoing a credit overdraws the account.
 
 mod bank;
 mod machines;

@@ -1,17 +1,17 @@
-//! The sagas: transfers that `diwan saga check --strict` accepts.
+//! Saga definitions for transfers. All of them pass `diwan saga check --strict`.
 
 use diwan_saga::build::{Machine, Recover, State, Status, Task};
 use serde_json::Value;
 
 pub(crate) const REFUSED: &str = "com.diwan.bank.Refused";
-/// From one account to another.
+/// Name of the saga that transfers from one account to another.
 pub(crate) const TRANSFER: &str = "transfer";
-/// Half from each of two accounts.
+/// Name of the saga that debits half of the amount from each of two accounts in sequence.
 pub(crate) const SPLIT: &str = "split";
-/// The same, both at once.
+/// Name of the saga that debits half of the amount from each of two accounts concurrently.
 pub(crate) const FORK: &str = "fork";
 
-/// All machines, in Seata's state language.
+/// Returns all saga definitions in Seata's state language.
 #[must_use]
 pub fn machines() -> [Value; 3] {
     [transfer(), split(), fork()]
@@ -30,8 +30,8 @@ fn debit(account: &str, cents: &str, refund: &State, refused: &State) -> Task {
         .retry(&[], 2, 0.5, 2.0)
 }
 
-/// Nothing leads from a credit to compensation, but for somebody who decides so: then the bank is asked never to make it, which it refuses
-/// if it has.
+/// Adds the credit step. It is compensated only on an operator's decision. The compensation asks
+/// the bank never to make the credit, and the bank rejects that if it already has.
 fn credit(machine: &mut Machine) -> State {
     let done = machine.succeed("Done");
     let forbid = machine.task("Forbid", task("forbid", "$.[to]", "$.[cents]"));
@@ -41,7 +41,7 @@ fn credit(machine: &mut Machine) -> State {
 }
 
 fn undone(machine: &mut Machine) -> State {
-    let failed = machine.fail("Failed", "REFUSED", "a bank has refused");
+    let failed = machine.fail("Failed", "REFUSED", "a bank rejected the transfer");
     machine.compensate("Undo", &failed)
 }
 
@@ -50,7 +50,7 @@ fn transfer() -> Value {
     let credit = credit(&mut machine);
     let refused = undone(&mut machine);
     let refund = machine.task("Refund", task("refund", "$.[from]", "$.[cents]"));
-    // A refusal counts: there is nothing to be undone.
+    // A rejection is a definite failure, so the debit needs no compensation.
     let debit = debit("$.[from]", "$.[cents]", &refund, &refused)
         .status("#root == true", Status::Succeeded)
         .status(&format!("$Exception{{{REFUSED}}}"), Status::Failed)
@@ -59,7 +59,7 @@ fn transfer() -> Value {
     machine.start(&debit)
 }
 
-/// Half of the money from one account.
+/// Adds a step that debits half of the amount from one account.
 fn half(
     machine: &mut Machine,
     [name, undo]: [&str; 2],

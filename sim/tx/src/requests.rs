@@ -1,4 +1,4 @@
-//! Who waits for what a bank says, and what is made of it.
+//! Conversion between saga or TCC calls and bank orders, and between bank responses and outcomes.
 
 use diwan_saga::engine::{Call, CallId, Exception, Kind, Outcome};
 use diwan_seata::{BranchEnd, BranchStatus};
@@ -11,29 +11,29 @@ use crate::machines::REFUSED;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Waiter {
-    /// The host of sagas that led then.
+    /// The saga host that was the leader in `epoch`.
     Call { epoch: u64, call: CallId },
-    /// The coordinator that led then.
+    /// The coordinator that was the leader in `epoch`.
     Branch {
         epoch: u64,
         transaction: i64,
         branch: i64,
         commit: bool,
     },
-    /// The application that makes a transfer.
+    /// The application that runs the try phase of a transfer.
     Try { transfer: usize, side: Side },
 }
 
-/// Why nothing was said.
+/// Reason why a call received no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Silence {
-    /// Nobody was there.
+    /// The connection failed, so the call was not delivered.
     Connect,
-    /// Nobody knows.
+    /// The call timed out, so its outcome is unknown.
     Timeout,
 }
 
-/// The key of a saga's step: what undoes it has the same.
+/// Returns the fence key of a saga step. Its compensation uses the same key.
 pub(crate) fn step_key(saga: &str, side: Side, account: usize) -> Result<FenceKey, KeyTooLong> {
     FenceKey::step(saga, &format!("{side:?} {account}"))
 }
@@ -53,7 +53,7 @@ pub(crate) fn resource(side: Side) -> &'static str {
     }
 }
 
-/// What a saga's call asks of a bank.
+/// Converts a saga call to a bank order.
 pub(crate) fn of_call(call: &Call) -> Option<Order> {
     let number = |at: usize| call.args.get(at)?.as_i64();
     let (side, operation) = match &*call.service.method {
@@ -73,12 +73,12 @@ pub(crate) fn of_call(call: &Call) -> Option<Order> {
     })
 }
 
-/// What a branch was registered with: account and cents.
+/// Encodes the application data of a branch: the account and the amount in cents.
 pub(crate) fn data(account: usize, cents: i64) -> String {
     format!("{account} {cents}")
 }
 
-/// What the coordinator asks of a bank.
+/// Converts a phase-two request of the coordinator to a bank order.
 pub(crate) fn of_branch(end: &BranchEnd, commit: bool) -> Option<Order> {
     let (account, cents) = end.application_data.split_once(' ')?;
     let side = match end.resource_id.as_str() {
@@ -98,12 +98,12 @@ pub(crate) fn of_branch(end: &BranchEnd, commit: bool) -> Option<Order> {
     })
 }
 
-/// What the host makes of it.
+/// Converts a bank's response to the outcome of a saga call.
 pub(crate) fn outcome(said: Result<Reply, Silence>) -> Outcome {
     let network = |kind, class: &str| {
         Outcome::Exception(Exception {
             kind,
-            ..Exception::business(class, "no answer")
+            ..Exception::business(class, "no response")
         })
     };
     match said {
@@ -115,7 +115,7 @@ pub(crate) fn outcome(said: Result<Reply, Silence>) -> Outcome {
     }
 }
 
-/// What the resource manager answers.
+/// Converts a bank's response to the branch status that a resource manager reports.
 pub(crate) fn branch_status(said: Result<Reply, Silence>, commit: bool) -> Option<BranchStatus> {
     match (said, commit) {
         (Err(_), _) => None,

@@ -1,4 +1,4 @@
-//! The world: what happens when.
+//! Event loop of the transaction simulation.
 
 mod messages;
 
@@ -25,44 +25,45 @@ use crate::requests::{Silence, Waiter, of_branch, of_call};
 use crate::tcc::Tcc;
 
 const SECOND_US: u64 = 1_000_000;
-/// Transfers come, and everything fails, for so long.
+/// Length of the phase with new transfers and faults.
 const FAULTS_US: u64 = 60 * SECOND_US;
-/// After that everything must have ended within a day.
+/// Time after the fault phase within which all transactions must finish.
 const DAY_US: u64 = 24 * 3_600 * SECOND_US;
 const EVENTS_MAX: u64 = 200_000;
 const ACCOUNTS: usize = 4;
 const ACCOUNTS_OF_A_BANK: usize = 2;
 const OPENING: i64 = 60;
-/// Somebody looks after sagas that are stuck each ten minutes.
+/// Interval at which the simulated operator checks for stuck sagas.
 const OPERATOR_US: u64 = 600 * SECOND_US;
-/// Those that were tried in vain so often.
+/// Number of failed recovery attempts after which a saga is considered stuck.
 const STUCK_TRIES: u32 = 10;
-/// A call without an answer is given up after this.
+/// Timeout of a call to a bank.
 const CALL_US: u64 = 2 * SECOND_US;
-/// When the world begins, in microseconds since 1970.
+/// Start time of the simulation, in microseconds since the Unix epoch.
 const BEGINNING_US: u64 = 1_800_000_000_000_000;
 
-/// What is broken on purpose, to see that it is noticed.
+/// A seeded bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// Banks carry out whatever comes.
+    /// Banks execute every order without consulting the fence.
     NoFence,
-    /// A bank that has refused a saga's step may carry out an earlier attempt of it.
+    /// A bank that rejected a saga step may still execute a delayed earlier attempt.
     RefusalsForgotten,
-    /// Who begins to lead makes no calls again.
+    /// A new leader does not repeat outstanding calls.
     CallsForgotten,
-    /// Nodes answer before the log has it.
+    /// Leaders respond before the command is committed.
     AnswersTooEarly,
-    /// That a call reached nobody is believed although another leader may have made it before.
+    /// A connection failure is taken as proof that a call was never delivered, although a previous
+    /// leader may have made the call.
     EarlierCallsForgotten,
 }
 
-/// Which world.
+/// Parameters of a simulation run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Everything follows from it.
+    /// Seed that determines the whole run.
     pub seed: u64,
-    /// None in a world that is to hold.
+    /// Bug to inject. `None` for a run that is expected to pass.
     pub flaw: Option<Flaw>,
 }
 
@@ -103,22 +104,22 @@ pub(crate) enum Which {
 }
 
 pub(crate) enum Event {
-    /// A transfer begins.
+    /// A transfer starts.
     Start(usize),
-    /// Its decision is said again.
+    /// The application retries the commit or rollback request of a transfer.
     Decide(usize),
     /// An order reaches its bank.
     Request(u64, Order),
     Answer(u64, Reply),
     Timeout(u64),
-    /// The outcome of a call that the log did not take is proposed again.
+    /// The outcome of a call is proposed again after the previous proposal got no response.
     Returned(Command),
     Elect(Which),
     Restart(Which, usize),
-    /// Time has passed.
+    /// A timer is due.
     Tick,
     Fault,
-    /// Somebody looks after sagas that are stuck.
+    /// The operator checks for stuck sagas.
     Operate,
 }
 
@@ -134,7 +135,7 @@ pub(crate) struct Transfer {
     pub(crate) other: usize,
     pub(crate) to: usize,
     pub(crate) cents: i64,
-    /// Who makes it is dead.
+    /// Whether the application that runs the transfer has crashed.
     pub(crate) is_dead: bool,
 }
 
@@ -147,10 +148,10 @@ pub(crate) struct Simulation {
     pub(crate) sagas: Group<SagaService>,
     pub(crate) coordinator: Group<TxService>,
     pub(crate) banks: Banks,
-    /// Each bank is down until then.
+    /// Time until which each bank is down.
     down_us: [u64; ACCOUNTS / ACCOUNTS_OF_A_BANK],
     waiting: BTreeMap<u64, Waiter>,
-    /// Orders on their way.
+    /// Number of orders in flight.
     travelling: usize,
     pub(crate) transfers: Vec<Transfer>,
     pub(crate) spent: i64,
@@ -160,7 +161,7 @@ pub(crate) struct Simulation {
     pub(crate) broken: Option<String>,
 }
 
-/// Lives through one schedule.
+/// Executes one simulation run.
 #[must_use]
 pub fn run(options: &Options) -> Report {
     let mut world = Simulation::new(*options);
@@ -268,20 +269,23 @@ impl Simulation {
                 return;
             }
             let Some(((at_us, _), event)) = self.events.pop_first() else {
-                self.broken = Some("nothing happens any more, and something is open".into());
+                self.broken = Some("no events remain, but a transfer is unfinished".into());
                 return;
             };
             self.now_us = self.now_us.max(at_us);
             lived += 1;
             if lived > EVENTS_MAX || self.now_us > BEGINNING_US + FAULTS_US + DAY_US {
-                self.broken = Some(format!("it does not end: {}", self.open()));
+                self.broken = Some(format!(
+                    "transfers did not finish within the time or event limit: {}",
+                    self.open()
+                ));
                 return;
             }
             self.happen(event);
         }
     }
 
-    /// Nothing is on its way, and nothing is left to be done.
+    /// Returns whether no message is in flight and no work is pending.
     fn is_quiet(&self) -> bool {
         let sagas = self.sagas.shared().is_some_and(|sagas| {
             let sagas = sagas.lock();
@@ -317,11 +321,11 @@ impl Simulation {
             }
             Event::Answer(token, said) => match self.waiting.remove(&token) {
                 Some(waiter) => self.on_reply(waiter, Ok(said)),
-                None => self.counts.add("answers too late"),
+                None => self.counts.add("late responses"),
             },
             Event::Timeout(token) => {
                 if let Some(waiter) = self.waiting.remove(&token) {
-                    self.counts.add("calls without an answer");
+                    self.counts.add("calls timed out");
                     self.on_reply(waiter, Err(Silence::Timeout));
                 }
             }
@@ -334,7 +338,7 @@ impl Simulation {
         }
     }
 
-    // Groups.
+    // Replicated groups.
 
     fn fate(&mut self, which: Which) -> ProposalOutcome {
         let is_early = self.options.flaw == Some(Flaw::AnswersTooEarly);
@@ -351,9 +355,9 @@ impl Simulation {
         match fate {
             ProposalOutcome::Answered => {}
             ProposalOutcome::Lost | ProposalOutcome::Early => {
-                self.counts.add("leaders dead before a write")
+                self.counts.add("leaders crashed before a write")
             }
-            ProposalOutcome::Unknown => self.counts.add("leaders dead after a write"),
+            ProposalOutcome::Unknown => self.counts.add("leaders crashed after a write"),
         }
         if fate != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 3 * SECOND_US);
@@ -389,7 +393,7 @@ impl Simulation {
             })
             .collect();
         if all.len() <= NODES / 2 {
-            // There is no majority.
+            // Retry later, because no majority is running.
             return self.after(100_000, Event::Elect(which));
         }
         let node = *self.random.pick(&all);
@@ -401,7 +405,7 @@ impl Simulation {
     }
 
     fn restart(&mut self, which: Which, node: usize) {
-        self.counts.add("nodes started again");
+        self.counts.add("nodes restarted");
         let restarted = match which {
             Which::Sagas => self.sagas.restart(node),
             Which::Transactions => self.coordinator.restart(node),
@@ -411,7 +415,7 @@ impl Simulation {
         }
     }
 
-    /// Says to the logs that time has passed, if that makes a difference.
+    /// Proposes a tick to each log whose service has a due timer.
     fn keep_time(&mut self) {
         let sagas = self.sagas.shared();
         let sagas_us = sagas.and_then(|sagas| Some(sagas.lock().due_ms()? * 1_000));
@@ -434,7 +438,7 @@ impl Simulation {
         }
     }
 
-    /// What those who lead want done.
+    /// Performs the calls and effects that the leaders requested.
     fn on_signals(&mut self) {
         loop {
             let (sagas, transactions) = (self.sagas.signals(), self.coordinator.signals());
@@ -525,14 +529,17 @@ impl Simulation {
             },
         };
         let answer = self.propose(Which::Sagas, host::batch(&[start]));
-        // Nobody knows: the same id again is the same saga. One in a hundred is asked again although it was answered.
+        // Retry if the outcome is unknown. Starting with the same ID is idempotent. One in a
+        // hundred starts is also repeated despite a response.
         if answer.is_none() || self.random.permille(10) {
             self.after(SECOND_US / 2, Event::Start(transfer));
         }
     }
 
-    /// A credit that was in doubt and is refused for good may have been made, as far as the engine knows. Somebody decides to undo the
-    /// saga: its machine asks the bank never to make that credit.
+    /// Compensates stuck sagas, as an operator would.
+    ///
+    /// If a credit was in doubt and is then rejected permanently, the saga engine cannot rule out
+    /// that it was made. The compensation asks the bank never to make that credit.
     fn operate(&mut self) {
         self.after(OPERATOR_US, Event::Operate);
         let Some(sagas) = self.sagas.shared() else {
@@ -552,12 +559,12 @@ impl Simulation {
             undo.collect()
         };
         for compensate in stuck {
-            self.counts.add("sagas that somebody decides to undo");
+            self.counts.add("sagas compensated by the operator");
             self.propose(Which::Sagas, host::batch(&[compensate]));
         }
     }
 
-    // What fails by itself.
+    // Fault injection.
 
     fn fault(&mut self) {
         if !self.is_faulty() {
@@ -576,7 +583,7 @@ impl Simulation {
                 }
             }
             1 => {
-                self.counts.add("nodes dead");
+                self.counts.add("nodes crashed");
                 let was_leader = match which {
                     Which::Sagas => {
                         let leads = self.sagas.leader() == Some(node);
@@ -604,7 +611,7 @@ impl Simulation {
                 }
             }
             _ => {
-                self.counts.add("banks dead");
+                self.counts.add("banks crashed");
                 let account = self.random.below(ACCOUNTS as u64) as usize;
                 self.bank_dies(account);
             }
@@ -636,7 +643,7 @@ fn transfer(random: &mut Random, number: u64) -> Transfer {
 }
 
 impl Transfer {
-    /// Whom a saga takes money from.
+    /// Returns the accounts that a saga debits.
     pub(crate) fn payers(&self, machine: &str) -> Vec<(Side, usize)> {
         match machine {
             TRANSFER => vec![(Side::Debit, self.from)],

@@ -1,4 +1,5 @@
-//! The application that makes transfers as TCC transactions: it begins, has both sides tried, and decides.
+//! Simulated application that runs transfers as TCC transactions: begin, try both sides, then
+//! commit or roll back.
 
 use diwan_seata::{BranchType, GlobalStatus};
 use diwan_tx::state::{Begin, Kind, Register};
@@ -8,30 +9,31 @@ use crate::bank::{Order, Reply, Side};
 use crate::requests::{Silence, Waiter, branch_key, data, resource};
 use crate::simulation::{Event, Simulation, Way};
 
-/// Transactions that are begun for one transfer, if the coordinator does not answer.
+/// Maximum number of retries of the begin request for one transfer.
 const BEGINS_MAX: u32 = 3;
-/// What nobody answered is asked again after this.
+/// Delay before a request without a response is retried.
 const PAUSE_US: u64 = 200_000;
 
-/// How far a transfer is.
+/// Progress of a TCC transfer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tcc {
     begins: u32,
     pub(crate) transaction: i64,
     pub(crate) xid: String,
-    /// What was registered: which side, and its number.
+    /// Side and ID of each registered branch.
     pub(crate) branches: Vec<(Side, i64)>,
     decision: Option<bool>,
-    /// What the coordinator has promised.
+    /// Decision that the coordinator acknowledged: true for commit, false for rollback.
     pub(crate) told: Option<bool>,
 }
 
 impl Simulation {
-    /// Whether the application dies now: it says nothing more.
+    /// Crashes the application at random. Returns whether it has crashed, in which case it sends no
+    /// more requests.
     fn dies(&mut self, transfer: usize) -> bool {
         let dies = self.is_faulty() && self.random.permille(15);
         if dies {
-            self.counts.add("applications dead in the middle");
+            self.counts.add("applications crashed during a transfer");
             self.transfers[transfer].is_dead = true;
         }
         self.transfers[transfer].is_dead
@@ -60,7 +62,7 @@ impl Simulation {
                 tcc.begins += 1;
                 self.after(PAUSE_US, Event::Start(transfer));
             }
-            // Whatever began is ended by its timeout.
+            // Any transaction that did start is rolled back by its timeout.
             None => {}
         }
     }
@@ -129,7 +131,7 @@ impl Simulation {
         self.say_decision(transfer);
     }
 
-    /// Asks until it is answered.
+    /// Sends the commit or rollback request, and retries until the coordinator responds.
     pub(crate) fn say_decision(&mut self, transfer: usize) {
         if self.dies(transfer) {
             return;
@@ -152,7 +154,8 @@ impl Simulation {
     }
 }
 
-/// What a client may rely on from then on.
+/// Returns the decision that a status guarantees to the client: true for commit, false for
+/// rollback.
 fn promise(status: GlobalStatus) -> Option<bool> {
     match status {
         GlobalStatus::Committed

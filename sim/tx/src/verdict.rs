@@ -1,4 +1,4 @@
-//! What must hold when everything has come to rest.
+//! Invariants checked after all transfers have finished.
 
 use diwan_saga::engine::Status;
 use diwan_tx_client::fence::FenceStatus;
@@ -9,7 +9,7 @@ use crate::simulation::{Simulation, Transfer, Way};
 use crate::tcc::Tcc;
 
 impl Simulation {
-    /// What is open, for people.
+    /// Describes the unfinished sagas and transactions, for diagnostics.
     pub(crate) fn open(&self) -> String {
         let mut open = Vec::new();
         if let Some(sagas) = self.sagas.shared() {
@@ -50,12 +50,15 @@ impl Simulation {
         let held: i64 = self.banks.accounts.iter().map(|one| one.held).sum();
         if balances + self.spent != self.opening() {
             self.broken = Some(format!(
-                "there were {}, and there are {balances} and {} spent",
+                "money is not conserved: the opening total was {}, but balances sum to \
+                 {balances} and {} was spent",
                 self.opening(),
                 self.spent
             ));
         } else if held != 0 {
-            self.broken = Some(format!("{held} are held for nobody"));
+            self.broken = Some(format!(
+                "{held} cents are still reserved after all transactions finished"
+            ));
         }
     }
 
@@ -73,11 +76,11 @@ impl Simulation {
             taken == 0 && !paid,
         );
         let Some(sagas) = self.sagas.shared() else {
-            return Err("nobody leads".into());
+            return Err("the saga group has no leader".into());
         };
         let sagas = sagas.lock();
         let Some(saga) = sagas.get(&transfer.id) else {
-            return Err("its saga is gone".into());
+            return Err("saga not found".into());
         };
         match (saga.status, saga.compensation) {
             (Status::Succeeded, None) if all => Ok("sagas done"),
@@ -96,7 +99,8 @@ impl Simulation {
                 });
                 let states: Vec<String> = states.collect();
                 Err(format!(
-                    "its saga is {status:?}/{compensation:?}; {taken} have paid, the receiver has it: {paid}; {}",
+                    "saga status {status:?}/{compensation:?} does not match the banks: \
+                     {taken} accounts debited, payee credited: {paid}; {}",
                     states.join(", ")
                 ))
             }
@@ -118,7 +122,7 @@ impl Simulation {
             (2, Some(true) | None) if !tried => Ok("transactions committed"),
             (0, Some(false) | None) if !tried => Ok("transactions rolled back"),
             _ => Err(format!(
-                "{rows:?}, and the application was told {:?}",
+                "branch states {rows:?} are inconsistent with the acknowledged decision {:?}",
                 tcc.told
             )),
         }

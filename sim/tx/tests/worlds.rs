@@ -1,4 +1,5 @@
-//! Schedules in which everything fails that can: no money is lost, nothing is left half done, everything ends.
+//! Runs with all fault types. No money may be lost, no transfer may be partial, and every transfer
+//! must finish.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan_tx_sim::{Counts, Flaw, Options, run};
@@ -25,7 +26,7 @@ fn the_same_seed_is_the_same_world() {
     }
 }
 
-/// What must be there is missed: a world without it breaks.
+/// The simulation detects every seeded bug.
 #[test]
 fn what_is_left_out_is_noticed() {
     for (flaw, seeds) in [

@@ -1,5 +1,7 @@
-//! A simulated engine with nodes whose logs stand in it: requests and replies get lost, come late and twice, the engine is away or
-//! full, nodes die, and stop for longer than their lease while others take over.
+//! Simulation of nodes that keep their log in an external log store.
+//!
+//! Requests and responses are lost, delayed and duplicated. The store becomes unavailable or full.
+//! Nodes crash, or pause for longer than their lease while other nodes take over.
 
 mod model;
 mod simulation;
@@ -7,32 +9,34 @@ mod simulation;
 pub use model::Model;
 pub use simulation::run;
 
-/// What is broken on purpose, to see that it is noticed.
+/// A seeded bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// The engine appends what a former owner sends.
+    /// The store accepts appends from a former owner.
     AppendsOfFormerOwners,
-    /// The engine appends in any place.
+    /// The store accepts appends with any block number.
     AppendsAnywhere,
-    /// The engine makes a snapshot the log's whatever that was.
+    /// The store seals a snapshot without comparing the previous one.
     SealsOverAny,
-    /// The engine deletes the pieces of all snapshots but one, also of one that is still on its way.
+    /// The store deletes the chunks of all snapshots but one, including a snapshot that is still
+    /// being uploaded.
     CleansOtherSnapshots,
-    /// That no reply came is taken for a refusal.
+    /// A lost response is treated as a rejection.
     UnknownIsNo,
-    /// The engine tells how a log stood some time ago.
+    /// The store returns a stale log head.
     OldLooks,
-    /// Reads are answered as soon as the engine has confirmed the owner, from what that has applied.
+    /// The owner serves reads from its applied state as soon as the store confirms ownership,
+    /// without waiting for earlier appends.
     ReadsWithoutBarrier,
-    /// Nodes that follow take the log for theirs before the lease has ended, and owners trust their leases.
+    /// Followers take over the log before the lease has expired, while owners rely on their leases.
     ShortLeases,
 }
 
-/// Which world.
+/// Parameters of a simulation run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Everything follows from it.
+    /// Seed that determines the whole run.
     pub seed: u64,
-    /// None in a world that is to hold.
+    /// Bug to inject. `None` for a run that is expected to pass.
     pub flaw: Option<Flaw>,
 }

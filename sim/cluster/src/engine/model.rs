@@ -1,4 +1,5 @@
-//! An engine in memory, which keeps `diwan_external_protocol::Request`'s contract and has the faults that it is told to have.
+//! An in-memory log store that implements the contract of `diwan_external_protocol::Request` and
+//! supports fault injection.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +8,10 @@ use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
 
 use super::Flaw;
 
-/// Blocks and pieces that one request deletes at most.
+/// Maximum number of blocks, and of snapshot chunks, that one request deletes.
 const CLEAN_MAX: usize = 16;
 
-/// One log in an engine.
+/// In-memory model of one log in an external log store.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     term: u64,
@@ -20,16 +21,18 @@ pub struct Model {
     snapshot: Option<String>,
     blocks: BTreeMap<u64, Bytes>,
     pieces: BTreeMap<(u64, u32), Bytes>,
-    /// Whatever writes is refused.
+    /// Whether writes fail because the store is full.
     pub(super) no_space: bool,
     room_for_one: bool,
     pub(super) flaw: Option<Flaw>,
 }
 
 impl Model {
-    /// Carries a request out.
+    /// Executes a request.
+    ///
     /// # Errors
-    /// The engine has no space.
+    ///
+    /// Fails if the request is a write and the store is full.
     pub fn carry_out(&mut self, request: Request) -> Result<Reply, Failure> {
         let writes = matches!(
             request,
@@ -40,11 +43,11 @@ impl Model {
                 | Request::Seal { .. }
         );
         if writes && self.no_space {
-            // As etcd's: the first one is applied, and said to have no space.
+            // As in etcd, the first write over the quota is applied but reported as failed.
             if std::mem::take(&mut self.room_for_one) {
                 let _applied = self.apply(request);
             }
-            return Err(Failure::NoSpace("the model's".into()));
+            return Err(Failure::NoSpace("simulated quota exceeded".into()));
         }
         self.room_for_one = true;
         Ok(self.apply(request))
@@ -171,12 +174,12 @@ impl Model {
         Reply::Cleaned { more }
     }
 
-    /// Blocks and pieces that stand in it.
+    /// Returns the number of stored blocks and snapshot chunks.
     pub(super) fn held(&self) -> (usize, usize) {
         (self.blocks.len(), self.pieces.len())
     }
 
-    /// Puts other bytes in a block's place, or nothing: as an operator's hand or a bad disk does.
+    /// Replaces or deletes a block, simulating an operator mistake or a faulty disk.
     pub fn damage(&mut self, number: u64, block: Option<Bytes>) {
         match block {
             Some(block) => drop(self.blocks.insert(number, block)),
@@ -184,19 +187,19 @@ impl Model {
         }
     }
 
-    /// A block as it stands.
+    /// Returns a stored block.
     pub fn block(&self, number: u64) -> Option<Bytes> {
         self.blocks.get(&number).cloned()
     }
 
-    /// Puts other bytes in the place of a snapshot's first piece.
+    /// Replaces the content of the first snapshot chunk.
     pub fn damage_piece(&mut self, data: Bytes) {
         if let Some(piece) = self.pieces.values_mut().next() {
             *piece = data;
         }
     }
 
-    /// Forgets blocks from `next` on, as an asynchronous replica does that takes over.
+    /// Discards the blocks from `next` on, simulating a failover to an asynchronous replica.
     pub fn rewind(&mut self, next: u64) {
         self.blocks.split_off(&next);
         self.next = next;

@@ -1,4 +1,4 @@
-//! The event loop: one queue of everything that will happen, in the order of simulated time.
+//! Event loop that processes one queue of events in order of simulated time.
 
 mod check;
 mod clients;
@@ -22,9 +22,9 @@ const CLIENTS: u64 = 5;
 const FAULTS_MICROS: u64 = 60_000_000;
 const CALM_MICROS: u64 = 20_000_000;
 const LEASE: Duration = Duration::from_secs(1);
-/// A request without a reply is given up after this.
+/// Timeout of a request to the store.
 const TIMEOUT_MICROS: u64 = 500_000;
-/// A client waits so long for an answer.
+/// Timeout of a client operation.
 const CLIENT_TIMEOUT_MICROS: u64 = 4_000_000;
 const SNAPSHOT_LOG_BYTES: u64 = 2_500;
 const PIECE_BYTES: usize = 200;
@@ -37,7 +37,7 @@ enum Event {
         life: u64,
         id: u64,
         request: Request,
-        /// The network made two of it.
+        /// Whether the network duplicated this request.
         doubled: bool,
     },
     Reply {
@@ -77,9 +77,9 @@ struct Node {
     life: u64,
     alive: Option<Alive>,
     paused_until: u64,
-    /// It does not reach the engine.
+    /// Time until which the node cannot reach the store.
     cut_until: u64,
-    /// Its clock's rate against the world's, in millionths.
+    /// Rate of the node's clock relative to simulated time, in millionths.
     rate: u64,
 }
 
@@ -97,7 +97,7 @@ struct Simulation {
     queue: BTreeMap<(u64, u64), Event>,
     queued: u64,
     model: Model,
-    /// What the engine was some time ago.
+    /// Earlier copy of the store, used to return stale log heads.
     old: Model,
     old_at: u64,
     away_until: u64,
@@ -109,7 +109,7 @@ struct Simulation {
     next_ask: u64,
     history: History,
     leaders: BTreeMap<u64, usize>,
-    /// Every command that was applied: by index, and by what it puts.
+    /// All applied commands, by index. `places` maps each written value back to its index.
     applied: BTreeMap<u64, Bytes>,
     places: BTreeMap<u64, u64>,
     acknowledged: BTreeMap<u64, u64>,
@@ -120,7 +120,7 @@ struct Simulation {
     digest: u64,
 }
 
-/// Lives through one world.
+/// Executes one simulation run.
 pub fn run(options: &Options) -> Report {
     let mut world = Simulation::new(*options);
     world.live();
@@ -227,7 +227,7 @@ impl Simulation {
     }
 
     fn happen(&mut self, event: Event) {
-        // A node that stands still hears of it later.
+        // A paused node receives its events after the pause.
         let postponed = match &event {
             Event::Reply { node, .. }
             | Event::Wake { node, .. }
@@ -321,7 +321,8 @@ impl Simulation {
         self.after(back, Event::Start { node });
     }
 
-    /// Does something to a node, and then what it wants.
+    /// Calls `something` on a running node, then processes the requests and steps that its log
+    /// produces.
     fn with(&mut self, node: usize, life: u64, something: impl FnOnce(&mut Alive)) {
         let it = &mut self.nodes[node];
         let Some(alive) = it.alive.as_mut().filter(|_| it.life == life) else {
@@ -347,7 +348,7 @@ impl Simulation {
             return;
         };
         if alive.ends && alive.log.is_free() {
-            self.counts.add("logs left in good order");
+            self.counts.add("graceful shutdowns");
             return self.kill(node);
         }
         if alive.wakes == 0 {
@@ -387,7 +388,7 @@ impl Simulation {
                 Outcome::Unknown => self.finish_unknown(ticket),
                 Outcome::NotCarriedOut => self.finish_refused(ticket),
                 Outcome::NoSpace => {
-                    self.counts.add("puts refused for want of space");
+                    self.counts.add("puts rejected by a full store");
                     self.finish_refused(ticket);
                 }
             },
@@ -434,24 +435,28 @@ impl Simulation {
                     },
                 );
             }
-            Step::Failed(error) => self.violated(format!("node {node} stops: {error}")),
+            Step::Failed(error) => self.violated(format!("node {node} failed: {error}")),
         }
     }
 
     fn apply(&mut self, node: usize, index: u64, command: &Bytes) {
         let known = self.applied.entry(index).or_insert_with(|| command.clone());
         if known != command {
-            self.violated(format!("node {node} applies another command at {index}"));
+            self.violated(format!(
+                "node {node} applied a different command at index {index} than another node"
+            ));
         }
         if let Some(value) = command.last_chunk().map(|last| u64::from_be_bytes(*last)) {
             let place = *self.places.entry(value).or_insert(index);
             if place != index {
                 self.violated(format!(
-                    "put {value} is carried out at {place} and at {index}"
+                    "put {value} was applied twice, at indexes {place} and {index}"
                 ));
             }
             if self.refused.contains(&value) {
-                self.violated(format!("put {value} was refused, and is carried out"));
+                self.violated(format!(
+                    "put {value} was applied after it had been rejected"
+                ));
             }
         }
         if let Some(alive) = &mut self.nodes[node].alive {
@@ -459,10 +464,10 @@ impl Simulation {
         }
     }
 
-    // The way to the engine and back.
+    // Network between the nodes and the store.
 
     fn send(&mut self, node: usize, life: u64, id: u64, request: Request) {
-        let lost = Err(Failure::Unknown("no reply in time".into()));
+        let lost = Err(Failure::Unknown("request timed out".into()));
         self.after(
             TIMEOUT_MICROS,
             Event::Reply {
@@ -479,7 +484,7 @@ impl Simulation {
         }
         let mut delay = self.random.between(100, 3_000);
         if self.faulty(trouble) {
-            self.counts.add("requests late");
+            self.counts.add("requests delayed");
             delay = self.random.between(100_000, 8_000_000);
         }
         let doubled = self.faulty(trouble);
@@ -491,14 +496,14 @@ impl Simulation {
             doubled,
         };
         if doubled {
-            self.counts.add("requests doubled");
+            self.counts.add("requests duplicated");
             let later = self.random.between(100, 4_000_000);
             self.after(later, arrive(request.clone()));
         }
         self.after(delay, arrive(request));
     }
 
-    /// How many in a thousand messages something happens to.
+    /// Returns the probability of each message fault, in permille.
     fn trouble(&self) -> u64 {
         if self.disturbed_until > self.now {
             150
@@ -513,7 +518,7 @@ impl Simulation {
 
     fn arrive(&mut self, node: usize, life: u64, id: u64, request: Request, doubled: bool) {
         if self.away_until > self.now {
-            self.counts.add("requests to an engine that is away");
+            self.counts.add("requests to an unavailable store");
             return;
         }
         if self.now >= self.old_at + 400_000 {
@@ -530,8 +535,8 @@ impl Simulation {
             self.model.carry_out(request)
         };
         match &reply {
-            Ok(Reply::Refused) if appends => self.counts.add("appends refused"),
-            Ok(Reply::Refused) if sealed => self.counts.add("seals refused"),
+            Ok(Reply::Refused) if appends => self.counts.add("appends rejected"),
+            Ok(Reply::Refused) if sealed => self.counts.add("seals rejected"),
             Ok(Reply::Done) if sealed => self.counts.add("snapshots sealed"),
             Ok(Reply::Taken { .. }) => self.counts.add("logs taken"),
             _ => {}
@@ -552,14 +557,16 @@ impl Simulation {
             head.seen.next = head.seen.next.min(alive.log.status().position.next);
         }
         if doubled && reply.is_err() {
-            // It would say what became of one of the two only.
+            // An error would describe only one of the two copies of the request, so send none.
             return;
         }
         let trouble = self.trouble();
         if self.faulty(trouble) || self.nodes[node].cut_until > self.now {
             self.counts.add("replies lost");
             if appends && self.options.flaw == Some(Flaw::UnknownIsNo) {
-                let reply = Err(Failure::ReadOnly("said of a lost reply".into()));
+                let reply = Err(Failure::ReadOnly(
+                    "lost response reported as a rejection".into(),
+                ));
                 self.after(
                     1_000,
                     Event::Reply {
@@ -584,14 +591,14 @@ impl Simulation {
         );
     }
 
-    // Faults.
+    // Fault injection.
 
     fn fault(&mut self) {
         if self.in_calm() {
             return;
         }
         let node = self.random.below(NODES as u64) as usize;
-        // Most of what is interesting happens to who leads.
+        // Faults on the leader are the most likely to expose bugs.
         let node = if self.random.permille(600) {
             self.last_leader
         } else {
@@ -605,7 +612,7 @@ impl Simulation {
                 self.kill(node);
             }
             2 | 3 => {
-                self.counts.add("nodes that stood still");
+                self.counts.add("nodes paused");
                 self.nodes[node].paused_until = long;
             }
             4 => {
@@ -613,11 +620,11 @@ impl Simulation {
                 self.nodes[node].cut_until = long;
             }
             5 => {
-                self.counts.add("times the engine was away");
+                self.counts.add("times the store was unavailable");
                 self.away_until = long.min(self.now + 3_000_000);
             }
             6 => {
-                self.counts.add("times the engine was full");
+                self.counts.add("times the store was full");
                 self.full_until = short;
             }
             7 | 8 => {
@@ -625,7 +632,7 @@ impl Simulation {
                 self.disturbed_until = long;
             }
             9 => {
-                self.counts.add("nodes that were asked to rest");
+                self.counts.add("nodes asked to release the log");
                 let (life, now) = (self.nodes[node].life, self.local(node));
                 let pause = Duration::from_micros(self.random.between(0, 2_000_000));
                 self.with(node, life, |alive| alive.log.rest(pause, now));

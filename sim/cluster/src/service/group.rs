@@ -1,4 +1,5 @@
-//! Three nodes that apply one log: the replicated state machine of a service, with whatever happens to its nodes.
+//! A simulated group of three nodes that apply one log to a service's state machine, with crashes,
+//! restarts and leader changes.
 
 use bytes::Bytes;
 use diwan_log::provider::{LeaderClock, WallTimeline};
@@ -7,19 +8,19 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::clocks::WallClocks;
 
-/// Nodes of a group.
+/// Number of nodes in a group.
 pub const NODES: usize = 3;
 
-/// A service with a log.
+/// A service that is replicated through a log.
 pub trait Replicated {
-    /// Its state, as its host looks at it.
+    /// Handle through which the host reads the service state.
     type Shared;
-    /// What its host is told.
+    /// Notification from the state machine to the host.
     type Signal;
 
-    /// A replica that knows nothing yet.
+    /// Creates an empty replica.
     fn replica(&self) -> (Self::Shared, UnboundedReceiver<Self::Signal>);
-    /// What the log drives.
+    /// Returns the state machine to which log entries are applied.
     fn machine(shared: &Self::Shared) -> Box<dyn StateMachine>;
 }
 
@@ -27,23 +28,23 @@ struct Node<S: Replicated> {
     shared: S::Shared,
     machine: Box<dyn StateMachine>,
     signals: UnboundedReceiver<S::Signal>,
-    /// Entries that it has applied.
+    /// Number of applied entries.
     applied: usize,
     alive: bool,
-    /// On its disk: a snapshot, and how many entries are in it.
+    /// Snapshot on disk: the number of entries that it covers, and its content.
     snapshot: Option<(usize, Vec<u8>)>,
 }
 
-/// What becomes of a proposal.
+/// Simulated outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalOutcome {
-    /// It is committed, applied and answered.
+    /// The proposal is committed and applied, and the client receives the response.
     Answered,
-    /// Its leader dies before anybody else has it.
+    /// The leader crashes before replicating the proposal.
     Lost,
-    /// Its leader dies after it is committed.
+    /// The leader crashes after the proposal is committed, without responding.
     Unknown,
-    /// A leader that answers before anybody else has it, and dies.
+    /// Seeded bug: the leader responds before replicating the proposal, then crashes.
     Early,
 }
 
@@ -54,25 +55,27 @@ struct Entry {
     data: Bytes,
 }
 
-/// The nodes, and their log.
+/// Simulated nodes and their common log.
 pub struct Group<S: Replicated> {
     service: S,
     nodes: Vec<Node<S>>,
     log: Vec<Entry>,
     leader: Option<usize>,
     epoch: u64,
-    /// Whether replicas are told of which leadership an entry is.
+    /// Whether replicas receive the leader epoch of each entry.
     tells_epochs: bool,
-    /// Until a clock is set, the log's time and the wall time are the simulation's time.
+    /// Simulated wall clocks. Until a clock is set, log time and wall time both equal simulated
+    /// time.
     clocks: Option<WallClocks>,
     timeline: WallTimeline,
-    /// The leader's, once it has proposed something.
+    /// Clock of the current leader, created on its first proposal.
     clock: Option<LeaderClock>,
     version: u32,
 }
 
 impl<S: Replicated> Group<S> {
-    /// Nobody leads yet. `tells_epochs` is false for a flaw: replicas do not learn of which leadership an entry is.
+    /// Creates a group without a leader. Setting `tells_epochs` to false injects a bug: replicas do
+    /// not receive the leader epoch of entries.
     pub fn new(service: S, tells_epochs: bool) -> Self {
         let mut group = Self {
             service,
@@ -102,12 +105,13 @@ impl<S: Replicated> Group<S> {
         }
     }
 
-    /// Commands are of another version than the first from now on.
+    /// Sets the command version that replicas see from now on. The default is 1.
     pub fn set_version(&mut self, version: u32) {
         self.version = version;
     }
 
-    /// Sets a node's wall clock, so many microseconds off. From then on the log's time is what leaders make of their clocks.
+    /// Sets the error of a node's wall clock, in microseconds. From then on, leaders derive the log
+    /// time from their own clocks.
     pub fn set_clock(&mut self, node: usize, off_us: i64) {
         self.clocks.get_or_insert_with(WallClocks::new).errors_us[node] = off_us;
     }
@@ -140,32 +144,32 @@ impl<S: Replicated> Group<S> {
         });
     }
 
-    /// The time of the last entry.
+    /// Returns the log time of the last entry.
     pub fn now(&self) -> LogTime {
         self.log.last().map_or(LogTime(0), |entry| entry.time)
     }
 
-    /// The node that leads.
+    /// Returns the current leader, if any.
     pub fn leader(&self) -> Option<usize> {
         self.leader
     }
 
-    /// Grows with each leadership.
+    /// Returns the leader epoch, which increases with each election.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether a node runs.
+    /// Returns whether `node` is running.
     pub fn is_alive(&self, node: usize) -> bool {
         self.nodes[node].alive
     }
 
-    /// The state as the leader knows it.
+    /// Returns the leader's service state.
     pub fn shared(&self) -> Option<&S::Shared> {
         Some(&self.nodes[self.leader?].shared)
     }
 
-    /// What the leader's host is told.
+    /// Drains the signals of all nodes and returns those of the leader.
     pub fn signals(&mut self) -> Vec<S::Signal> {
         let mut heard = Vec::new();
         for (number, node) in self.nodes.iter_mut().enumerate() {
@@ -178,7 +182,7 @@ impl<S: Replicated> Group<S> {
         heard
     }
 
-    /// The state of each node once it has applied the whole log.
+    /// Applies the whole log on every node and returns each node's state.
     pub fn all(&mut self) -> impl Iterator<Item = &S::Shared> {
         for node in 0..NODES {
             self.apply(node, self.log.len());
@@ -206,7 +210,7 @@ impl<S: Replicated> Group<S> {
         answers.pop().unwrap_or_default()
     }
 
-    /// Proposes to the leader. The answer, if there is one.
+    /// Submits a proposal to the leader. Returns the response, if the client receives one.
     pub fn propose(&mut self, now_us: u64, data: Bytes, fate: ProposalOutcome) -> Option<Bytes> {
         let leader = self.leader?;
         if matches!(fate, ProposalOutcome::Answered | ProposalOutcome::Unknown) {
@@ -232,7 +236,7 @@ impl<S: Replicated> Group<S> {
         }
     }
 
-    /// A follower comes nearer to the leader.
+    /// Applies up to `entries` more entries on a follower.
     pub fn follow(&mut self, node: usize, entries: usize) {
         if self.nodes[node].alive {
             let upto = (self.nodes[node].applied + entries).min(self.log.len());
@@ -240,7 +244,7 @@ impl<S: Replicated> Group<S> {
         }
     }
 
-    /// A node leads from now on; the one that did hears of it.
+    /// Makes `node` the leader and notifies the previous leader.
     pub fn elect(&mut self, node: usize) {
         if let Some(old) = self.leader.take() {
             let stop = Event::StopLeading { epoch: self.epoch };
@@ -254,7 +258,7 @@ impl<S: Replicated> Group<S> {
         self.leader = Some(node);
     }
 
-    /// A node dies.
+    /// Crashes a node.
     pub fn crash(&mut self, node: usize) {
         self.nodes[node].alive = false;
         if self.leader == Some(node) {
@@ -262,7 +266,8 @@ impl<S: Replicated> Group<S> {
         }
     }
 
-    /// One that seemed dead was only cut off: it has all that it had in memory, and hears now that it does not lead.
+    /// Reconnects a node that was partitioned rather than crashed. The node keeps its in-memory
+    /// state and learns that it is no longer the leader.
     pub fn reconnect(&mut self, node: usize, epoch: u64) {
         self.nodes[node].alive = true;
         self.nodes[node]
@@ -270,9 +275,11 @@ impl<S: Replicated> Group<S> {
             .event(&Event::StopLeading { epoch });
     }
 
-    /// A dead one starts again. What it had in memory is gone.
+    /// Restarts a crashed node from its snapshot, discarding its in-memory state.
+    ///
     /// # Errors
-    /// Its snapshot cannot be read.
+    ///
+    /// Fails if the snapshot cannot be restored.
     pub fn restart(&mut self, node: usize) -> Result<(), String> {
         if self.nodes[node].alive {
             return Ok(());
@@ -281,7 +288,7 @@ impl<S: Replicated> Group<S> {
         let mut again = self.empty();
         if let Some((applied, bytes)) = &snapshot {
             let restored = again.machine.restore(&mut bytes.as_slice());
-            restored.map_err(|error| format!("a snapshot cannot be read: {error}"))?;
+            restored.map_err(|error| format!("cannot restore the snapshot: {error}"))?;
             again.applied = *applied;
         }
         again.snapshot = snapshot;
@@ -292,7 +299,7 @@ impl<S: Replicated> Group<S> {
         Ok(())
     }
 
-    /// A node writes a snapshot to its disk.
+    /// Writes a snapshot to a node's simulated disk.
     pub fn snapshot(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         let mut bytes = Vec::new();

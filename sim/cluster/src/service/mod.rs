@@ -1,5 +1,8 @@
-//! Simulated worlds for replicated services. [`live`] lives through one: three nodes that apply one log, leaders that die or are cut off before or
-//! after a write, effects that are repeated or lost, snapshots, wall clocks that jump, and a time that follows from the seed.
+//! Deterministic simulation of replicated services.
+//!
+//! [`live`] executes one run with three nodes that apply one log. Leaders crash or are partitioned
+//! before or after a write, effects are repeated or lost, nodes take snapshots, and wall clocks
+//! jump. All timing is derived from the seed.
 
 mod clocks;
 mod group;
@@ -15,55 +18,60 @@ pub use group::{Group, NODES, ProposalOutcome, Replicated};
 use crate::{Counts, Random, Report, Violation};
 
 const SECOND_US: u64 = 1_000_000;
-/// After that nothing may be left to do within a day.
+/// Time after the fault phase within which all work must finish.
 const END_US: u64 = 24 * 3_600 * SECOND_US;
-/// Clocks of nodes jump by so much at most, either way.
+/// Maximum size of a clock jump in either direction.
 const CLOCK_OFF_US: u64 = 3_600 * SECOND_US;
 /// The clock of the first node may also be wrong by a year. No entry may carry that time.
 const YEAR_US: i64 = 366 * 24 * CLOCK_OFF_US as i64;
 const BEGINNING_US: u64 = 1_800_000_000_000_000;
 
-/// What a world needs to know of a service.
+/// Workload and invariants of the service under test.
 pub trait Script {
-    /// The service.
+    /// The service under test.
     type Service: Service<Command: Clone, Effect: Clone>;
 
-    /// Clients ask and nodes die for so long.
+    /// Returns the length of the phase with client requests and faults, in seconds.
     fn faults_s(&self) -> u64 {
         60
     }
-    /// The version of the log's commands.
+    /// Returns the command version of the log.
     fn version(&self) -> u32 {
         1
     }
-    /// Its state in the beginning.
+    /// Returns the initial state of the service.
     fn service(&self) -> Self::Service;
-    /// What a client asks next.
+    /// Returns the next client command.
     fn command(&mut self, random: &mut Random) -> <Self::Service as Service>::Command;
-    /// A client has its answer: what it was promised.
+    /// Records the response that a client received for `command`.
     fn answered(
         &mut self,
         command: &<Self::Service as Service>::Command,
         answer: <Self::Service as Service>::Response,
     );
-    /// Carries an effect out in the world; the command that says what came of it. An effect may come more than once.
+    /// Performs an effect and returns the command that reports its outcome. The same effect may be
+    /// performed more than once.
     fn perform(
         &mut self,
         effect: <Self::Service as Service>::Effect,
     ) -> <Self::Service as Service>::Command;
-    /// What must hold after each command, as the leader has it at the log's time.
+    /// Checks invariants after each command, given the log time and the leader's state.
+    ///
     /// # Errors
-    /// What does not.
+    ///
+    /// Returns a description of the violated invariant.
     fn observe(&mut self, _now: LogTime, _state: &Self::Service) -> Result<(), String> {
         Ok(())
     }
-    /// What must hold in the end, when nothing is left to do.
+    /// Checks invariants at the end of the run, when no work is left.
+    ///
     /// # Errors
-    /// What does not.
+    ///
+    /// Returns a description of the violated invariant.
     fn check(&self, state: &Self::Service) -> Result<(), String>;
 }
 
-/// The script's service as a group replicates it.
+/// Adapter that lets a group replicate the service of a script.
 struct Scripted<P>(P);
 
 impl<P: Script> Replicated for Scripted<P> {
@@ -80,15 +88,15 @@ impl<P: Script> Replicated for Scripted<P> {
 }
 
 enum Event<S: Service> {
-    /// A client asks.
+    /// A client issues a new command.
     Ask,
-    /// The same again, because nobody knows what came of it.
+    /// A command with an unknown outcome is retried.
     Submit(S::Command),
-    /// An effect of a leadership.
+    /// An effect that the leader of the given epoch requested is performed.
     Perform(u64, S::Effect),
     Elect,
     Restart(usize),
-    /// A partition ends, behind which a node had this leadership.
+    /// A partition ends for a node that was the leader in the given epoch.
     Reconnect(usize, u64),
     Tick,
 }
@@ -99,14 +107,14 @@ struct Simulation<P: Script> {
     now_us: u64,
     faults_until_us: u64,
     events: BTreeMap<(u64, u64), Event<P::Service>>,
-    /// The leadership and the clock error of the last clock command.
+    /// Leader epoch and clock error at the time of the last clock command.
     reported_clock: (u64, u64),
     number: u64,
     counts: Counts,
     digest: u64,
 }
 
-/// Lives through one world. The same seed always gives the same report.
+/// Executes one simulation run. The same seed always produces the same report.
 pub fn live<P: Script + Clone>(seed: u64, mut script: P) -> Report {
     let mut world = Simulation {
         random: Random::new(seed),
@@ -152,7 +160,7 @@ impl<P: Script> Simulation<P> {
         while let Some(((at_us, _), event)) = self.events.pop_first() {
             self.now_us = at_us;
             if at_us > self.faults_until_us + END_US {
-                return Err("it does not come to an end".into());
+                return Err("work is still pending one day after the faults stopped".into());
             }
             self.happen(script, event)?;
             if let Some(state) = self.group.shared() {
@@ -174,7 +182,7 @@ impl<P: Script> Simulation<P> {
         if snapshots.windows(2).all(|pair| pair[0] == pair[1]) {
             Ok(())
         } else {
-            Err("replicas of one log differ".into())
+            Err("replicas have different states after applying the same log".into())
         }
     }
 
@@ -206,14 +214,15 @@ impl<P: Script> Simulation<P> {
             Event::Perform(epoch, effect) => {
                 self.counts.add("effects");
                 let outcome = script.perform(effect);
-                // A leader that has died meanwhile tells nobody; the next one repeats the effect.
+                // A leader that has crashed in the meantime reports no outcome. The next leader
+                // repeats the effect.
                 if epoch == self.group.epoch() || self.random.chance(1, 2) {
                     self.submit(script, outcome);
                 }
             }
             Event::Elect => self.elect(),
             Event::Restart(node) => {
-                self.counts.add("nodes started again");
+                self.counts.add("nodes restarted");
                 self.group.restart(node)?;
             }
             Event::Reconnect(node, epoch) => {
@@ -274,7 +283,7 @@ impl<P: Script> Simulation<P> {
                 self.group.snapshot(follower);
             }
         } else {
-            self.counts.add("leaders dead");
+            self.counts.add("leaders crashed");
             let (pause_us, back_us) = (
                 self.random.below(SECOND_US),
                 self.random.below(5 * SECOND_US),
@@ -295,7 +304,7 @@ impl<P: Script> Simulation<P> {
         match answer.and_then(|answer| P::Service::decode_answers(&answer).pop()) {
             Some(answer) => script.answered(&command, answer),
             None => {
-                self.counts.add("commands asked again");
+                self.counts.add("commands retried");
                 self.after(SECOND_US / 2, Event::Submit(command));
             }
         }
@@ -311,11 +320,11 @@ impl<P: Script> Simulation<P> {
         self.group.elect(node);
     }
 
-    /// The leader says that time has passed when that makes a difference.
+    /// Proposes a tick if a timer of the service is due.
     fn tick(&mut self, script: &mut P) {
         let due = self.group.shared().map(|state| state.lock().due());
         match due {
-            // There is nothing left that time could change, and nobody who could ask.
+            // No timer is pending, and no more commands can arrive.
             Some(None) if !self.is_faulty() && self.events.is_empty() => return,
             Some(Some(due)) if due.0 <= self.now_us => self.submit(script, P::Service::tick()),
             _ => {}
@@ -323,7 +332,7 @@ impl<P: Script> Simulation<P> {
         self.after(SECOND_US / 20, Event::Tick);
     }
 
-    /// What the leader is to do.
+    /// Schedules the effects that the leader's state machine requested.
     fn on_signals(&mut self) {
         let epoch = self.group.epoch();
         for signal in self.group.signals() {

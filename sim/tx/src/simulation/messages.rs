@@ -1,4 +1,4 @@
-//! Orders on their way to the banks and answers on their way back: lost, late, twice.
+//! Delivery of orders to banks and of their responses, with loss, delay and duplication.
 
 use diwan_saga::engine::Command;
 use diwan_saga::host;
@@ -14,7 +14,7 @@ impl Simulation {
         self.number += 1;
         let token = self.number;
         if self.is_down(order.account) && self.random.chance(1, 2) {
-            self.counts.add("calls that reach nobody");
+            self.counts.add("calls that failed to connect");
             return self.on_reply(waiter, Err(Silence::Connect));
         }
         self.waiting.insert(token, waiter);
@@ -24,12 +24,12 @@ impl Simulation {
             return self.counts.add("orders lost");
         }
         if faulty && self.random.permille(60) {
-            self.counts.add("orders that come twice");
+            self.counts.add("orders duplicated");
             let later_us = self.random.below(20 * SECOND_US);
             self.after(later_us, Event::Request(token, order.clone()));
         }
         let delay_us = if faulty && self.random.permille(60) {
-            self.counts.add("orders that come late");
+            self.counts.add("orders delayed");
             self.random.below(30 * SECOND_US)
         } else {
             self.random.between(500, 50_000)
@@ -51,35 +51,35 @@ impl Simulation {
             return self.counts.add("orders to a bank that is down");
         }
         if self.is_faulty() && self.random.permille(30) {
-            self.counts.add("banks dead before a write");
+            self.counts.add("banks crashed before a write");
             return self.bank_dies(order.account);
         }
         let flaw = self.options.flaw;
         let said = self.banks.carry_out(order, flaw);
         self.counts.add(match said {
-            Reply::Done(diwan_tx_client::fence::Entered::Do) => "orders carried out",
+            Reply::Done(diwan_tx_client::fence::Entered::Do) => "orders executed",
             Reply::Done(_) => "orders with nothing to do",
-            Reply::Refused => "orders refused",
-            Reply::Fenced(_) => "orders that the fence refuses",
+            Reply::Refused => "orders rejected",
+            Reply::Fenced(_) => "orders rejected by the fence",
         });
         self.mark(format!("{order:?} {said:?}").as_bytes());
         if Banks::has_paid(order, said) && self.random.chance(1, 2) {
-            self.counts.add("credits spent at once");
+            self.counts.add("credits spent immediately");
             self.banks.accounts[order.account].balance -= order.cents;
             self.spent += order.cents;
         }
         if let Some(account) = self.banks.short() {
             self.broken = Some(format!(
-                "account {account} is short: {:?} after {order:?}",
+                "account {account} is overdrawn: {:?} after {order:?}",
                 self.banks.accounts[account]
             ));
         }
         if self.is_faulty() && self.random.permille(30) {
-            self.counts.add("banks dead after a write");
+            self.counts.add("banks crashed after a write");
             return self.bank_dies(order.account);
         }
         if self.is_faulty() && self.random.permille(60) {
-            return self.counts.add("answers lost");
+            return self.counts.add("responses lost");
         }
         let delay_us = self.random.between(500, 50_000);
         self.after(delay_us, Event::Answer(token, said));
@@ -90,9 +90,9 @@ impl Simulation {
             Waiter::Try { transfer, side } => self.tried(transfer, side, said),
             Waiter::Call { epoch, call } => {
                 if epoch != self.sagas.epoch() {
-                    self.counts.add("outcomes for a node that leads no more");
+                    self.counts.add("outcomes for a former leader");
                 }
-                // Any node proposes, whoever leads by now.
+                // Any node may propose the outcome, even if the leader has changed.
                 let outcome = outcome(said);
                 self.returned(Command::Returned { call, outcome });
             }
@@ -103,7 +103,7 @@ impl Simulation {
                 commit,
             } => {
                 if epoch != self.coordinator.epoch() {
-                    return self.counts.add("outcomes for a node that leads no more");
+                    return self.counts.add("outcomes for a former leader");
                 }
                 let status = branch_status(said, commit);
                 self.ask_coordinator(Kind::Ended(Ended {
@@ -113,7 +113,7 @@ impl Simulation {
                     status: status.map(|status| status.byte().into()),
                     why: match status {
                         Some(_) => String::new(),
-                        None => "no answer".into(),
+                        None => "no response".into(),
                     },
                 }));
             }

@@ -1,4 +1,4 @@
-//! What must hold in the end.
+//! Invariants checked at the end of a run.
 
 use super::{NODES, Simulation};
 
@@ -11,13 +11,15 @@ impl Simulation {
             let applied = self.applied.get(&index).and_then(|put| put.last_chunk());
             if applied.map(|last| u64::from_be_bytes(*last)) != Some(value) {
                 self.violated(format!(
-                    "the acknowledged put of {value} at {index} is lost"
+                    "the acknowledged put of {value} at index {index} is lost"
                 ));
             }
         }
         if let Some((key, operations)) = self.history.first_violation() {
-            let what = format!("no order explains what clients saw of key {key}: {operations:?}");
-            // A wrong answer weighs more than a log that stands still.
+            let what = format!(
+                "history is not linearizable: no order explains the operations on key {key}: {operations:?}"
+            );
+            // A safety violation takes precedence over an earlier liveness violation.
             self.violation = None;
             self.violated(what);
         }
@@ -32,7 +34,9 @@ impl Simulation {
                 .collect();
             let puts = self.acknowledged_in_calm;
 
-            self.violated(format!("only {puts} puts in the calm: {states:?}"));
+            self.violated(format!(
+                "only {puts} puts were acknowledged in the fault-free phase: {states:?}"
+            ));
         }
         let last = self.applied.keys().next_back().copied().unwrap_or(0);
         for node in 0..NODES {
@@ -40,14 +44,15 @@ impl Simulation {
             let index = alive.map_or(0, |it| it.log.status().position.index);
             if index + 200 < last {
                 self.violated(format!(
-                    "node {node} stands at {index} after the calm, the log at {last}"
+                    "node {node} has applied only up to index {index} after the fault-free \
+                     phase, but the log ends at {last}"
                 ));
             }
         }
         let (blocks, pieces) = self.model.held();
         if blocks > 800 || pieces > 200 {
             self.violated(format!(
-                "{blocks} blocks and {pieces} pieces stand in the engine"
+                "cleanup is lagging: the store still holds {blocks} blocks and {pieces} snapshot chunks"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! Clients that put and get, and remember what they saw.
+//! Simulated clients that issue puts and gets and record the results.
 
 use super::{CLIENT_TIMEOUT_MICROS, Event, NODES, Simulation};
 use crate::client::{Client, OPERATIONS_PER_KEY, PendingOperation};
@@ -80,21 +80,21 @@ impl Simulation {
         };
         let seen = alive.machine.get(key);
         if let Some(asked) = self.finish(ask) {
-            self.counts.add("gets answered");
+            self.counts.add("gets completed");
             self.history.record(asked, Some(seen), self.now);
         }
     }
 
     pub(super) fn finish_failed(&mut self, ask: u64) {
         if self.finish(ask).is_some() {
-            self.counts.add("operations refused");
+            self.counts.add("operations rejected");
         }
     }
 
     pub(super) fn finish_refused(&mut self, ask: u64) {
         self.refused.insert(ask);
         if self.places.contains_key(&ask) {
-            self.violated(format!("put {ask} is refused, and was carried out"));
+            self.violated(format!("put {ask} was rejected after it had been applied"));
         }
         self.finish_failed(ask);
     }
