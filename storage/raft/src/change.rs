@@ -1,6 +1,7 @@
-//! Membership changes, as JRaft makes them: new voters catch up, then both halves must agree (joint consensus), then the
-//! new half stands alone. (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/core/NodeImpl.java,
-//! ConfigurationCtx)
+//! Membership changes, as in JRaft. New voters catch up, then the group enters joint consensus, and
+//! finally the new configuration takes over
+//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/core/NodeImpl.java,
+//! ConfigurationCtx).
 
 use std::sync::Arc;
 
@@ -14,19 +15,20 @@ use crate::raft::Raft;
 use crate::ready::{ChangeError, Event};
 use crate::time::Time;
 
-/// The change that a leader is carrying out.
+/// A membership change in progress on the leader.
 pub(crate) struct Change {
     stage: Stage,
-    /// None where a former leader began it.
+    /// The request that started the change. `None` if a previous leader started it.
     asked: Option<PendingChange>,
-    /// Those who receive the log although they are no members yet, or no members any more.
+    /// Peers that receive the log during the change, including those that are not members yet or no
+    /// longer are.
     guests: Vec<PeerId>,
 }
 
 struct PendingChange {
     target: Configuration,
     joining: Vec<PeerId>,
-    /// New learners.
+    /// Learners that are being added.
     learning: Vec<PeerId>,
     since: Time,
 }
@@ -34,14 +36,14 @@ struct PendingChange {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     CatchingUp,
-    /// Waits for the joint entry at this index.
+    /// Waiting for the joint configuration at this index to commit.
     Joint(u64),
-    /// Waits for the final entry at this index.
+    /// Waiting for the final configuration at this index to commit.
     Stable(u64),
 }
 
 impl Change {
-    /// A new leader finds the group in joint consensus and ends it.
+    /// Creates the change with which a new leader completes a joint consensus that it inherited.
     pub(crate) fn inherited(index: u64, joint: &Configuration) -> Self {
         Self {
             stage: Stage::Joint(index),
@@ -54,16 +56,20 @@ impl Change {
         self.asked.is_some()
     }
 
-    /// Those who receive the log whatever the configuration says.
+    /// Returns the peers that receive the log regardless of the current configuration.
     pub(crate) fn guests(&self) -> &[PeerId] {
         &self.guests
     }
 }
 
 impl Raft {
-    /// Makes `target`'s peers and learners the members. The outcome comes as [`Event::ChangeEnded`].
+    /// Starts changing the membership to the voters and learners of `target`. The result is
+    /// reported as [`Event::ChangeEnded`].
+    ///
     /// # Errors
-    /// Nothing was begun.
+    ///
+    /// Fails without starting a change if this member is not the leader, another change is in
+    /// progress or `target` is invalid.
     pub fn change_members(&mut self, target: Configuration) -> Result<(), ChangeError> {
         self.wake();
         let known = self.knows_commit();
@@ -72,11 +78,13 @@ impl Raft {
         let Some(leader) = &mut self.leader else {
             return Err(ChangeError::NotLeader);
         };
+        // Allow one change at a time, and only after this leader has committed an entry. An
+        // uncommitted configuration from an earlier term could otherwise form a separate quorum.
         if leader.change.is_some() || current.is_joint() || !known {
             return Err(ChangeError::Busy);
         }
         if target.is_empty() {
-            return Err(ChangeError::Invalid("no voter"));
+            return Err(ChangeError::Invalid("the configuration has no voter"));
         }
         let doubled = |peers: &[PeerId]| {
             peers
@@ -85,7 +93,9 @@ impl Raft {
                 .any(|(place, peer)| peers[..place].contains(peer))
         };
         if doubled(&target.peers) || doubled(&target.learners) {
-            return Err(ChangeError::Invalid("a member twice"));
+            return Err(ChangeError::Invalid(
+                "the configuration lists a member twice",
+            ));
         }
         if target
             .peers
@@ -93,7 +103,7 @@ impl Raft {
             .any(|peer| target.learners.contains(peer))
         {
             return Err(ChangeError::Invalid(
-                "a member cannot vote and be a learner",
+                "a member cannot be both a voter and a learner",
             ));
         }
         let target = target.stable();
@@ -129,7 +139,8 @@ impl Raft {
         Ok(())
     }
 
-    /// New members that have caught up become voters.
+    /// Enters joint consensus once the new voters have caught up, or aborts the change if one of
+    /// them is unresponsive.
     pub(crate) fn advance_change(&mut self) {
         let (last, now) = (self.log.last_index(), self.now);
         let (margin, timeout) = (
@@ -149,7 +160,8 @@ impl Raft {
             .joining
             .iter()
             .filter(|peer| leader.matched(peer) + margin < last || leader.matched(peer) == 0);
-        // New learners are not waited for, but for their first word: one may have a log of its own.
+        // New learners need not catch up. Wait only for their first response, which shows whether
+        // they have a log from another group.
         let greeted = asked
             .learning
             .iter()
@@ -165,7 +177,8 @@ impl Raft {
             self.enter_stage(Stage::Joint(index));
             return;
         }
-        // A member that answers may take its time; one that does not is waited for no longer.
+        // A joining member may take arbitrarily long as long as it responds. Abort only if it is
+        // unresponsive.
         let silent = |peer: &PeerId| {
             let heard = leader
                 .peers
@@ -179,7 +192,7 @@ impl Raft {
         }
     }
 
-    /// A new member has a log of its own.
+    /// Aborts the change if `peer` is joining and has reported a log from another group.
     pub(crate) fn refused_to_join(&mut self, peer: &PeerId) {
         let change = self.leader.as_ref().and_then(|it| it.change.as_ref());
         let joins = change.is_some_and(|change| {
@@ -214,7 +227,7 @@ impl Raft {
         self.sync_progress();
     }
 
-    /// An entry that a change waited for may be committed.
+    /// Advances the membership change after the commit index has moved.
     pub(crate) fn change_committed(&mut self) {
         let commit = self.commit;
         let stage = self
@@ -224,14 +237,17 @@ impl Raft {
             .map(|change| change.stage);
         match stage {
             Some(Stage::Joint(index)) if commit >= index => {
+                // The joint configuration is committed, so the old voters alone can no longer elect
+                // a leader or commit. It is now safe to drop them.
                 let stable = self.configuration().stable();
                 let index = self.append(Payload::Configuration(Arc::new(stable))).index;
                 self.enter_stage(Stage::Stable(index));
-                // A group of one commits by its own disk alone.
+                // In a single-member group, no response will arrive to trigger the commit.
                 self.advance_commit();
             }
             Some(Stage::Stable(index)) if commit >= index => {
-                // Those who leave learn that they have left.
+                // Send the commit index now, so that removed members learn of their removal before
+                // replication to them stops.
                 self.fan_out_at_once();
                 self.end_change(Ok(()));
                 if !self.configuration().votes(&self.config.id) {
@@ -239,7 +255,7 @@ impl Raft {
                 }
             }
             None if self.knows_commit() && !self.configuration().votes(&self.config.id) => {
-                // It was elected to finish its own leaving.
+                // This member was elected only to commit its own removal.
                 self.fan_out_at_once();
                 self.hand_over();
             }

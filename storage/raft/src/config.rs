@@ -1,4 +1,4 @@
-//! What a group is told when it starts. JRaft's defaults where it has the same option
+//! Settings of a group member. Options that JRaft also has use JRaft's defaults
 //! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/option/{NodeOptions,RaftOptions}.java).
 
 use std::time::Duration;
@@ -7,75 +7,85 @@ use crate::configuration::Configuration;
 use crate::identity::ClusterId;
 use crate::peer::PeerId;
 
-/// Configuration of one member.
+/// Settings of one member of a Raft group.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member. Its priority counts in elections.
+    /// ID of this member, including its election priority.
     pub id: PeerId,
-    /// The members of a group that begins: used while neither log nor snapshot holds a configuration.
+    /// Initial membership. Used only while neither the log nor a snapshot contains a configuration.
     pub initial: Configuration,
-    /// A follower stands for election after one to two of these without a leader; a leader steps down after one without
-    /// a majority.
+    /// Election timeout. A follower campaigns after one to two timeouts without a leader. A leader
+    /// steps down after one timeout without responses from a majority.
     pub election_timeout: Duration,
-    /// A member that has just started asks after one to two of these whether there is a leader. On a node with many groups it
-    /// has to be long enough for all of them to ask in turn.
+    /// Election timeout for the first pre-vote after startup, which is sent after one to two of
+    /// these. On a node with many groups, it must be long enough for all of them to send their
+    /// pre-votes.
     pub start_timeout: Duration,
-    /// Between heartbeats of an idle leader.
+    /// Interval between the heartbeats of an idle leader.
     pub heartbeat_interval: Duration,
-    /// Followers learn of a commit so much later, unless entries tell them before: a busy group saves most of these messages. None
-    /// by default. A read at a follower does not wait for it.
+    /// Maximum delay before a new commit index is sent to followers without entries. In a busy
+    /// group, a delay saves most of these messages. Zero by default. Follower reads are not
+    /// delayed.
     pub commit_delay: Duration,
-    /// A leader that has had nothing to do for so long lets its group fall silent, if the nodes of all members answer.
+    /// Idle time after which a leader quiesces the group, provided that the nodes of all members
+    /// respond to pings.
     pub quiesce_after: Duration,
-    /// A request for entries without an answer is given up after this and the follower probed.
+    /// Timeout of an append request. After it, the leader probes the follower.
     pub append_timeout: Duration,
-    /// A follower may take this long to fetch a snapshot and load it.
+    /// Maximum time for a follower to fetch and load a snapshot.
     pub install_timeout: Duration,
-    /// Requests for entries on their way to one follower.
+    /// Maximum number of append requests in flight to one follower.
     pub inflight_messages_max: usize,
-    /// Bytes of entries on their way to one follower.
+    /// Maximum total size of the entries in flight to one follower.
     pub inflight_bytes_max: usize,
-    /// Entries in one request.
+    /// Maximum number of entries per append request.
     pub message_entries_max: usize,
-    /// Bytes of entries in one request, unless one entry alone is larger.
+    /// Maximum size of the entries in one append request. A single larger entry is sent alone.
     pub message_bytes_max: usize,
-    /// Bytes of entries proposed and not committed; beyond it proposals are refused as busy.
+    /// Maximum total size of uncommitted proposals. Further proposals are rejected as busy.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of one command; larger ones are refused. What the write-ahead log has to take in one piece.
+    /// Maximum size of one command. The write-ahead log must accept an entry of this size in one
+    /// write.
     pub entry_bytes_max: usize,
-    /// Bytes of entries kept in memory once they are on disk and applied.
+    /// Maximum total size of cached entries that are already durable and applied.
     pub cache_bytes_max: usize,
-    /// Bytes of committed entries handed out at once.
+    /// Maximum total size of the committed entries returned in one `Ready`.
     pub apply_bytes_max: usize,
-    /// Reads waiting for their index; beyond it they are refused as busy.
+    /// Maximum number of reads waiting for their read index. Further reads are rejected as busy.
     pub reads_max: usize,
-    /// A new member votes once it lacks fewer entries than this.
+    /// Maximum lag, in entries, at which a joining member becomes a voter.
     pub catch_up_margin: u64,
-    /// Whether a leader answers reads from its lease. Needs every member to be a node of ours: JRaft's voters do not
-    /// respect a lease.
+    /// Whether the leader serves reads from its lease. All members must be Diwan nodes, because
+    /// JRaft voters do not respect leases.
     pub lease_reads: bool,
-    /// Whether a member that has never been in a term refuses candidates that have a log. It may have lost its disk, and its vote would
-    /// elect one that lacks what it had acknowledged. The price: a member that starts late is of no use until a leader has reached it.
-    /// From then on it refuses those who lack what a leader has called committed, also before it has that itself.
+    /// Whether a blank member, one that has never been in a term, denies its vote to candidates
+    /// that have a log.
+    ///
+    /// Such a member may have lost its disk, and its vote could elect a leader that lacks entries
+    /// it had acknowledged. The cost is that a member that starts late cannot vote until a leader
+    /// has contacted it. After that, it denies its vote to candidates that lack entries the leader
+    /// reported as committed, even before it has those entries itself.
     pub blank_abstains: bool,
-    /// Whether a member with an empty log stands only if all voters would elect it: one of them may have a log of this name from before.
+    /// Whether a member with an empty log campaigns only if all voters grant its pre-vote. This
+    /// guards against a voter that already has a log for this group.
     pub begins_with_all: bool,
     /// The ID that this member gives the group if it becomes the leader of a log without one. It must
     /// be new for each start. With `None`, the member neither sends nor checks IDs.
     pub new_cluster_id: Option<ClusterId>,
-    /// How much faster or slower than another's a member's clock may run, in parts per thousand.
+    /// Maximum difference between the clock rates of two members, in parts per thousand.
     pub clock_drift_permille: u32,
-    /// By how much at least the wanted priority sinks when nobody was elected.
+    /// Minimum amount by which the target election priority decreases when no leader is elected.
     pub priority_decay: u32,
-    /// Spreads election timers and numbers requests: another one for each start of each member.
+    /// Seed for election timer jitter and request tokens. It must differ between members and
+    /// between restarts.
     pub seed: u64,
-    /// Old bugs that are to be present.
+    /// Seeded bugs to enable.
     #[cfg(feature = "seeded-bugs")]
     pub bugs: crate::seeded_bugs::Bugs,
 }
 
 impl Config {
-    /// JRaft's defaults for `id` in a group that begins with `initial`.
+    /// Returns JRaft's default settings for member `id` with the initial membership `initial`.
     pub fn new(id: PeerId, initial: Configuration) -> Self {
         Self {
             id,
@@ -109,7 +119,8 @@ impl Config {
         }
     }
 
-    /// An election timeout, and the heartbeat interval that belongs to it: a tenth.
+    /// Sets the election timeout. Also sets the start timeout to a quarter of it and the heartbeat
+    /// interval to a tenth, but at least 10 ms.
     pub fn with_election_timeout(mut self, timeout: Duration) -> Self {
         self.election_timeout = timeout;
         self.start_timeout = timeout / 4;
@@ -117,7 +128,8 @@ impl Config {
         self
     }
 
-    /// How long after sending a request that a majority answered no other leader can have been elected.
+    /// Returns the lease duration. If a majority acknowledged a request, no other leader can be
+    /// elected within this time after it was sent.
     pub(crate) fn lease(&self) -> Duration {
         let permille = 1000_u32
             .saturating_sub(2 * self.clock_drift_permille)

@@ -1,25 +1,25 @@
-//! Who belongs to a group, and what a majority of it is.
+//! Group membership and quorum calculation.
 
 use std::fmt;
 
 use crate::peer::{PeerId, Priority};
 
-/// The members of a group. While `old_peers` is not empty the group is in joint consensus: whatever needs a majority
-/// needs one of `peers` and one of `old_peers`.
+/// Membership of a group. While `old_peers` is not empty, the group is in joint consensus, and a
+/// quorum requires majorities of both `peers` and `old_peers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// Voters.
+    /// Voting members.
     pub peers: Vec<PeerId>,
     /// Members that receive the log and do not vote.
     pub learners: Vec<PeerId>,
-    /// Voters before the change that is under way.
+    /// Voters of the old configuration during joint consensus.
     pub old_peers: Vec<PeerId>,
-    /// Learners before the change that is under way.
+    /// Learners of the old configuration during joint consensus.
     pub old_learners: Vec<PeerId>,
 }
 
 impl Configuration {
-    /// Voters only.
+    /// Creates a configuration with the given voters and no learners.
     pub fn of(peers: Vec<PeerId>) -> Self {
         Self {
             peers,
@@ -27,27 +27,27 @@ impl Configuration {
         }
     }
 
-    /// Whether nobody votes.
+    /// Returns whether the configuration has no voters.
     pub fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
 
-    /// Whether a change is under way.
+    /// Returns whether the group is in joint consensus.
     pub fn is_joint(&self) -> bool {
         !self.old_peers.is_empty()
     }
 
-    /// Whether `peer` votes, in the new or the old half.
+    /// Returns whether `peer` is a voter in the new or the old configuration.
     pub fn votes(&self, peer: &PeerId) -> bool {
         self.peers.contains(peer) || self.old_peers.contains(peer)
     }
 
-    /// Whether `peer` is anything in this configuration.
+    /// Returns whether `peer` is a voter or learner in the new or the old configuration.
     pub fn contains(&self, peer: &PeerId) -> bool {
         self.votes(peer) || self.learners.contains(peer) || self.old_learners.contains(peer)
     }
 
-    /// Every member once: voters first.
+    /// Returns all members without duplicates, voters first.
     pub fn members(&self) -> Vec<PeerId> {
         let mut members: Vec<PeerId> = Vec::with_capacity(self.peers.len() + self.learners.len());
         for peer in [
@@ -66,7 +66,8 @@ impl Configuration {
         members
     }
 
-    /// Whether those for whom `has` is true are a majority (of both halves in joint consensus).
+    /// Returns whether the voters for which `has` is true form a majority. In joint consensus, they
+    /// must do so in both configurations.
     pub fn is_majority(&self, mut has: impl FnMut(&PeerId) -> bool) -> bool {
         let mut majority =
             |peers: &[PeerId]| peers.iter().filter(|peer| has(peer)).count() > peers.len() / 2;
@@ -75,10 +76,12 @@ impl Configuration {
             && (self.old_peers.is_empty() || majority(&self.old_peers))
     }
 
-    /// The largest value that a majority has reached, by what each voter has reached.
+    /// Returns the highest value that a majority of voters has reached, given each voter's value.
     pub fn majority_value<T: Ord + Copy>(&self, mut value: impl FnMut(&PeerId) -> T) -> Option<T> {
         let mut reached = |peers: &[PeerId]| {
             let mut values: Vec<T> = peers.iter().map(&mut value).collect();
+            // In ascending order, the lower median is the highest value that a majority has
+            // reached.
             values.sort_unstable();
             values.get((values.len().max(1) - 1) / 2).copied()
         };
@@ -86,7 +89,7 @@ impl Configuration {
         Some(reached(&self.old_peers).map_or(new, |old| new.min(old)))
     }
 
-    /// The same configuration without its old half.
+    /// Returns the new configuration alone, without the old voters and learners.
     pub fn stable(&self) -> Self {
         Self {
             peers: self.peers.clone(),
@@ -95,7 +98,7 @@ impl Configuration {
         }
     }
 
-    /// The joint configuration on the way from `old` to `self`.
+    /// Returns the joint configuration for the transition from `old` to `self`.
     pub fn joint_with(&self, old: &Self) -> Self {
         Self {
             old_peers: old.peers.clone(),
@@ -104,7 +107,7 @@ impl Configuration {
         }
     }
 
-    /// The name of `peer` as it stands here, with its priority.
+    /// Returns the ID of `peer` as stored in this configuration, which includes its priority.
     pub fn named(&self, peer: &PeerId) -> Option<&PeerId> {
         [&self.peers, &self.old_peers, &self.learners]
             .into_iter()
@@ -112,7 +115,7 @@ impl Configuration {
             .find(|named| *named == peer)
     }
 
-    /// The highest priority among the voters; 0 where all are off.
+    /// Returns the highest election priority among the voters, or 0 if none has one.
     pub fn priority_max(&self) -> u32 {
         let level = |peer: &PeerId| {
             if let Priority::Level(level) = peer.priority() {
@@ -125,7 +128,8 @@ impl Configuration {
     }
 }
 
-/// `a:1,b:2,c:3/learner`, and in joint consensus the old half behind `|`, as JRaft writes it.
+/// Formats the members in JRaft's syntax, such as `a:1,b:2,c:3/learner`. In joint consensus, the
+/// old voters follow after `|`.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut half = |peers: &[PeerId], learners: &[PeerId]| {

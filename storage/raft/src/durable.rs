@@ -1,4 +1,4 @@
-//! What a member asks of its disk, and what waits until it is done.
+//! Tracking of a member's disk writes, and of the messages that must wait for them.
 
 use std::collections::VecDeque;
 
@@ -12,29 +12,30 @@ use crate::{bug, invariant};
 
 pub(crate) const FULL: &str = "the disk is full";
 
-/// What has been asked of the disk.
+/// State of the writes requested from the disk.
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) stable: u64,
     pub(crate) next_sequence: u64,
     pub(crate) hard_state_dirty: bool,
     pub(crate) hard_state_sequence: u64,
-    /// Terms and votes of all writes up to this one are durable; entries may lag behind while the disk is full.
+    /// Sequence of the last write whose term and vote are durable. Its entries may not be, if the
+    /// disk is full.
     pub(crate) hard_state_durable: u64,
-    /// Entries are refused until there is room.
+    /// Whether the disk is full, in which case new entries are rejected.
     pub(crate) full: bool,
-    /// Writes under way: sequence, and the last index of the log they make durable.
+    /// Writes in progress: the sequence and the last log index that each makes durable.
     pub(crate) writes: VecDeque<(u64, u64)>,
     pub(crate) unwritten: u64,
     pub(crate) reset: Option<LogId>,
     pub(crate) compact: Option<LogId>,
-    /// Messages that wait for the term and vote of a write.
+    /// Messages waiting for the term and vote of a write to become durable.
     pub(crate) withheld: VecDeque<(u64, Outgoing)>,
-    /// Answers that wait for all of a write.
+    /// Responses waiting for an entire write to become durable.
     pub(crate) awaiting: VecDeque<(u64, Outgoing)>,
-    /// Answers for appended entries that wait until the log is durable up to an index.
+    /// Append responses waiting for the log to become durable up to an index.
     pub(crate) acknowledgements: VecDeque<(u64, Outgoing)>,
-    /// Answers that wait for the write of this turn.
+    /// Responses waiting for the write in the next `Ready`.
     pub(crate) after_write: Vec<Outgoing>,
 }
 
@@ -77,11 +78,11 @@ impl Raft {
         })
     }
 
-    /// The write `sequence` and all before it are on stable storage.
+    /// Reports that write `sequence` and all earlier writes are durable.
     pub fn persisted(&mut self, sequence: u64) {
         invariant!(
             sequence < self.disk.next_sequence,
-            "write {sequence} was never asked for"
+            "write {sequence} was never requested"
         );
         while let Some((_, last)) = self
             .disk
@@ -105,12 +106,13 @@ impl Raft {
         }
     }
 
-    /// Term and vote of the write `sequence` and all before it are on stable storage, but not all their entries: the disk is
-    /// full. What was written ahead of them is not in the way of what they still write.
+    /// Reports that the term and vote of write `sequence` and all earlier writes are durable,
+    /// although some of their entries are not because the disk is full. The remaining entries can
+    /// still be written afterwards.
     pub fn hard_state_persisted(&mut self, sequence: u64) {
         invariant!(
             sequence < self.disk.next_sequence,
-            "write {sequence} was never asked for"
+            "write {sequence} was never requested"
         );
         let disk = &mut self.disk;
         disk.hard_state_durable = disk.hard_state_durable.max(sequence);
@@ -124,8 +126,10 @@ impl Raft {
         }
     }
 
-    /// The disk takes no more entries, or takes them again. While it is full a follower tells its leader to try later, and a
-    /// leader refuses proposals and hands leadership on if the others show that they can commit without its disk.
+    /// Reports whether the disk is full.
+    ///
+    /// While it is full, a follower asks its leader to retry later. A leader rejects proposals, and
+    /// transfers leadership if the other members can commit without its disk.
     pub fn disk_full(&mut self, full: bool) {
         self.disk.full = full;
         if full {
@@ -139,20 +143,22 @@ impl Raft {
     pub(crate) fn truncate_after(&mut self, last: u64) {
         invariant!(
             last >= self.commit,
-            "committed entry {} would be cut at {last}",
+            "committed entry {} would be lost by truncating the log after {last}",
             self.commit
         );
         self.log.truncate_after(last);
         let disk = &mut self.disk;
         disk.stable = disk.stable.min(last);
         disk.unwritten = disk.unwritten.min(last + 1);
+        // Writes in progress still contain the truncated entries. Their completion must not mark
+        // the replacements at the same indexes as durable.
         for (_, written) in &mut disk.writes {
             *written = (*written).min(last);
         }
         self.configuration_changed();
     }
 
-    /// The log begins anew after a snapshot that is durable and loaded.
+    /// Discards the log and restarts it after a snapshot that is durable and loaded.
     pub(crate) fn reset_log(&mut self, last: LogId, configuration: Configuration) {
         let stale = bug!(self, StaleAfterSnapshot) && self.log.configuration_index() > self.commit;
         let stale = stale.then(|| self.configuration().clone());
@@ -165,6 +171,7 @@ impl Raft {
         disk.compact = None;
         disk.unwritten = last.index + 1;
         disk.stable = last.index;
+        // Earlier writes belong to the discarded log and must not advance the durable index.
         disk.writes.iter_mut().for_each(|(_, written)| *written = 0);
         self.configuration_changed();
     }
@@ -190,7 +197,8 @@ impl Raft {
         token: Token,
         body: Body,
     ) {
-        // A heartbeat's answer never waits behind those of entries whose disk is slow.
+        // Respond immediately if nothing needs syncing, so that a slow disk does not delay
+        // heartbeat responses.
         if index <= self.disk.stable || bug!(self, AcknowledgeUnsynced) {
             self.out.answer(to, token, body);
         } else if self.disk.full {
@@ -222,7 +230,8 @@ impl Raft {
         }
     }
 
-    /// The term ended before these entries were durable: their old leader must not count them.
+    /// Rejects the pending appends after a term change. They did not become durable in their term,
+    /// so the old leader must not count them.
     pub(crate) fn refuse_acknowledgements(&mut self) {
         let term = self.hard_state.term;
         for (_, message) in self.disk.acknowledgements.drain(..) {

@@ -1,4 +1,4 @@
-//! How a leader comes to be: election timers, pre-votes, votes, priorities, and the request to stand at once.
+//! Leader election: election timers, pre-votes, votes, priorities and `TimeoutNow` requests.
 
 use crate::message::{Body, Token, VoteRequest};
 use crate::peer::{PeerId, Priority};
@@ -8,12 +8,13 @@ use crate::time::Time;
 use crate::{bug, invariant};
 
 impl Raft {
-    /// No leader was heard of, or an election found no winner.
+    /// Handles an election timeout: no leader was in contact, or an election had no winner.
     pub(crate) fn election_timer_ended(&mut self) {
         self.reset_deadline();
         if self.leader_id.take().is_some() {
             self.tell_role();
         }
+        // A member that may lack committed entries must not become the leader.
         let is_sound = self.contradicted_at.is_none() && !self.lacks_commits(self.last_id());
         if !is_sound || !self.may_stand() || self.fetch.is_some() || !self.priority_allows() {
             if self.role != Role::Follower {
@@ -24,8 +25,10 @@ impl Raft {
         self.start_pre_vote();
     }
 
-    /// Whether this member votes as far as is settled, or will. One that is leaving must still be able to stand until its
-    /// leaving is committed: it may be the only one with the entry that says so, while the others need its vote.
+    /// Returns whether this member is a voter in the committed configuration or a later one.
+    ///
+    /// A member that is being removed must be able to campaign until its removal is committed. It
+    /// may be the only member with that entry, while the others still need its vote.
     fn may_stand(&self) -> bool {
         if bug!(self, LeaverMayNotStand) {
             return self.configuration().votes(&self.config.id);
@@ -35,7 +38,8 @@ impl Raft {
             .any(|configuration| configuration.votes(&self.config.id))
     }
 
-    /// JRaft's priorities: who is below the wanted priority lets one timer pass, and then wants less.
+    /// Applies JRaft's election priorities. A member below the target priority skips one election
+    /// timeout and then lowers the target.
     fn priority_allows(&mut self) -> bool {
         let own = match self.config.id.priority() {
             Priority::Never => return false,
@@ -59,6 +63,8 @@ impl Raft {
     }
 
     fn start_pre_vote(&mut self) {
+        // A pre-vote does not change any term, so an isolated member cannot inflate its term and
+        // disrupt the leader when it returns.
         self.counters.pre_votes += 1;
         self.become_candidate(Role::PreCandidate);
         self.ask_for_votes(VoteRequest {
@@ -97,7 +103,7 @@ impl Raft {
             pre_vote: false,
             transfer,
         });
-        // The own vote counts once it is durable: see `count_own_vote`.
+        // This member's own vote counts only once it is durable. See `count_own_vote`.
     }
 
     fn ask_for_votes(&mut self, request: VoteRequest) {
@@ -111,7 +117,7 @@ impl Raft {
         }
     }
 
-    /// Term and vote of this candidate are on stable storage.
+    /// Counts this candidate's own vote. Called once its term and vote are durable.
     pub(crate) fn count_own_vote(&mut self) {
         if self.role == Role::Candidate && !self.votes.contains(&self.config.id) {
             self.votes.push(self.config.id.clone());
@@ -139,7 +145,8 @@ impl Raft {
         }
     }
 
-    /// Whether this member has heard of its leader so lately that it helps nobody to replace it.
+    /// Returns whether this member is the leader or has heard from the leader within the election
+    /// timeout. If so, it does not help to replace the leader.
     fn follows_living_leader(&self) -> bool {
         self.role == Role::Leader
             || (self.leader_id.is_some()
@@ -167,12 +174,17 @@ impl Raft {
             return Err(StepError::Blank(from.clone()));
         }
         let (term, last) = (self.hard_state.term, self.last_id());
+        // Election restriction: every committed entry is on a majority, so a candidate whose log is
+        // at least as up to date as a majority's has all of them.
         let has_enough = request.last >= last && !self.lacks_commits(request.last);
         if request.pre_vote {
-            // One that this member does not know may be known to entries that this member lacks: JRaft refuses it, and a
-            // group whose members each lack the other's newest configuration then never elects anybody (world 1075).
+            // An unknown candidate with a newer log may be a member according to entries that this
+            // member lacks. JRaft rejects such a pre-vote. A group whose members each lack the
+            // other's latest configuration then never elects a leader (found by simulation seed
+            // 1075).
             let knows_more = request.last > last && !bug!(self, StrangersGetNoPreVote);
-            // Who waits to be told the members helps them to begin.
+            // An empty member without a configuration grants pre-votes so that the group can
+            // bootstrap.
             let waits =
                 self.config.blank_abstains && last.index == 0 && self.configuration().is_empty();
             if !self.configuration().contains(from) && !knows_more && !waits {
@@ -189,7 +201,8 @@ impl Raft {
             self.counters.stale_terms += 1;
             return answer(self, false);
         }
-        // A lease holds as long as no majority can vote: only the leader itself ends it early.
+        // A lease is valid only while no majority can vote. Only the leader may end it early,
+        // through a transfer.
         let leased = self.config.lease_reads
             && !request.transfer
             && (self.now < self.abstain_until
@@ -198,6 +211,8 @@ impl Raft {
             return answer(self, false);
         }
         self.observe_term(request.term);
+        // One vote per term. Repeating it for the same candidate is safe and covers a lost
+        // response.
         let free = self
             .hard_state
             .vote
@@ -232,7 +247,8 @@ impl Raft {
         };
         self.vote_tokens.swap_remove(place);
         if term > self.hard_state.term {
-            // A voter that is ahead refused; one that grants a pre-vote may be behind. Its term is no log: who is blank stays so.
+            // A voter with a higher term has rejected the request. A blank member does not adopt
+            // that term, because it would stop being blank without having received a log.
             if !self.is_blank() {
                 self.observe_term(term);
             }
@@ -241,7 +257,7 @@ impl Raft {
         if granted {
             invariant!(
                 matches!(self.role, Role::Candidate | Role::PreCandidate),
-                "open votes belong to an election"
+                "a vote request is pending outside an election"
             );
             self.votes.push(from.clone());
             self.count_votes();
@@ -279,7 +295,7 @@ impl Raft {
         Ok(())
     }
 
-    /// A leader that hears from no majority leads nobody.
+    /// Steps down if no majority has responded within the election timeout (check quorum).
     pub(crate) fn step_down_without_majority(&mut self, heard: Time) {
         if self.now.since(heard) >= self.config.election_timeout && !bug!(self, NoStepDown) {
             self.counters.step_downs_without_majority += 1;

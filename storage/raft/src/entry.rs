@@ -1,4 +1,4 @@
-//! What a log holds.
+//! Log entries and their IDs.
 
 use std::sync::Arc;
 
@@ -7,46 +7,46 @@ use bytes::Bytes;
 use crate::configuration::Configuration;
 use crate::identity::ClusterId;
 
-/// A place in a log: ordered as Raft compares logs, by term first.
+/// Term and index of a log entry. IDs are ordered by term first, which is how Raft compares logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogId {
     /// Term of the leader that wrote the entry.
     pub term: u64,
-    /// Position in the log; the first entry has 1.
+    /// Position in the log, starting at 1.
     pub index: u64,
 }
 
-/// One entry of a log.
+/// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it stands.
+    /// Term and index of the entry.
     pub id: LogId,
-    /// What it says.
+    /// Content of the entry.
     pub payload: Payload,
 }
 
-/// What an entry says.
+/// Content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Nothing.
+    /// An entry without content.
     NoOp,
     /// A command for the state machine.
     Data(Bytes),
-    /// The members from here on: it counts as soon as it is in the log.
+    /// A new membership. It takes effect as soon as it is appended, before it is committed.
     Configuration(Arc<Configuration>),
     /// The ID for a log that predates IDs. It takes effect when it is committed.
     ClusterId(ClusterId),
 }
 
 impl Entry {
-    /// What the entry weighs against limits in bytes.
+    /// Returns the size that the entry counts against byte limits.
     pub fn weight(&self) -> usize {
         self.payload.weight()
     }
 }
 
 impl Payload {
-    /// What an entry that says this weighs against limits in bytes: its data and a fixed cost.
+    /// Returns the size counted against byte limits: the data plus a fixed overhead.
     pub(crate) fn weight(&self) -> usize {
         const FIXED: usize = 48;
         let own = match self {

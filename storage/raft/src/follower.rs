@@ -1,4 +1,4 @@
-//! What a follower does with entries and snapshots of its leader.
+//! Follower logic: handling of append and snapshot requests from the leader.
 
 use crate::LogId;
 use crate::durable::FULL;
@@ -8,20 +8,27 @@ use crate::peer::PeerId;
 use crate::raft::{Raft, Role};
 use crate::ready::{Fetch, StepError};
 
-/// Whether a member refuses what contradicts its own log. Not with `seeded-bugs`, where bugs are to be noticed from outside.
+/// Whether a member rejects messages that contradict its own log. Disabled with `seeded-bugs`, so
+/// that the external checks must detect the bugs.
 pub(crate) const GUARDS: bool = !cfg!(feature = "seeded-bugs");
 
-/// A member that leads a group of its own is asked to join another: JRaft's code for one that cannot catch up
+/// Error code for a member that has its own group's log and is asked to join another group. This is
+/// JRaft's code for a failed catch-up
 /// (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/error/RaftError.java).
 pub(crate) const OWN_LOG: ErrorCode = ErrorCode::Other(10003);
 
-/// Indexes beyond this are absurd: a log of a million entries a second would take 100,000 years.
+/// Highest plausible index or term. Reaching it would take 100,000 years at a million entries per
+/// second.
 const INDEX_MAX: u64 = i64::MAX as u64 / 2;
 
 impl Raft {
-    /// Nobody else can lead a group of one: whoever speaks as its leader leads another group, whose log may look like this one's. It is
-    /// refused before anything changes here, the term included. A leader that has just left this group to this member is known here, or
-    /// has its vote; what comes late of one before is refused as well, and this member needs none of it.
+    /// Rejects a leader's request if this member is the only voter of its group.
+    ///
+    /// No other member can lead such a group, so the sender belongs to another group whose log may
+    /// look the same. The request is rejected before any state changes, including the term. A
+    /// leader that has just handed the group to this member is accepted, because it is the known
+    /// leader or has this member's vote. Delayed requests from earlier leaders are rejected, which
+    /// is harmless.
     fn refuse_other_group(&mut self, from: &PeerId, token: Token) -> Result<(), StepError> {
         let configuration = self.log.configuration();
         let is_alone = matches!(&configuration.peers[..], [only] if *only == self.config.id)
@@ -35,7 +42,8 @@ impl Raft {
         Err(error)
     }
 
-    /// What is committed here and what is committed by the leader are two: this member can keep no promise any more.
+    /// Handles a leader that contradicts an entry committed on this member. Safety is already
+    /// violated, so the member stops participating.
     fn contradicted(&mut self, from: &PeerId, token: Token, index: u64) -> Result<(), StepError> {
         if GUARDS {
             self.contradicted_at.get_or_insert(index);
@@ -50,8 +58,10 @@ impl Raft {
         Err(conflict)
     }
 
-    /// Whether `from` may speak as the leader of `term`; after it, this member follows it. A second leader of one term is
-    /// refused here, an old one by the caller.
+    /// Checks whether `from` may act as the leader of `term`, and follows it if so.
+    ///
+    /// Returns `Ok(false)` for a stale term, which the caller must reject. A second leader of the
+    /// same term is rejected here.
     fn accept_leader(
         &mut self,
         from: &PeerId,
@@ -119,12 +129,13 @@ impl Raft {
         }
         let matched = request.prev.index + request.entries.len() as u64;
         let compacted = self.log.compacted().index;
-        // What lies before the beginning of this log is committed and therefore the same.
+        // Entries before the start of this log are committed, so they match the leader's.
         if request.prev.index >= compacted && !self.log.holds(request.prev) {
             if GUARDS && request.prev.index <= self.commit {
                 return self.contradicted(from, token, request.prev.index);
             }
             let hint = self.log.may_agree_at(request.prev);
+            // Committed entries always match, so the leader never has to probe below them.
             let hint = if hint < self.commit {
                 self.commit.min(self.log.last_index())
             } else {
@@ -141,7 +152,8 @@ impl Raft {
             return self.contradicted(from, token, index);
         }
         self.check_caught_up(&request);
-        // A leader's committed index says nothing about entries that this log does not have in common with its own.
+        // The leader's commit index applies only to the prefix known to match. Later entries in
+        // this log may be stale ones from an earlier term.
         let allowed = if crate::bug!(self, CommitBeyondMatch) {
             request.committed
         } else {
@@ -157,6 +169,8 @@ impl Raft {
             last_index,
             quiesced,
         };
+        // The leader counts a success towards the quorum, so it must wait until the entries are
+        // durable.
         self.acknowledge_when_stable(matched, from, token, Body::AppendResponse(response));
         Ok(())
     }
@@ -171,9 +185,12 @@ impl Raft {
         self.out.answer(to, token, Body::AppendResponse(response));
     }
 
-    /// Appends what this log lacks, and cuts what contradicts it; fails at an index that is committed here.
+    /// Appends the missing entries and truncates conflicting ones. Returns the index as an error if
+    /// a committed entry conflicts.
     fn take_entries(&mut self, request: &AppendRequest) -> Result<(), u64> {
         let compacted = self.log.compacted().index;
+        // Skip entries that are already present. A delayed or duplicated request must not truncate
+        // later entries that this member has acknowledged.
         let missing = request
             .entries
             .iter()
@@ -212,10 +229,10 @@ impl Raft {
             || meta.configuration.is_empty();
         if absurd {
             self.out
-                .refuse(from, token, ErrorCode::Invalid, "absurd snapshot");
+                .refuse(from, token, ErrorCode::Invalid, "invalid snapshot metadata");
             return Err(StepError::Malformed {
                 from: from.clone(),
-                what: "an absurd snapshot",
+                what: "invalid snapshot metadata",
             });
         }
         self.refuse_other_group(from, token)?;
@@ -223,7 +240,7 @@ impl Raft {
         if accepted {
             self.hear_of_commit(meta.last, meta.last.index);
         }
-        // All of it may be here already.
+        // The snapshot is not needed if this member has already committed all of its entries.
         if !accepted || meta.last.index <= self.commit {
             let (term, success) = (self.hard_state.term, accepted);
             self.out
@@ -248,7 +265,8 @@ impl Raft {
         Ok(())
     }
 
-    /// The end of the snapshot that this fetch is about, while it is wanted.
+    /// Returns the last log ID of the snapshot being fetched for `token`, or `None` if that fetch
+    /// is no longer active.
     pub fn fetching(&self, token: Token) -> Option<LogId> {
         self.fetch
             .as_ref()
@@ -256,8 +274,11 @@ impl Raft {
             .map(|(_, _, last)| *last)
     }
 
-    /// The files of a fetch are here: from now until `snapshot_installed` or `snapshot_failed` nothing is handed out to be
-    /// applied. False if the snapshot is of no use any more: entries beyond it were handed out meanwhile.
+    /// Reports that a snapshot has been downloaded and is about to be loaded. No entries are
+    /// returned for applying until `snapshot_installed` or `snapshot_failed` is called.
+    ///
+    /// Returns false if the snapshot is obsolete because its entries have been delivered in the
+    /// meantime.
     pub fn begin_install(&mut self, token: Token) -> bool {
         let Some((_, from, last)) = &self.fetch else {
             return false;
@@ -282,20 +303,22 @@ impl Raft {
         true
     }
 
-    /// The snapshot of a fetch is durable and loaded into the state machine, which stands at its end now.
+    /// Reports that a fetched snapshot is durable and has been loaded into the state machine.
     pub fn snapshot_installed(&mut self, token: Token, meta: crate::SnapshotMeta) {
         let Some((_, from, last)) = self.fetch.take_if(|(open, ..)| *open == token) else {
             return;
         };
         crate::invariant!(
             last == meta.last,
-            "the snapshot that was offered is installed"
+            "the installed snapshot differs from the offered one"
         );
         crate::invariant!(
             last.index > self.applied_index(),
-            "a snapshot never takes the state machine back"
+            "a snapshot must not move the state machine backwards"
         );
         self.counters.snapshots_installed += 1;
+        // If the log contains the snapshot's last entry, the entries after it are still valid.
+        // Otherwise the log is behind or conflicts, and it is discarded.
         if self.log.holds(last) {
             self.compact_log(last.index.min(self.stable()))
         } else {
@@ -310,7 +333,7 @@ impl Raft {
         self.answer_after_write(&from, token, body);
     }
 
-    /// A fetch came to nothing.
+    /// Reports that fetching or loading a snapshot failed.
     pub fn snapshot_failed(&mut self, token: Token, why: &str) {
         if let Some((_, from, _)) = self.fetch.take_if(|(open, ..)| *open == token) {
             self.pause_apply(false);
@@ -320,24 +343,24 @@ impl Raft {
     }
 }
 
-/// What no honest leader sends.
+/// Validates an append request. A correct leader never fails these checks.
 fn check(request: &AppendRequest, entry_bytes_max: usize) -> Result<(), &'static str> {
     if request.prev.index > INDEX_MAX || request.committed > INDEX_MAX || request.term > INDEX_MAX {
-        return Err("an absurd index or term");
+        return Err("index or term out of range");
     }
     if request.prev.term > request.term || (request.prev.index == 0) != (request.prev.term == 0) {
-        return Err("the entry before the first one cannot be");
+        return Err("invalid previous log ID");
     }
     let mut before = request.prev;
     for entry in &request.entries {
         if entry.id.index != before.index + 1 {
-            return Err("entries with a gap");
+            return Err("entry indexes are not consecutive");
         }
         if entry.id.term < before.term || entry.id.term > request.term {
-            return Err("terms of entries that sink or lie in the future");
+            return Err("entry terms decrease or exceed the request's term");
         }
         if entry.weight() > entry_bytes_max.saturating_add(64 << 10) {
-            return Err("an entry that is too large");
+            return Err("an entry exceeds the size limit");
         }
         before = entry.id;
     }

@@ -1,7 +1,7 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seeds, and cargo-fuzz runs it from `fuzz/`.
 //!
-//! The input says what the other members tell one member, and in which order its disk, its clock and its user come in
-//! between. They may say anything; whatever it is, the member's assertions hold.
+//! The input encodes arbitrary messages to one member, interleaved with disk, clock and API events.
+//! The member's assertions must hold for any input.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::{
     Write,
 };
 
-/// Steps of one input.
+/// Maximum number of steps per input.
 const STEPS_MAX: usize = 300;
 
-/// No message, however wrong, makes a member panic, and nobody has it take back what is committed.
+/// Checks that no message makes a member panic or undo a commit.
 pub fn fuzz_member(data: &[u8]) {
     let mut world = World::new();
     let mut input = Input(data);
@@ -29,15 +29,20 @@ pub fn fuzz_member(data: &[u8]) {
         let committed = world.raft.committed();
         world.step(&mut input);
         world.turn();
-        assert!(world.raft.committed() >= committed, "a commit sinks");
+        assert!(
+            world.raft.committed() >= committed,
+            "the commit index decreased"
+        );
     }
 }
 
-/// Inputs to begin with.
+/// Returns the initial fuzz corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
-    // It stands, and 2 grants the pre-vote and the vote; 3 takes the first entry; a proposal, a read, a transfer.
+    // The member campaigns, member 2 grants the pre-vote and the vote, and member 3 accepts the
+    // first entry. A proposal, a read and a leadership transfer follow.
     let elected = b"\x00\x3c\x06\x00\x01\x00\x00\x02\x06\x00\x01\x00\x00\x02\x06\x00\x01\x00\x00\x02\x08\x05\x06\x00\x01\x00\x00\x02\x09\x07\x06\x00\x01\x00\x00\x02\x0a\x01";
-    // 2 leads: entries, a snapshot that is installed, entries that follow it and a heartbeat; then a vote for 3.
+    // Member 2 is the leader and sends entries, a snapshot, further entries and a heartbeat. Member
+    // 3 then requests a vote.
     let led = b"\x02\xa0\x00\x02\x01\x00\x10\x01\x00\x11\x02\x01\x00\x04\xe0\x01\x09\x07\x00\x00\x01\x01\x0d\x01\x02\x00\x00\x01\x01\x00\x05\x0a\x01\x00\x02\x00\x00\x00\x0a\x01\x01\x01\x01\xa0\x00\x00\x01\x02\x00";
     vec![elected.to_vec(), led.to_vec()]
 }
@@ -53,7 +58,7 @@ impl Input<'_> {
         *byte
     }
 
-    /// Mostly small, sometimes at the end of what a message may hold.
+    /// Returns a number that is usually small and sometimes at the limit of a message field.
     fn number(&mut self) -> u64 {
         match self.byte() {
             0xff => i64::MAX as u64,
@@ -67,7 +72,7 @@ impl Input<'_> {
         self.byte() & 1 == 1
     }
 
-    /// Mostly the member's own term, or one beside it.
+    /// Returns a term, usually the member's own or an adjacent one.
     fn term(&mut self, raft: &Raft) -> u64 {
         match self.byte() {
             0..0xa0 => raft.term(),
@@ -77,7 +82,7 @@ impl Input<'_> {
         }
     }
 
-    /// Mostly an entry of the member's own log, most often its last one.
+    /// Returns a log ID, usually one near the end of the member's own log.
     fn at(&mut self, raft: &Raft) -> LogId {
         let back = match self.byte() {
             0..0x80 => 0,
@@ -124,11 +129,11 @@ fn peer(number: u16) -> PeerId {
     PeerId::new("m", number)
 }
 
-/// One member, and what its surroundings would keep for it.
+/// One member with its simulated disk, clock and state machine.
 struct World {
     raft: Raft,
     now: Time,
-    /// Requests and answers of its own, the newest last.
+    /// Messages that the member has sent, oldest first.
     sent: VecDeque<Outgoing>,
     entries: BTreeMap<u64, Entry>,
     held: Vec<Write>,
@@ -248,7 +253,7 @@ impl World {
         let mut index = prev.index;
         let mut entries = Vec::new();
         for _ in 0..count {
-            // Now and then there is a gap.
+            // Occasionally leave a gap in the indexes.
             index = index.saturating_add(1 + u64::from(input.byte() == 0xff));
             let id = LogId {
                 term: match input.byte() {
@@ -259,7 +264,7 @@ impl World {
                 index,
             };
             let payload = input.payload();
-            // What has no voter is refused before it gets here.
+            // The wire decoder rejects configurations without voters, so the core never sees them.
             if !matches!(&payload, Payload::Configuration(members) if members.is_empty()) {
                 entries.push(Entry { id, payload });
             }
@@ -275,7 +280,7 @@ impl World {
         self.tell(input, Body::AppendRequest(request));
     }
 
-    /// An answer, mostly to something that this member asked.
+    /// Delivers a response, usually to a request that the member has sent.
     fn answer(&mut self, input: &mut Input<'_>) {
         let back = usize::from(input.byte() % 8);
         let Some(place) = self.sent.len().checked_sub(1 + back) else {
@@ -323,7 +328,9 @@ impl World {
             return;
         };
         if !well {
-            return self.raft.snapshot_failed(fetch.token, "it broke");
+            return self
+                .raft
+                .snapshot_failed(fetch.token, "simulated fetch failure");
         }
         if self.raft.begin_install(fetch.token) {
             let meta = fetch.request.meta;
@@ -333,7 +340,8 @@ impl World {
     }
 
     fn turn(&mut self) {
-        // Every turn asks for less; a member that never comes to rest would hang here.
+        // Each round must reduce the pending work. The bound detects a member that never becomes
+        // idle.
         for _ in 0..1000 {
             let ready = self.raft.ready();
             if ready.is_empty() {
@@ -357,7 +365,7 @@ impl World {
                 let term = self.raft.term_at(entry.id.index);
                 assert!(
                     term.is_none_or(|term| term == entry.id.term),
-                    "what is committed stays"
+                    "a committed entry was replaced"
                 );
             }
             if let Some(write) = ready.write {
@@ -381,7 +389,7 @@ impl World {
             }
             self.fetch = ready.fetch.or(self.fetch.take());
         }
-        panic!("a member that never comes to rest");
+        panic!("the member never became idle");
     }
 
     fn persist(&mut self, write: Write) {
@@ -414,7 +422,7 @@ mod tests {
         for seed in 0..20_000 {
             let mut random = Random::new(seed);
             let length = random.next() % 400;
-            // Small numbers meet each other more often.
+            // Small numbers are more likely to match each other.
             let mask = [0x0f, 0x1f, 0xff][(seed % 3) as usize];
             let data: Vec<u8> = (0..length)
                 .map(|_| match random.next() {

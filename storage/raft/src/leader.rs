@@ -1,4 +1,4 @@
-//! What a leader does: proposals, replication, commit, heartbeats, and handing leadership on.
+//! Leader logic: proposals, replication, commit, heartbeats and leadership transfer.
 
 use bytes::Bytes;
 
@@ -14,21 +14,22 @@ use crate::status::PeerStatus;
 use crate::time::Time;
 use crate::{bug, invariant};
 
-/// What only a leader has.
+/// State that exists only while this member is the leader.
 pub(crate) struct Leader {
-    /// Everybody else: voters, learners, and those that are catching up.
+    /// Replication progress of all other voters, learners and joining members.
     pub(crate) peers: Vec<Progress>,
-    /// The first entry of this leader's term.
+    /// Index of the first entry of this leader's term.
     pub(crate) first: u64,
     pub(crate) change: Option<Change>,
     transfer: Option<Transfer>,
-    /// Once TimeoutNow has left it may arrive at any time: no lease until the next term.
+    /// Whether `TimeoutNow` was sent in this term. It may arrive at any later time, so the lease is
+    /// void for the rest of the term.
     timeout_now_sent: bool,
     told: bool,
     /// Whether this leader has appended a [`Payload::ClusterId`] entry.
     pub(crate) has_proposed_id: bool,
     uncommitted_bytes: usize,
-    /// Weights of what is proposed and not committed: (index, bytes).
+    /// Index and size in bytes of each uncommitted proposal.
     uncommitted: std::collections::VecDeque<(u64, usize)>,
 }
 
@@ -38,7 +39,8 @@ struct Transfer {
     sent: bool,
 }
 
-/// What sending needs to know: borrows all but the leader's own state.
+/// Builds the `View` needed for sending. It borrows everything except the leader state, which stays
+/// mutable.
 macro_rules! view {
     ($raft:expr) => {
         View {
@@ -68,7 +70,7 @@ impl Leader {
         self.uncommitted_bytes
     }
 
-    /// Neither members nor leadership are about to change.
+    /// Returns whether neither a membership change nor a leadership transfer is in progress.
     pub(crate) fn has_no_plans(&self) -> bool {
         self.change.is_none() && self.transfer.is_none()
     }
@@ -82,7 +84,7 @@ impl Leader {
             .map_or(Token(0), |progress| progress.acked_token)
     }
 
-    /// Returns whether `token` was a request to `from` that was open.
+    /// Handles a failed request. Returns whether `token` was a pending request to `from`.
     pub(crate) fn failed(&mut self, from: &PeerId, token: Token, retry_at: Time) -> bool {
         self.progress(from)
             .is_some_and(|progress| progress.failed(token, retry_at))
@@ -146,18 +148,22 @@ impl Raft {
             uncommitted: std::collections::VecDeque::new(),
         }));
         self.tell_role();
-        // The first entry of a term names the members, as JRaft has it: it commits what earlier terms left, and makes
-        // what manual recovery set in memory durable.
+        // As in JRaft, the first entry of a term is the current configuration. Committing it also
+        // commits the entries of earlier terms, and it persists a configuration that manual
+        // recovery set in memory.
         let configuration = self.configuration().clone();
         let joint = configuration.is_joint().then(|| configuration.clone());
         let id = self.append(Payload::Configuration(configuration.into()));
-        invariant!(id.term == term, "a leader writes in its own term");
+        invariant!(
+            id.term == term,
+            "a leader's first entry must have its own term"
+        );
         if let Some(leader) = &mut self.leader {
             leader.change = joint.map(|joint| Change::inherited(id.index, &joint));
         }
     }
 
-    /// Everything that a leader alone has ends.
+    /// Discards the leader state and fails the pending membership change and reads.
     pub(crate) fn end_leadership(&mut self) {
         let Some(leader) = self.leader.take() else {
             return;
@@ -170,14 +176,19 @@ impl Raft {
         self.fail_reads();
     }
 
-    /// Proposes a command. Its outcome shows when an entry with this id, or another one with its index, is handed out to
-    /// be applied.
+    /// Proposes a command and returns the ID of its entry.
+    ///
+    /// The command is committed if an entry with this ID is later returned for applying. It is lost
+    /// if another entry is applied at that index.
+    ///
     /// # Errors
-    /// The command is not in the log.
+    ///
+    /// After an error, the command is not in the log.
     pub fn propose(&mut self, data: Bytes) -> Result<LogId, ProposeError> {
         let Some(leader) = &self.leader else {
             return Err(ProposeError::NotLeader(self.leader_id.clone()));
         };
+        // New entries would keep the target of the transfer from catching up.
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
         }
@@ -204,7 +215,8 @@ impl Raft {
         Ok(id)
     }
 
-    /// Followers get what they lack, and learn at once what is committed: this leader may not lead any more when it is time.
+    /// Sends pending entries and the commit index immediately, because this member may step down
+    /// before the commit delay expires.
     pub(crate) fn fan_out_at_once(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.peers.iter_mut().for_each(Progress::tell_at_once);
@@ -212,7 +224,7 @@ impl Raft {
         self.fan_out();
     }
 
-    /// Followers get what they lack, once per turn.
+    /// Sends pending entries to all followers. Called once per `Ready`.
     pub(crate) fn fan_out(&mut self) {
         self.start_reads();
         let read_from = self.reads.round_from();
@@ -225,7 +237,8 @@ impl Raft {
             if sent || progress.heartbeat_under_way(&view) {
                 continue;
             }
-            // An idle group does not wait for the next heartbeat to learn of a commit, nor a read for its confirmation.
+            // Send an extra heartbeat so that neither a commit notification nor a read confirmation
+            // waits for the regular one.
             let tells_commit = progress.is_to_be_told(&view);
             if tells_commit || progress.last_sent() < read_from {
                 self.counters.commit_messages += u64::from(tells_commit);
@@ -254,6 +267,8 @@ impl Raft {
         if let Some(transfer) = leader.transfer.take_if(|transfer| now >= transfer.until) {
             self.out.events.push(Event::TransferFailed(transfer.to));
         }
+        // A leader that cannot hear a majority steps down. Otherwise its heartbeats could keep the
+        // followers from electing a working leader.
         let heard = configuration.majority_value(|peer| {
             if *peer == own {
                 now
@@ -273,6 +288,7 @@ impl Raft {
         response: &AppendResponse,
     ) -> Result<(), StepError> {
         let term = self.hard_state.term;
+        // A higher term means that a newer election has started, so step down.
         if response.term > term {
             self.observe_term(response.term);
             return Ok(());
@@ -289,7 +305,8 @@ impl Raft {
             .or_else(|| progress.take_inflight(token))
             .ok_or_else(missing)?;
         if response.term < term {
-            // It answered before it knew this term, which no honest member does.
+            // A correct member adopts the request's term before responding, so ignore this
+            // response.
             self.counters.stale_terms += 1;
             return Ok(());
         }
@@ -301,7 +318,8 @@ impl Raft {
                 progress.suspect_loss(inflight, last_index, self.now, interval);
             }
             (true, _) => progress.succeeded(inflight),
-            // A follower that compacted beyond the heartbeat's entry cannot compare it: nothing is wrong.
+            // The follower has compacted past the heartbeat's entry and cannot compare it. The logs
+            // do not conflict.
             (false, Some(hint)) if is_heartbeat && hint >= inflight.prev => {}
             (false, hint) => {
                 self.counters.rejected_appends += 1;
@@ -314,7 +332,8 @@ impl Raft {
         Ok(())
     }
 
-    /// What an answer of `from` may have made possible.
+    /// Advances commits, reads, the membership change and the leadership transfer after a response
+    /// from `from`.
     fn after_answer(&mut self, from: &PeerId) {
         self.advance_commit();
         self.confirm_reads();
@@ -322,9 +341,11 @@ impl Raft {
         self.advance_transfer(from);
     }
 
-    /// Commits what a majority holds.
+    /// Advances the commit index to the highest entry that is durable on a majority.
     pub(crate) fn advance_commit(&mut self) {
         let Some(leader) = &self.leader else { return };
+        // The leader writes to its disk in parallel with replication, so it counts only its own
+        // durable entries.
         let own = if bug!(self, CountOwnUnsynced) {
             self.log.last_index()
         } else {
@@ -348,7 +369,8 @@ impl Raft {
             };
             reached = reached.max(unsorted);
         }
-        // Raft's figure 8: only an entry of its own term shows a leader that earlier ones are safe.
+        // Figure 8 of the Raft paper: an entry of an earlier term can be overwritten even after
+        // reaching a majority. It commits only indirectly, through an entry of the current term.
         let own_term =
             self.log.term_at(reached) == Some(self.hard_state.term) || bug!(self, CommitOlderTerm);
         if reached <= self.commit || !own_term {
@@ -356,7 +378,7 @@ impl Raft {
         }
         invariant!(
             reached <= self.log.last_index(),
-            "a commit lies within the log"
+            "the commit index is beyond the end of the log"
         );
         self.commit = reached;
         let Some(leader) = &mut self.leader else {
@@ -379,7 +401,8 @@ impl Raft {
         self.change_committed();
     }
 
-    /// Whether this leader has committed an entry of its own term: before that it does not know what is committed.
+    /// Returns whether this leader has committed an entry of its own term. Until then, its commit
+    /// index may be stale.
     pub(crate) fn knows_commit(&self) -> bool {
         self.leader
             .as_ref()
@@ -387,7 +410,7 @@ impl Raft {
             || bug!(self, ReadBeforeTermCommit)
     }
 
-    /// Until when no other member can have been elected.
+    /// Returns the end of the lease, before which no other member can be elected.
     pub(crate) fn lease_until(&self) -> Time {
         let Some(leader) = self
             .leader
@@ -396,6 +419,8 @@ impl Raft {
         else {
             return Time(0);
         };
+        // Measure the lease from the send time. A follower restarts its election timer only when
+        // the request arrives, which is later.
         let sent = self.log.configuration().majority_value(|peer| {
             if *peer == self.config.id {
                 self.now
@@ -408,7 +433,7 @@ impl Raft {
         sent.map_or(Time(0), |sent| sent + self.config.lease())
     }
 
-    /// Keeps one progress per member, and per member to be.
+    /// Adds and removes progress trackers to match the current and joining members.
     pub(crate) fn sync_progress(&mut self) {
         let configuration = self.log.configuration().clone();
         let (own, now, next) = (
@@ -450,7 +475,7 @@ impl Raft {
         }
     }
 
-    /// The snapshot that a follower needs, ready to be fetched from `uri`.
+    /// Offers `peer` the snapshot that it needs, to be fetched from `uri`.
     pub fn offer_snapshot(&mut self, peer: &PeerId, meta: SnapshotMeta, uri: String) {
         let (term, now) = (self.hard_state.term, self.now);
         let Some(progress) = self
@@ -471,7 +496,8 @@ impl Raft {
         }
     }
 
-    /// There is no snapshot to offer yet.
+    /// Reports that no snapshot is available for `peer` yet. The leader retries after an election
+    /// timeout.
     pub fn snapshot_refused(&mut self, peer: &PeerId) {
         let retry_at = self.now + self.config.election_timeout;
         if let Some(progress) = self
@@ -515,9 +541,13 @@ impl Raft {
         Ok(())
     }
 
-    /// Hands leadership to `peer`: no proposals from now on, and once it holds everything it is asked to stand at once.
+    /// Starts transferring leadership to `peer`. Proposals are rejected from now on, and `peer`
+    /// receives `TimeoutNow` once it has the whole log.
+    ///
     /// # Errors
-    /// This member does not lead, or `peer` does not vote.
+    ///
+    /// Fails if this member is not the leader, `peer` is not a voter, or a transfer or membership
+    /// change is in progress.
     pub fn transfer_leader(&mut self, peer: &PeerId) -> Result<(), ChangeError> {
         self.wake();
         let votes = self.configuration().peers.contains(peer);
@@ -527,7 +557,7 @@ impl Raft {
             return Err(ChangeError::NotLeader);
         };
         if !votes {
-            return Err(ChangeError::Invalid("only a voter can lead"));
+            return Err(ChangeError::Invalid("only a voter can become the leader"));
         }
         if leader.transfer.is_some() || leader.change.is_some() {
             return Err(ChangeError::Busy);
@@ -544,8 +574,9 @@ impl Raft {
         Ok(())
     }
 
-    /// A leader whose disk is full hands leadership on once the others have committed all there is without it: then they have
-    /// room. If they have none either, it stays, for reads still need a leader.
+    /// Transfers leadership away from a full disk once the other members have committed the whole
+    /// log without it, which shows that they have space. Otherwise this member remains the leader,
+    /// because reads still need one.
     fn leave_full_disk(&mut self) {
         let last = self.log.last_index();
         if !self.disk.full || self.commit < last || self.stable() >= last {
@@ -554,13 +585,16 @@ impl Raft {
         if let Some((heir, matched)) = self.heir()
             && matched == last
         {
-            // Refused while another transfer is under way: the next turn tries again.
+            // This fails while another transfer is in progress. The next tick retries.
             let _ = self.transfer_leader(&heir);
         }
     }
 
-    /// The voter that has most, and how much. Of those that have as much, JRaft too takes the one of highest priority, and
-    /// never one of priority 0; here one that answers goes before one that has not been heard of lately.
+    /// Returns the best successor and its match index.
+    ///
+    /// Voters are ranked by match index, then by whether they responded recently, then by priority.
+    /// As in JRaft, a voter with priority 0 is never chosen. JRaft does not consider
+    /// responsiveness.
     fn heir(&self) -> Option<(PeerId, u64)> {
         let leader = self.leader.as_ref()?;
         let voters = &self.log.configuration().peers;
@@ -599,7 +633,8 @@ impl Raft {
         }
     }
 
-    /// A leader that stops, or that is no member any more, asks the follower that has most to stand at once.
+    /// Steps down and sends `TimeoutNow` to the most up-to-date follower. Used when the leader
+    /// shuts down or has been removed.
     pub fn hand_over(&mut self) {
         self.wake();
         let (term, heir) = (self.hard_state.term, self.heir());

@@ -1,13 +1,20 @@
-//! Raft for one group, as a pure state machine: messages, proposals, time and completed writes go in; a [`Ready`] with
-//! messages to send, writes to make and committed entries to apply comes out of [`Raft::ready`]. There is no clock, no
-//! random source, no thread, socket or file in it; the runtime performs what it asks for, and so does the simulator.
-//! The protocol is JRaft's: what [`Body`] says has the meaning of JRaft's messages, so that a member may stand in a group
-//! with JRaft's own.
+//! Raft consensus for one group, as a pure state machine.
 //!
-//! # Why it is so
-//! - A response is understood by the request it answers (its token), because JRaft's responses say too little on their own: the core
-//!   keeps what is on its way to each follower, and a later success speaks for earlier requests.
-//! - A member that starts asks for a leader after a quarter of the election timeout; pre-votes make that harmless.
+//! The inputs are messages, proposals, the current time and completed writes. [`Raft::ready`]
+//! returns a [`Ready`] with messages to send, writes to perform and committed entries to apply;
+//! start reading there. The crate uses no clock, randomness, threads, sockets or files. The runtime
+//! or the simulator performs all I/O.
+//!
+//! Each [`Body`] variant has the semantics of the corresponding JRaft message, so a member can be
+//! in a group with JRaft nodes.
+//!
+//! # Design
+//!
+//! - Each response is matched to its request by a token, because JRaft's responses carry too little
+//!   information on their own. The leader tracks the requests in flight to each follower, and a
+//!   later success also acknowledges earlier requests.
+//! - A starting member sends its first pre-vote after a quarter to a half of the election timeout.
+//!   Pre-votes cannot disrupt an existing leader.
 
 #![warn(missing_docs)]
 
@@ -26,7 +33,7 @@ mod log;
 mod message;
 #[cfg(feature = "seeded-bugs")]
 pub mod seeded_bugs;
-/// The released name of [`seeded_bugs`].
+/// Former name of [`seeded_bugs`].
 #[cfg(feature = "seeded-bugs")]
 #[deprecated = "renamed to `seeded_bugs`"]
 pub mod museum {
@@ -60,7 +67,8 @@ pub use ready::{
 pub use status::{Counters, PeerStatus, Status};
 pub use time::Time;
 
-/// Checks an invariant of Raft. On in every build without `seeded-bugs`, where the simulator itself must find the damage.
+/// Asserts a Raft invariant. Enabled in every build except with `seeded-bugs`, where the simulator
+/// must detect the violation itself.
 macro_rules! invariant {
     ($condition:expr, $($message:tt)+) => {
         if !cfg!(feature = "seeded-bugs") {
@@ -70,7 +78,7 @@ macro_rules! invariant {
 }
 pub(crate) use invariant;
 
-/// Whether an old bug is to be present: never without the feature `seeded-bugs`.
+/// Evaluates to whether a seeded bug is enabled. Always false without the `seeded-bugs` feature.
 macro_rules! bug {
     ($raft:expr, $name:ident) => {{
         #[cfg(feature = "seeded-bugs")]

@@ -1,5 +1,6 @@
-//! The log of one group as the core sees it: the terms of all entries, the newest entries themselves as far as the cache
-//! holds them, and every configuration since the last snapshot. What left the cache is read back from the disk.
+//! In-memory view of a group's log: the terms of all entries, a cache of the newest entries, and
+//! every configuration since the last snapshot. Entries evicted from the cache are read back from
+//! disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,16 +8,16 @@ use std::sync::Arc;
 use crate::configuration::Configuration;
 use crate::entry::{Entry, LogId, Payload};
 
-/// What a node finds on its disk when it starts.
+/// State of a log as recovered from disk at startup.
 #[derive(Clone, Debug, Default)]
 pub struct LogState {
-    /// The entry before the first one that the log holds: the end of the snapshot or of compaction.
+    /// ID of the entry just before the start of the log, as left by a snapshot or by compaction.
     pub compacted: LogId,
     /// Index of the last entry, or `compacted.index` if there is none.
     pub last: u64,
     /// Runs of equal terms after `compacted`: (first index, term), ascending.
     pub terms: Vec<(u64, u64)>,
-    /// Configurations by index, ascending: that of the snapshot and those of the entries after it.
+    /// Configurations by ascending index: the snapshot's, then those of later entries.
     pub configurations: Vec<(u64, Configuration)>,
 }
 
@@ -25,10 +26,11 @@ pub(crate) struct Log {
     compacted: LogId,
     last: u64,
     terms: VecDeque<(u64, u64)>,
-    /// The entries `last + 1 - cache.len() ..= last`.
+    /// Cached entries with indexes `last + 1 - cache.len() ..= last`.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
-    /// Never empty: the first one counts from the beginning of the log.
+    /// Configurations by ascending index. Never empty, and the first applies from the start of the
+    /// log.
     configurations: VecDeque<(u64, Arc<Configuration>)>,
 }
 
@@ -78,7 +80,7 @@ impl Log {
         self.cache_bytes
     }
 
-    /// Bytes of memory that the cache takes: its entries by weight, and the places for them.
+    /// Returns the memory used by the cache in bytes, including unused capacity.
     pub(crate) fn cache_memory(&self) -> usize {
         self.cache_bytes + self.cache.capacity() * size_of::<Entry>()
     }
@@ -87,7 +89,7 @@ impl Log {
         self.last + 1 - self.cache.len() as u64
     }
 
-    /// The term of the entry at `index`; that of index 0 is 0. None where the log does not reach.
+    /// Returns the term of the entry at `index`, or `None` outside the log. Index 0 has term 0.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.compacted.index {
             return Some(self.compacted.term);
@@ -106,8 +108,8 @@ impl Log {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// The largest index up to `index` whose term is not above `term`: where a leader that has `(term, index)` may agree
-    /// with this log.
+    /// Returns the highest index up to `id.index` whose term is at most `id.term`. A leader that
+    /// has entry `id` cannot match this log at any later index up to `id.index`.
     pub(crate) fn may_agree_at(&self, id: LogId) -> u64 {
         let index = id.index.min(self.last);
         let mut end = index;
@@ -136,7 +138,7 @@ impl Log {
         &self.configurations[after.max(1) - 1].1
     }
 
-    /// The configuration at `index` and all later ones.
+    /// Returns the configuration in effect at `index` and all later ones.
     pub(crate) fn configurations_since(&self, index: u64) -> impl Iterator<Item = &Configuration> {
         let after = self.configurations.partition_point(|(at, _)| *at <= index);
         self.configurations
@@ -144,7 +146,7 @@ impl Log {
             .map(|(_, configuration)| &**configuration)
     }
 
-    /// Replaces the current configuration in memory alone: manual recovery.
+    /// Replaces the current configuration in memory only, for manual recovery.
     pub(crate) fn override_configuration(&mut self, configuration: Configuration) {
         self.configurations
             .push_back((self.last, Arc::new(configuration)));
@@ -154,7 +156,7 @@ impl Log {
         assert_eq!(
             entry.id.index,
             self.last + 1,
-            "an entry is appended at the end"
+            "an appended entry must follow the last one"
         );
         if self
             .terms
@@ -172,11 +174,11 @@ impl Log {
         self.cache.push_back(entry);
     }
 
-    /// Drops everything after `last`.
+    /// Removes all entries after index `last`.
     pub(crate) fn truncate_after(&mut self, last: u64) {
         assert!(
             last >= self.compacted.index,
-            "what a snapshot holds is never cut"
+            "cannot truncate entries covered by a snapshot"
         );
         while self.last > last {
             if let Some(entry) = self.cache.pop_back() {
@@ -193,7 +195,8 @@ impl Log {
         }
     }
 
-    /// Forgets entries up to `index`, which a snapshot holds. Returns the new start if anything went.
+    /// Removes the entries up to `index`, which a snapshot covers. Returns the new compaction point
+    /// if it moved.
     pub(crate) fn compact(&mut self, index: u64) -> Option<LogId> {
         let term = self
             .term_at(index)
@@ -229,7 +232,7 @@ impl Log {
         Some(self.compacted)
     }
 
-    /// Begins again after a snapshot that lies beyond this log or contradicts it.
+    /// Discards the log and restarts it after a snapshot that is ahead of it or conflicts with it.
     pub(crate) fn reset(&mut self, last: LogId, configuration: Configuration) {
         self.compacted = last;
         self.last = last.index;
@@ -241,7 +244,8 @@ impl Log {
             .push_back((last.index, Arc::new(configuration)));
     }
 
-    /// Drops cached entries up to `through` from the front while the cache weighs more than `bytes_max`.
+    /// Evicts the oldest cached entries, up to index `through`, while the cache exceeds
+    /// `bytes_max`.
     pub(crate) fn evict(&mut self, through: u64, bytes_max: usize) {
         while self.cache_bytes > bytes_max
             && self
@@ -254,9 +258,10 @@ impl Log {
         self.give_back();
     }
 
-    /// Drops cached entries up to `through` from the front until the cache takes at most `memory_max` bytes of memory.
+    /// Evicts the oldest cached entries, up to index `through`, until the cache uses at most
+    /// `memory_max` bytes of memory.
     pub(crate) fn trim(&mut self, through: u64, memory_max: usize) {
-        // Room for as many again, so that the next ones do not move all of them.
+        // Allow for twice the capacity, so that the next appends do not reallocate.
         let memory = |log: &Self| log.cache_bytes + 2 * log.cache.len() * size_of::<Entry>();
         while memory(self) > memory_max
             && self
@@ -269,7 +274,7 @@ impl Log {
         self.cache.shrink_to(2 * self.cache.len());
     }
 
-    /// Places that many entries once needed are not kept.
+    /// Releases cache capacity that is mostly unused.
     fn give_back(&mut self) {
         if self.cache.capacity() > 64.max(4 * self.cache.len()) {
             self.cache.shrink_to(2 * self.cache.len());
@@ -282,8 +287,8 @@ impl Log {
         }
     }
 
-    /// Entries from `low` to `high` as far as `count_max` and `bytes_max` allow (at least one). None if `low` is not in
-    /// the cache any more.
+    /// Returns the cached entries `low..=high`, limited by `count_max` and `bytes_max` but at least
+    /// one. Returns `None` if `low` has been evicted.
     pub(crate) fn cached(
         &self,
         low: u64,
@@ -375,7 +380,7 @@ mod tests {
             Some(1)
         );
         assert_eq!(log.cached(10_000 - kept, 10_000, 1, 999), None);
-        // What may not leave stays, whatever it takes.
+        // Entries after the given index are kept regardless of the memory limit.
         log.trim(9_990, 0);
         assert_eq!(log.cache.len(), 10);
         log.truncate_after(9_990);

@@ -1,6 +1,6 @@
-//! What members say to each other. The meaning is JRaft's, message by message
-//! (sofastack/sofa-jraft:jraft-core/src/main/resources/rpc.proto): requests are answered, and an answer is understood
-//! by the request it belongs to, which its token names.
+//! Messages between members. Each has the semantics of the corresponding JRaft message
+//! (sofastack/sofa-jraft:jraft-core/src/main/resources/rpc.proto). A response carries the token of
+//! its request.
 
 use bytes::Bytes;
 
@@ -8,101 +8,102 @@ use crate::configuration::Configuration;
 use crate::entry::{Entry, LogId};
 use crate::peer::PeerId;
 
-/// Names a request for its answer. Unique for one life of one node in one group.
+/// ID that matches a response to its request. Unique within one incarnation of a group member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// A message on its way out.
+/// A message to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// Where it goes.
+    /// Recipient of the message.
     pub to: PeerId,
-    /// Of a request: its own; of an answer: that of its request.
+    /// For a request, a new token. For a response, the token of the request.
     pub token: Token,
-    /// What it says.
+    /// Content of the message.
     pub body: Body,
 }
 
-/// What a message says.
+/// Content of a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Vote or pre-vote.
+    /// Request for a vote or pre-vote.
     VoteRequest(VoteRequest),
-    /// Answer to a vote request.
+    /// Response to a vote request.
     VoteResponse {
         /// The voter's term.
         term: u64,
-        /// Whether the vote was given.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// Entries, probe or heartbeat.
+    /// Request that carries entries, probes a follower's log or serves as a heartbeat.
     AppendRequest(AppendRequest),
-    /// Answer to an append request.
+    /// Response to an append request.
     AppendResponse(AppendResponse),
-    /// The log no longer reaches back far enough: the follower shall fetch a snapshot.
+    /// Request to fetch a snapshot, sent when the leader has compacted entries that the follower
+    /// needs.
     InstallRequest(InstallRequest),
-    /// Answer to an install request, once the snapshot is in place.
+    /// Response to an install request, sent after the snapshot is installed.
     InstallResponse {
         /// The follower's term.
         term: u64,
-        /// Whether the snapshot is in place.
+        /// Whether the snapshot was installed.
         success: bool,
     },
-    /// The follower shall stand for election at once.
+    /// Request that the follower start an election immediately.
     TimeoutNowRequest {
         /// The leader's term.
         term: u64,
     },
-    /// Answer to a timeout-now request.
+    /// Response to a `TimeoutNow` request.
     TimeoutNowResponse {
-        /// The term in which the follower stands.
+        /// Term of the election if the follower starts one, otherwise its current term.
         term: u64,
-        /// Whether it stands.
+        /// Whether the follower starts an election.
         success: bool,
     },
-    /// A member asks the leader up to where a linearizable read must have applied.
+    /// Request for the index that a member must apply before it serves a linearizable read.
     ReadIndexRequest {
-        /// Contexts of the reads, opaque; JRaft's leader does not look at them.
+        /// Opaque contexts of the reads. A JRaft leader does not interpret them.
         contexts: Vec<Bytes>,
     },
-    /// Answer to a read index request.
+    /// Response to a read index request.
     ReadIndexResponse {
-        /// The read may be served where this index is applied.
+        /// Index that must be applied before the read is served.
         index: u64,
         /// Whether the leader confirmed its leadership.
         success: bool,
     },
-    /// The request was not carried out.
+    /// Error response: the request was not executed.
     Error {
-        /// Why.
+        /// JRaft error code.
         code: ErrorCode,
-        /// For people.
+        /// Human-readable description.
         message: String,
     },
 }
 
-/// Why a request was not carried out, with JRaft's numbers
+/// Error code of a failed request, numbered as in JRaft
 /// (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/error/RaftError.java).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {
-    /// Try again: EAGAIN.
+    /// The request should be retried (`EAGAIN`).
     Again,
-    /// Something inside failed: EINTERNAL.
+    /// An internal error occurred (`EINTERNAL`).
     Internal,
-    /// Not the leader, not a member: EPERM.
+    /// The recipient is not the leader, or the sender is not a member (`EPERM`).
     NotPermitted,
-    /// Too much at once: EBUSY.
+    /// The recipient is busy (`EBUSY`).
     Busy,
-    /// It took too long: ETIMEDOUT.
+    /// The request timed out (`ETIMEDOUT`).
     TimedOut,
-    /// The request makes no sense here: EINVAL.
+    /// The request is invalid (`EINVAL`).
     Invalid,
-    /// Any other of JRaft's numbers.
+    /// Any other JRaft error code.
     Other(i32),
 }
 
 impl ErrorCode {
-    /// JRaft's number.
+    /// Returns the numeric JRaft error code.
     pub fn number(self) -> i32 {
         match self {
             Self::Again => 1002,
@@ -115,7 +116,7 @@ impl ErrorCode {
         }
     }
 
-    /// The code with this number.
+    /// Converts a numeric JRaft error code.
     pub fn of(number: i32) -> Self {
         let known = [
             Self::Again,
@@ -132,72 +133,74 @@ impl ErrorCode {
     }
 }
 
-/// A candidate asks for a vote.
+/// A candidate's request for a vote or pre-vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
     /// The term of the election.
     pub term: u64,
-    /// The end of the candidate's log.
+    /// ID of the last entry in the candidate's log.
     pub last: LogId,
-    /// Whether this only asks what the voter would say.
+    /// Whether this is a pre-vote, which changes neither the voter's term nor its vote.
     pub pre_vote: bool,
-    /// Whether the leader itself asked for this election: it ends leases.
-    /// Only Diwan's nodes say so; a field that JRaft does not know.
+    /// Whether the leader requested this election, which overrides leases. This is a Diwan
+    /// extension that JRaft ignores.
     pub transfer: bool,
 }
 
-/// A leader appends.
+/// A leader's request to append entries (AppendEntries).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendRequest {
     /// The leader's term.
     pub term: u64,
-    /// The entry before the first of `entries`.
+    /// ID of the entry that precedes `entries`.
     pub prev: LogId,
-    /// The leader's committed index.
+    /// The leader's commit index.
     pub committed: u64,
-    /// In order, without gaps, starting at `prev.index + 1`.
+    /// Consecutive entries starting at index `prev.index + 1`.
     pub entries: Vec<Entry>,
-    /// Marks the form that JRaft takes for a heartbeat (no data field at all): it overtakes entries on the way.
+    /// Whether to use JRaft's heartbeat encoding, which omits the data field. Heartbeats may
+    /// overtake entries in flight.
     pub heartbeat: bool,
-    /// Of a heartbeat: whoever has all that the leader has may fall silent. JRaft's nodes never get it.
+    /// In a heartbeat, asks a fully caught-up follower to quiesce. Never sent to JRaft nodes.
     pub quiesce: bool,
 }
 
-/// A follower's answer to an append request.
+/// A follower's response to an append request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendResponse {
     /// The follower's term.
     pub term: u64,
-    /// Whether the follower's log holds the request's entries, durably.
+    /// Whether the request's entries are durable in the follower's log.
     pub success: bool,
-    /// On refusal: where the follower's log may agree with the leader's. JRaft: the last index of its log.
+    /// On rejection, the highest index at which the follower's log may match the leader's. JRaft
+    /// sends the last index of its log.
     pub last_index: Option<u64>,
-    /// The follower has fallen silent.
+    /// Whether the follower has quiesced.
     pub quiesced: bool,
 }
 
-/// A leader offers a snapshot.
+/// A leader's request to install a snapshot (InstallSnapshot).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstallRequest {
     /// The leader's term.
     pub term: u64,
-    /// What the snapshot holds.
+    /// Metadata of the snapshot.
     pub meta: SnapshotMeta,
-    /// Where to fetch it: `remote://ip:port/reader`.
+    /// Location from which to fetch the snapshot: `remote://ip:port/reader`.
     pub uri: String,
 }
 
-/// What a snapshot holds.
+/// Metadata of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last entry whose effect is in it.
+    /// ID of the last entry that the snapshot includes.
     pub last: LogId,
-    /// The members at that entry.
+    /// Membership as of that entry.
     pub configuration: Configuration,
 }
 
 impl Body {
-    /// Whether the message expects a response.
+    /// Returns whether the message expects a response.
     pub(crate) fn is_request(&self) -> bool {
         matches!(
             self,

@@ -1,5 +1,5 @@
-//! The name of a member: `ip:port[:idx[:priority]]`.
-//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/entity/PeerId.java)
+//! Peer IDs in JRaft's format `ip:port[:idx[:priority]]`
+//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/entity/PeerId.java).
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,7 +7,8 @@ use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A member of a group. Two names are the same member when address and index agree; the priority is a property of it.
+/// ID of a group member. Two IDs are equal if their address and index match, regardless of
+/// priority.
 #[derive(Clone)]
 pub struct PeerId(Arc<Inner>);
 
@@ -18,34 +19,35 @@ struct Inner {
     priority: Priority,
 }
 
-/// A member's standing in elections.
+/// Election priority of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// -1 or less: this member stands whenever its election timer ends.
+    /// Priorities are disabled (-1 or less). The member campaigns whenever its election timer
+    /// expires.
     Off,
-    /// 0: never leads.
+    /// The member never campaigns (0).
     Never,
-    /// 1 and more: waits while a member of higher priority may still stand.
+    /// The member waits while one with a higher priority may still campaign (1 or more).
     Level(u32),
 }
 
-/// Why a text is not the name of a member.
+/// Error from parsing a peer ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a peer: want ip:port[:idx[:priority]]")]
+#[error("invalid peer ID `{text}`: expected ip:port[:idx[:priority]]")]
 pub struct PeerParseError {
     text: String,
 }
 
-/// The longest accepted name: hostile messages may hold anything.
+/// Maximum length of a peer ID, which may come from untrusted messages.
 const NAME_BYTES_MAX: usize = 300;
 
 impl PeerId {
-    /// A member without index and with priorities off.
+    /// Creates an ID with index 0 and no election priority.
     pub fn new(host: &str, port: u16) -> Self {
         Self::with(host, port, 0, Priority::Off)
     }
 
-    /// A member by all its parts.
+    /// Creates an ID from all of its parts.
     pub fn with(host: &str, port: u16, index: u32, priority: Priority) -> Self {
         Self(Arc::new(Inner {
             host: host.into(),
@@ -55,22 +57,23 @@ impl PeerId {
         }))
     }
 
-    /// Host name or address.
+    /// Returns the host name or IP address.
     pub fn host(&self) -> &str {
         &self.0.host
     }
 
-    /// TCP port.
+    /// Returns the TCP port.
     pub fn port(&self) -> u16 {
         self.0.port
     }
 
-    /// Distinguishes members of one group at one address; 0 is the usual one.
+    /// Returns the index that distinguishes members of one group at the same address. It is usually
+    /// 0.
     pub fn index(&self) -> u32 {
         self.0.index
     }
 
-    /// Standing in elections.
+    /// Returns the election priority.
     pub fn priority(&self) -> Priority {
         self.0.priority
     }
@@ -90,7 +93,7 @@ fn parse(text: &str) -> Option<PeerId> {
     if text.len() > NAME_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
     }
-    // An IPv6 address stands in brackets and has colons of its own.
+    // An IPv6 address contains colons, so it is enclosed in brackets.
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => {
             let end = inner.find(']')?;

@@ -1,4 +1,4 @@
-//! What a leader knows of one follower, and how it sends to it.
+//! The leader's replication progress and flow control for one follower.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::raft::Out;
 use crate::ready::{Purpose, ReadBack};
 use crate::time::Time;
 
-/// How a follower is sent to.
+/// Replication state of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Its log may differ: one request at a time until one succeeds.
+    /// The follower's log may differ. One request is sent at a time until one succeeds.
     Probe,
-    /// Requests follow each other without waiting.
+    /// Requests are pipelined without waiting for responses.
     Replicate,
-    /// It needs a snapshot: offered, or about to be.
+    /// The follower needs a snapshot, which has been or is about to be offered.
     Snapshot,
 }
 
@@ -28,30 +28,30 @@ pub(crate) enum State {
 pub(crate) struct Progress {
     pub(crate) peer: PeerId,
     pub(crate) state: State,
-    /// It durably holds the leader's log up to here.
+    /// Highest index up to which the follower durably holds the leader's log.
     pub(crate) matched: u64,
-    /// The next entry to send.
+    /// Index of the next entry to send.
     pub(crate) next: u64,
     pub(crate) inflight: VecDeque<Inflight>,
     inflight_bytes: usize,
-    /// The committed index that it can know from what was sent.
+    /// Highest commit index that the follower can derive from the requests sent so far.
     commit_sent: u64,
-    /// When it is to be told of a commit, unless entries tell it before; never while there is nothing to tell.
+    /// Deadline for sending a new commit index without entries. `Time::NEVER` if none is pending.
     notice_due: Time,
     heartbeat: Option<Inflight>,
     pub(crate) heartbeat_due: Time,
     retry_at: Time,
-    /// How far the next refusal without a useful hint goes back.
+    /// Number of entries to go back after the next rejection without a useful hint.
     back: u64,
     probe_carries_entries: bool,
     reading: bool,
     pub(crate) install: Option<(Token, Time, LogId)>,
-    /// When the newest answered request was sent.
+    /// Send time of the newest request that the follower has responded to.
     pub(crate) acked_sent: Time,
     pub(crate) acked_token: Token,
     last_sent: Token,
     pub(crate) heard: Time,
-    /// When the newest heartbeat left in answer to which it fell silent.
+    /// Send time of the newest heartbeat to which the follower responded by quiescing.
     pub(crate) quiesced: Option<Time>,
     /// The identity in the follower's last successful response, if it sent one.
     pub(crate) identity: Option<Identity>,
@@ -66,7 +66,7 @@ pub(crate) struct Inflight {
     pub(crate) sent: Time,
 }
 
-/// What sending needs to know of the member.
+/// Read-only leader state needed to send requests.
 pub(crate) struct View<'a> {
     pub(crate) log: &'a Log,
     pub(crate) config: &'a Config,
@@ -74,7 +74,7 @@ pub(crate) struct View<'a> {
     pub(crate) commit: u64,
     pub(crate) stable: u64,
     pub(crate) now: Time,
-    /// Heartbeats ask to fall silent.
+    /// Whether heartbeats ask followers to quiesce.
     pub(crate) quiesce: bool,
 }
 
@@ -105,7 +105,7 @@ impl Progress {
         }
     }
 
-    /// Sends what may be sent. Returns whether a request for entries left.
+    /// Sends as many entries as flow control allows. Returns whether any append request was sent.
     pub(crate) fn replicate(&mut self, view: &View<'_>, out: &mut Out) -> bool {
         let mut sent = false;
         loop {
@@ -198,7 +198,8 @@ impl Progress {
         }
     }
 
-    /// Entries that were read back for this follower, if they are still the next ones.
+    /// Sends entries that were read from disk for this follower, if they are still the next ones it
+    /// needs.
     pub(crate) fn send_read_back(
         &mut self,
         view: &View<'_>,
@@ -225,9 +226,9 @@ impl Progress {
         }
     }
 
-    /// A heartbeat says that the leader lives, and what is committed of what this follower holds. At most one is on its way.
+    /// Sends a heartbeat with the commit index. Only the newest heartbeat is tracked.
     pub(crate) fn send_heartbeat(&mut self, view: &View<'_>, out: &mut Out) {
-        // What is compacted cannot be named: the beginning always agrees.
+        // The term of a compacted entry is unknown, so use index 0, which always matches.
         let prev = match view.log.term_at(self.matched) {
             Some(term) => LogId {
                 term,
@@ -262,13 +263,14 @@ impl Progress {
             .is_some_and(|sent| view.now.since(sent.sent) < view.config.heartbeat_interval)
     }
 
-    /// Whether this follower holds committed entries that it cannot know to be committed.
+    /// Returns whether the follower holds committed entries but has not been sent their commit
+    /// index.
     pub(crate) fn wants_commit(&self, commit: u64) -> bool {
         self.state == State::Replicate && commit.min(self.matched) > self.commit_sent
     }
 
-    /// Whether it is time to tell this follower of a commit. The first time that it is asked after a commit it is, or will be after
-    /// the delay.
+    /// Returns whether the commit index must be sent now. The first call after a commit starts the
+    /// commit delay.
     pub(crate) fn is_to_be_told(&mut self, view: &View<'_>) -> bool {
         if !self.wants_commit(view.commit) {
             return false;
@@ -277,14 +279,15 @@ impl Progress {
         view.now >= self.notice_due
     }
 
-    /// No delay for what this follower is to be told.
+    /// Cancels the commit delay for this follower.
     pub(crate) fn tell_at_once(&mut self) {
         self.notice_due = Time(0);
     }
 
-    /// When it is to be told of what is committed.
+    /// Returns the deadline for sending the commit index to this follower.
     pub(crate) fn notice_due(&self, commit: u64) -> Time {
-        // While a heartbeat is on its way, its answer or the next one comes first.
+        // While a heartbeat is in flight, its response or the next heartbeat triggers the
+        // notification.
         if self.heartbeat.is_none() && self.wants_commit(commit) {
             self.notice_due
         } else {
@@ -292,13 +295,13 @@ impl Progress {
         }
     }
 
-    /// The newest request.
+    /// Returns the token of the newest request.
     pub(crate) fn last_sent(&self) -> Token {
         self.last_sent
     }
 
-    /// Takes the request that `token` names off the way, and those before it: answers may overtake each other, and a
-    /// later success speaks for the earlier ones.
+    /// Removes the request with `token` and all earlier ones from the in-flight queue. Responses
+    /// may be reordered, and a later success also acknowledges the earlier requests.
     pub(crate) fn take_inflight(&mut self, token: Token) -> Option<Inflight> {
         let place = self
             .inflight
@@ -316,7 +319,7 @@ impl Progress {
         self.heartbeat.take_if(|heartbeat| heartbeat.token == token)
     }
 
-    /// It answered a request of the current term.
+    /// Records a response to a request of the current term.
     pub(crate) fn answered(&mut self, inflight: Inflight, now: Time) {
         self.heard = now;
         self.acked_sent = self.acked_sent.max(inflight.sent);
@@ -332,16 +335,19 @@ impl Progress {
         }
     }
 
-    /// Its log does not hold `inflight.prev`. `hint`: its last index, or the last one that may agree.
-    /// Returns whether it has lost what it had acknowledged.
+    /// Handles a rejection: the follower's log does not contain `inflight.prev`. `hint` is its last
+    /// index or the last one that may match. Returns whether the follower has lost entries that it
+    /// had acknowledged.
     pub(crate) fn refused(&mut self, inflight: Inflight, hint: u64) -> bool {
+        // A follower that has lost its disk no longer holds what it acknowledged, so stop counting
+        // those entries.
         let lost = hint < self.matched;
         if lost {
             self.matched = 0;
             self.commit_sent = 0;
         }
-        // JRaft's followers name the end of their log even where the disagreement lies far before it: go back in
-        // growing steps instead of one by one.
+        // JRaft followers report the end of their log even if the conflict is much earlier. Go back
+        // exponentially rather than one entry at a time.
         let behind_hint = (hint + 1).min(inflight.prev);
         let next = if hint >= inflight.prev {
             inflight.prev.saturating_sub(self.back - 1)
@@ -353,7 +359,7 @@ impl Progress {
         } else {
             1
         };
-        // Empty probes from here on, until one succeeds.
+        // Send probes without entries until one succeeds.
         self.state = State::Probe;
         self.next = next.max(self.matched + 1);
         self.probe(Time(0), false);
@@ -383,8 +389,9 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// A heartbeat was answered. What was sent well before it and has no answer, although the follower's log does not even reach
-    /// there, was lost on the way: no need to wait until it times out.
+    /// Detects a lost append request from a heartbeat response, without waiting for the timeout. A
+    /// request is considered lost if it was sent well before the heartbeat and the follower's log
+    /// does not include it.
     pub(crate) fn suspect_loss(
         &mut self,
         heartbeat: Inflight,
@@ -402,7 +409,8 @@ impl Progress {
         }
     }
 
-    /// A request failed: the connection broke, it timed out, the follower was busy. Returns whether it was one of these.
+    /// Handles a request that failed because of a broken connection, a timeout or a busy follower.
+    /// Returns whether `token` was a pending request.
     pub(crate) fn failed(&mut self, token: Token, retry_at: Time) -> bool {
         if self.take_heartbeat(token).is_some() {
             return true;
@@ -429,7 +437,7 @@ impl Progress {
         }
     }
 
-    /// When the oldest request without an answer is given up.
+    /// Returns the time at which the oldest pending request times out.
     pub(crate) fn times_out_at(&self, config: &Config) -> Time {
         let append = self
             .inflight
@@ -441,7 +449,7 @@ impl Progress {
         append.min(install)
     }
 
-    /// When a paused probe goes on.
+    /// Returns the time at which a paused probe is retried.
     pub(crate) fn retries_at(&self) -> Time {
         if self.state == State::Probe && self.inflight.is_empty() {
             self.retry_at

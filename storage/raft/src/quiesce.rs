@@ -1,22 +1,24 @@
-//! Idle groups fall silent: no heartbeats, no timers. Something else has to watch over the members then, one thing for all groups
-//! of two nodes: whoever drives the core pings the nodes, and tells every group when one of them does not answer or was
-//! started anew ([`Raft::nodes_answer`]). JRaft's nodes do not take part; a group with one of them never falls silent.
+//! Quiescence: an idle group stops its heartbeats and timers.
+//!
+//! Failure detection then moves to the runtime, which pings each node once for all groups. It
+//! notifies every group when a node stops responding or restarts ([`Raft::nodes_answer`]). JRaft
+//! nodes do not support this, so a group with a JRaft member never quiesces.
 
 use crate::message::AppendRequest;
 use crate::progress::State;
 use crate::raft::{Raft, Role};
 use crate::time::Time;
 
-/// How far a member is on its way to silence.
+/// Quiescence state of a member.
 #[derive(Default)]
 pub(crate) struct Quiescence {
-    /// All members' nodes answer, as one that never sleeps can tell.
+    /// Whether the nodes of all members respond to the runtime's pings.
     nodes_answer: bool,
-    /// No timer runs.
+    /// Whether all timers are stopped.
     quiesced: bool,
-    /// Of a leader: since when there is nothing to do.
+    /// On a leader, the time at which the group became idle.
     idle_since: Option<Time>,
-    /// Of a leader: since when its heartbeats ask the followers to fall silent.
+    /// On a leader, the time at which heartbeats started asking followers to quiesce.
     asking_since: Option<Time>,
 }
 
@@ -27,8 +29,8 @@ impl Quiescence {
 }
 
 impl Raft {
-    /// Whether the nodes of all members answer. As soon as one does not, or was started anew, this has to be said at once:
-    /// it wakes the group.
+    /// Reports whether the nodes of all members respond to pings. The caller must report an
+    /// unresponsive or restarted node immediately, which wakes the group.
     pub fn nodes_answer(&mut self, all: bool) {
         self.quiescence.nodes_answer = all;
         if !all {
@@ -36,12 +38,12 @@ impl Raft {
         }
     }
 
-    /// Whether no timer of this member runs.
+    /// Returns whether this member is quiescent, with all timers stopped.
     pub fn is_quiesced(&self) -> bool {
         self.quiescence.quiesced
     }
 
-    /// Something happens: timers run again, from now.
+    /// Ends quiescence and restarts the timers from the current time.
     pub(crate) fn wake(&mut self) {
         self.quiescence.idle_since = None;
         self.quiescence.asking_since = None;
@@ -57,14 +59,14 @@ impl Raft {
                 }
             }
             None => {
-                // The node of the leader was alive until now.
+                // The pings have shown that the leader's node was alive until now.
                 self.leader_contact = self.leader_id.as_ref().map(|_| now);
                 self.reset_deadline();
             }
         }
     }
 
-    /// An idle leader asks its followers to fall silent, and falls silent itself once all have.
+    /// Asks the followers of an idle leader to quiesce, and quiesces the leader once all have.
     pub(crate) fn advance_quiescence(&mut self) {
         if !self.is_idle() {
             self.quiescence.idle_since = None;
@@ -84,7 +86,8 @@ impl Raft {
         self.quiescence.quiesced = all;
     }
 
-    /// Whether all that this leader has is everywhere, and known to be.
+    /// Returns whether the whole log is replicated, committed and known to be committed on all
+    /// members, with no work pending.
     fn is_idle(&self) -> bool {
         let last = self.log.last_index();
         let Some(leader) = &self.leader else {
@@ -112,7 +115,8 @@ impl Raft {
             && !self.disk.hard_state_dirty
     }
 
-    /// A follower was asked to fall silent: it does if it has all that its leader has. Returns whether it did.
+    /// Quiesces this follower if the leader requested it and the follower is fully caught up.
+    /// Returns whether it quiesced.
     pub(crate) fn quiesce(&mut self, request: &AppendRequest) -> bool {
         let last = self.log.last_index();
         self.quiescence.quiesced = request.quiesce

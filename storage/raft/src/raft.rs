@@ -1,4 +1,4 @@
-//! One member of one group: its state, and the way in and out.
+//! The `Raft` state machine of one group member: its state, inputs and outputs.
 
 use std::collections::BTreeMap;
 
@@ -21,32 +21,33 @@ use crate::status::Counters;
 use crate::time::{Random, Time};
 use crate::{bug, invariant};
 
-/// What a member is doing.
+/// Raft role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Follows, or waits for a leader. Learners are followers too.
+    /// Follows a leader or waits for one. Learners also have this role.
     Follower,
-    /// Asks whether it would be elected.
+    /// Collects pre-votes to check whether it could win an election.
     PreCandidate,
-    /// Asks to be elected.
+    /// Collects votes in an election.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates the log.
     Leader,
 }
 
-/// What a member finds on its disk when it starts.
+/// Persistent state recovered from disk at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The log.
+    /// Recovered state of the log.
     pub log: LogState,
-    /// The snapshot that the state machine has loaded.
+    /// Metadata of the snapshot that the state machine has loaded.
     pub snapshot: Option<SnapshotMeta>,
 }
 
 impl Start {
-    /// The members as the log names them last; None in a log that nobody has led.
+    /// Returns the latest configuration in the log or snapshot, or `None` if the log has never had
+    /// a leader.
     pub fn members(&self) -> Option<&Configuration> {
         let last = self.log.configurations.last().map(|(_, members)| members);
         last.or(self
@@ -56,7 +57,7 @@ impl Start {
     }
 }
 
-/// One member of one group.
+/// The Raft state machine of one member of one group.
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) now: Time,
@@ -66,27 +67,30 @@ pub struct Raft {
     pub(crate) role: Role,
     pub(crate) leader_id: Option<PeerId>,
     pub(crate) leader: Option<Box<Leader>>,
-    /// Those who granted (pre-)votes in this election.
+    /// Members that granted their vote or pre-vote in the current election.
     pub(crate) votes: Vec<PeerId>,
-    /// Requests of this election that are open.
+    /// Pending vote requests of the current election.
     pub(crate) vote_tokens: Vec<(Token, PeerId)>,
     pub(crate) leader_contact: Option<Time>,
-    /// Until then no vote is given, because a lease from before the start may still hold.
+    /// Time until which this member grants no votes, because a lease from before its restart may
+    /// still be valid.
     pub(crate) abstain_until: Time,
     pub(crate) deadline: Time,
-    /// Since its start it has neither led nor heard of a leader.
+    /// Whether this member has neither been the leader nor heard from one since it started.
     pub(crate) fresh: bool,
     pub(crate) priority_wanted: u32,
     pub(crate) priority_rounds: u32,
     pub(crate) reads: Reads,
     pub(crate) commit: u64,
-    /// The commit index that this term's leader allows: entries up to it agree with the leader's.
+    /// Highest index that the current leader has committed and that is known to match this log.
     pub(crate) commit_allowed: u64,
     pub(crate) fetch: Option<(Token, PeerId, LogId)>,
-    /// The first entry that is committed here and contradicts what a leader has: this member cannot be believed any more.
+    /// Index of the first committed entry that a leader has contradicted. If set, this member's
+    /// state cannot be trusted.
     pub(crate) contradicted_at: Option<u64>,
-    /// From its start until it has caught up with a leader: the highest term and index that leaders have called committed. A member
-    /// that has lost its disk may have acknowledged all of that, and whoever can be elected has it.
+    /// Highest term and index that leaders have reported as committed, tracked from startup until
+    /// this member has caught up. A member that lost its disk may have acknowledged all of it, so a
+    /// candidate must have it to get this member's vote.
     pub(crate) catching_up: Option<LogId>,
     /// Members whose last message carried the final ID of another cluster.
     pub(crate) foreign_members: BTreeMap<PeerId, ClusterId>,
@@ -104,12 +108,12 @@ struct Apply {
     applied: u64,
     handed: u64,
     reading: bool,
-    /// Nothing is handed out while a snapshot is loaded.
+    /// Whether delivery of committed entries is paused while a snapshot is loaded.
     paused: bool,
     entries: Vec<Entry>,
 }
 
-/// What this turn sends and tells.
+/// Output accumulated for the next `Ready`.
 #[derive(Default)]
 pub(crate) struct Out {
     next_token: u64,
@@ -122,7 +126,7 @@ pub(crate) struct Out {
 }
 
 impl Out {
-    /// The token that the next request will have.
+    /// Returns the token that the next request will have.
     pub(crate) fn next_token(&self) -> Token {
         Token(self.next_token)
     }
@@ -165,12 +169,15 @@ impl Out {
 }
 
 impl Raft {
-    /// A member that starts at `now` with what its disk holds.
+    /// Creates a member at time `now` from its recovered state.
     pub fn new(config: Config, start: Start, now: Time) -> Self {
         let mut random = Random::new(config.seed);
-        // Numbers begin at random and far below the end, so that an answer to a request of an earlier life matches none.
+        // Start tokens at a random value, so that a response to a request from before a restart
+        // matches nothing. The shift prevents overflow.
         let next_token = random.next() >> 2;
         let log = Log::new(start.log, config.initial.clone());
+        // Before the restart, this member may have extended a leader's lease. It has forgotten
+        // when, so it waits a full election timeout before voting.
         let abstain_until = if config.lease_reads && !log.configuration().is_empty() {
             now + config.election_timeout
         } else {
@@ -178,6 +185,8 @@ impl Raft {
         };
         let compacted = log.compacted().index;
         let last = log.last_index();
+        // The commit index is not stored. Compacted entries are known to be committed, and the
+        // leader reports the rest.
         let commit = compacted;
         let disk = Disk {
             stable: last,
@@ -229,7 +238,7 @@ impl Raft {
             raft.start_from(snapshot);
         }
         raft.priority_wanted = raft.log.configuration().priority_max();
-        // Nobody else can lead a group of one: no reason to wait.
+        // The only voter of a group can campaign immediately.
         if raft.log.configuration().peers != [raft.config.id.clone()] {
             raft.reset_deadline();
         }
@@ -243,16 +252,16 @@ impl Raft {
         } = snapshot;
         invariant!(
             last.index >= self.log.compacted().index,
-            "entries are gone that the snapshot does not hold"
+            "the log is compacted beyond the snapshot"
         );
-        // A crash between loading a fetched snapshot and the write that makes the log begin after it.
+        // The member crashed after storing a fetched snapshot but before resetting its log.
         if !self.log.holds(last) {
             self.reset_log(last, configuration);
         }
         self.jump_to(last.index);
     }
 
-    /// Time has come to `now`: timers that ended do their work.
+    /// Advances the clock to `now` and handles expired timers.
     pub fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
         if self.is_quiesced() {
@@ -266,7 +275,7 @@ impl Raft {
         self.advance_reads();
     }
 
-    /// When `advance` has something to do at the latest.
+    /// Returns the latest time at which `advance` must be called next.
     pub fn next_deadline(&self) -> Time {
         if self.is_quiesced() {
             return Time::NEVER;
@@ -278,9 +287,12 @@ impl Raft {
         own.min(self.reads.next_deadline(&self.config))
     }
 
-    /// A message has come from `from`, at the time of the last `advance`.
+    /// Processes a message from `from`, at the time of the last `advance`.
+    ///
     /// # Errors
-    /// It was not accepted; nothing changed but a counter. A request has been answered where an answer helps.
+    ///
+    /// Fails if the message was rejected. The rejection is counted, and the sender of a request
+    /// gets a response where that is useful.
     pub fn step(&mut self, from: &PeerId, token: Token, body: Body) -> Result<(), StepError> {
         self.step_identified(from, None, token, body)
     }
@@ -292,7 +304,7 @@ impl Raft {
         token: Token,
         body: Body,
     ) -> Result<(), StepError> {
-        // A late answer to a heartbeat says nothing new.
+        // Do not wake up for a request to quiesce, or for a late heartbeat response.
         let silent = match &body {
             Body::AppendRequest(request) => request.quiesce,
             Body::AppendResponse(_) => true,
@@ -338,7 +350,7 @@ impl Raft {
         result
     }
 
-    /// A request will not be answered: its connection broke, or it timed out.
+    /// Reports that a request will get no response because its connection broke or it timed out.
     pub fn unanswered(&mut self, to: &PeerId, token: Token) {
         let _ = self.on_error(to, token, ErrorCode::TimedOut);
     }
@@ -368,16 +380,16 @@ impl Raft {
         self.on_read_index_response(from, token, None)
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: u64) {
         invariant!(
             index <= self.apply.handed,
-            "entry {index} was not handed out"
+            "entry {index} was reported as applied before it was delivered"
         );
         self.apply.applied = self.apply.applied.max(index);
     }
 
-    /// Entries that were read back.
+    /// Delivers entries that were read from disk for a `ReadBack` request.
     pub fn entries_read(&mut self, purpose: &Purpose, entries: Vec<Entry>) {
         match purpose {
             Purpose::Send(peer) => self.send_read_back(peer, entries),
@@ -386,6 +398,7 @@ impl Raft {
                 let wanted = entries
                     .first()
                     .is_some_and(|entry| entry.id.index == self.apply.handed + 1);
+                // The log may have changed while the entries were being read.
                 let agrees = entries
                     .iter()
                     .all(|entry| self.log.holds(entry.id) && entry.id.index <= self.commit);
@@ -396,7 +409,7 @@ impl Raft {
         }
     }
 
-    /// The state machine's snapshot at `index` is durable: entries up to `index - keep` may go.
+    /// Reports that a snapshot at `index` is durable, and compacts the log up to `index - keep`.
     pub fn compact(&mut self, index: u64, keep: u64) {
         let index = index
             .saturating_sub(keep)
@@ -405,7 +418,8 @@ impl Raft {
         self.compact_log(index);
     }
 
-    /// The members at `index`, and the term of its entry: what a snapshot of the state at `index` has to say.
+    /// Returns the metadata for a snapshot at `index`: the entry's ID and the membership at that
+    /// point.
     pub fn snapshot_meta(&self, index: u64) -> Option<SnapshotMeta> {
         let term = self.log.term_at(index)?;
         let configuration = Configuration::clone(self.log.configuration_at(index));
@@ -415,11 +429,15 @@ impl Raft {
         })
     }
 
-    /// Whether `ready` has anything new may only be seen by calling it.
+    /// Takes the pending writes, messages, committed entries and events. Calling this is the only
+    /// way to find out whether there are any.
     pub fn ready(&mut self) -> Ready {
         self.fan_out();
         let write = self.take_write();
         let mut messages = std::mem::take(&mut self.out.messages);
+        // Hold back messages until the term and vote are durable. Otherwise a restart could make
+        // this member vote twice in one term. Pre-vote requests promise nothing and may leave
+        // early.
         if self.disk.hard_state_sequence > self.disk.hard_state_durable
             && !bug!(self, AcknowledgeUnsynced)
         {
@@ -503,7 +521,7 @@ impl Raft {
         for entry in &entries {
             invariant!(
                 entry.id.index == self.apply.handed + 1,
-                "entries are applied in order"
+                "entries must be applied in order"
             );
             self.apply.handed = entry.id.index;
             match &entry.payload {
@@ -520,70 +538,70 @@ impl Raft {
         entries
     }
 
-    /// Entries in its log, wherever they lie.
+    /// Returns the number of entries in the log, whether cached or only on disk.
     pub fn log_entries(&self) -> usize {
         let entries = self.log.last_id().index - self.log.compacted().index;
         usize::try_from(entries).unwrap_or(usize::MAX)
     }
 
-    /// Bytes of memory that its entries take.
+    /// Returns the memory used by cached entries, in bytes.
     pub fn cache_memory(&self) -> usize {
         self.log.cache_memory()
     }
 
-    /// Bytes of entries that this leader has proposed and not committed.
+    /// Returns the total size of this leader's uncommitted proposals.
     pub fn uncommitted_bytes(&self) -> usize {
         self.leader.as_ref().map_or(0, |it| it.uncommitted_bytes())
     }
 
-    /// Lets entries leave memory until they take at most `bytes_max`, as far as they are durable and applied. Whoever needs
-    /// them again gets them from the disk.
+    /// Evicts durable, applied entries until the cache uses at most `bytes_max` bytes. They are
+    /// read from disk if needed again.
     pub fn trim_cache(&mut self, bytes_max: usize) {
         let through = self.disk.stable.min(self.apply.applied);
         self.log.trim(through, bytes_max);
     }
 
-    /// This member.
+    /// Returns this member's ID.
     pub fn id(&self) -> &PeerId {
         &self.config.id
     }
 
-    /// What it is doing.
+    /// Returns this member's current role.
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// The newest term it has seen.
+    /// Returns the current term.
     pub fn term(&self) -> u64 {
         self.hard_state.term
     }
 
-    /// The leader it knows.
+    /// Returns the current leader, if known.
     pub fn leader(&self) -> Option<&PeerId> {
         self.leader_id.as_ref()
     }
 
-    /// The last committed index it knows.
+    /// Returns the commit index known to this member.
     pub fn committed(&self) -> u64 {
         self.commit
     }
 
-    /// The last index that it was told is applied.
+    /// Returns the highest index reported as applied.
     pub fn applied_index(&self) -> u64 {
         self.apply.applied
     }
 
-    /// The members that count now.
+    /// Returns the active membership, which may not be committed yet.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
     }
 
-    /// The term of the entry at `index`, where the log reaches.
+    /// Returns the term of the entry at `index`, or `None` outside the log.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.log.term_at(index)
     }
 
-    /// Whether the disk is full, as last reported with [`Raft::disk_full`].
+    /// Returns whether the disk is full, as last reported with [`Raft::disk_full`].
     pub fn is_disk_full(&self) -> bool {
         self.disk.full
     }
@@ -593,7 +611,8 @@ impl Raft {
     }
 
     pub(crate) fn reset_deadline(&mut self) {
-        // Whoever starts asks soon whether there is a leader: if there is, its followers say no to the pre-vote.
+        // A starting member uses a short timeout. If a leader exists, its followers reject the
+        // pre-vote, so nothing is disrupted.
         let timeout = if self.fresh {
             self.config.start_timeout
         } else {
@@ -603,20 +622,21 @@ impl Raft {
     }
 
     pub(crate) fn set_hard_state(&mut self, term: u64, vote: Option<PeerId>) {
-        invariant!(term >= self.hard_state.term, "terms never sink");
+        invariant!(term >= self.hard_state.term, "the term must not decrease");
         self.hard_state.term = term;
         self.hard_state.vote = vote;
         self.disk.hard_state_dirty = true;
     }
 
-    /// What held in the old term alone ends.
+    /// Moves to a new term and discards state that was valid only in the old one.
     pub(crate) fn enter_term(&mut self, term: u64, vote: Option<PeerId>) {
         self.set_hard_state(term, vote);
+        // The matching prefix must be established again with the new leader.
         self.commit_allowed = 0;
         self.refuse_acknowledgements();
     }
 
-    /// Follows `leader`, or nobody, in `term`.
+    /// Becomes a follower in `term`, with `leader` as the known leader.
     pub(crate) fn become_follower(&mut self, term: u64, leader: Option<PeerId>) {
         let changed =
             self.role != Role::Follower || self.hard_state.term != term || self.leader_id != leader;
@@ -640,7 +660,7 @@ impl Raft {
         self.out.events.push(Event::Role { role, term, leader });
     }
 
-    /// A higher term ends whatever this member was doing.
+    /// Steps down to follower if `term` is higher than the current term.
     pub(crate) fn observe_term(&mut self, term: u64) {
         if term > self.hard_state.term {
             self.become_follower(term, None);
@@ -660,7 +680,7 @@ impl Raft {
         id
     }
 
-    /// The state machine stands at a loaded snapshot.
+    /// Moves the commit and applied indexes to a loaded snapshot.
     pub(crate) fn jump_to(&mut self, index: u64) {
         self.commit = self.commit.max(index);
         self.apply = Apply {
@@ -678,7 +698,7 @@ impl Raft {
         self.apply.paused = paused;
     }
 
-    /// A follower commits what its leader allows, as far as it is durable here.
+    /// Advances a follower's commit index to the leader's, limited to the locally durable entries.
     pub(crate) fn commit_as_allowed(&mut self) {
         let commit = if bug!(self, CommitBeyondMatch) {
             self.commit_allowed.min(self.log.last_index())

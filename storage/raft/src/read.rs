@@ -1,4 +1,4 @@
-//! Linearizable reads without a log entry: ReadIndex, on any member, and leases.
+//! Linearizable reads without a log entry, using ReadIndex on any member or the leader's lease.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::raft::Raft;
 use crate::ready::{ReadError, ReadReady, StepError};
 use crate::time::Time;
 
-/// Reads that have no index yet.
+/// Reads that are waiting for their read index.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// Not yet part of a round, or not yet sent to the leader.
+    /// Reads that are not yet in a confirmation round or sent to the leader.
     waiting: Vec<Read>,
-    /// Of a leader: reads that wait until a majority has answered something sent after them.
+    /// On a leader, reads waiting for a majority to acknowledge a request sent after they arrived.
     round: Option<Round>,
-    /// Of another member: what it asked its leader.
+    /// On a follower, reads whose read index has been requested from the leader.
     asked: Option<PendingRound>,
 }
 
@@ -32,7 +32,7 @@ enum Origin {
 }
 
 struct Round {
-    /// The first token after the reads.
+    /// Token of the first request sent after the reads arrived.
     from: Token,
     index: u64,
     reads: Vec<Read>,
@@ -50,7 +50,7 @@ impl Reads {
         self.waiting.len() + round + self.asked.as_ref().map_or(0, |asked| asked.reads.len())
     }
 
-    /// Something with this token or a later one has to be answered before the round ends.
+    /// Returns the lowest token whose acknowledgement counts towards the current round.
     pub(crate) fn round_from(&self) -> Token {
         self.round.as_ref().map_or(Token(0), |round| round.from)
     }
@@ -68,13 +68,14 @@ impl Reads {
     }
 }
 
-/// How long a read waits for a leader, or for its word.
+/// Returns how long a read waits for a leader or for the leader's response.
 fn timeout(config: &Config) -> Duration {
     config.election_timeout
 }
 
 impl Raft {
-    /// Asks from which index on a read with this context is linearizable. The answer comes in [`crate::Ready::reads`].
+    /// Requests the index that must be applied before a linearizable read. The result appears in
+    /// [`crate::Ready::reads`] with the same `context`.
     pub fn read_index(&mut self, context: u64) {
         self.add_read(Origin::Local(context));
     }
@@ -113,7 +114,8 @@ impl Raft {
                 .refuse(from, token, ErrorCode::Busy, "too many reads");
         } else {
             self.add_read(Origin::Remote(from.clone(), token));
-            // It has to apply what is committed before it answers.
+            // The follower must apply up to the commit index before it serves the read, so skip the
+            // commit delay.
             if let Some(progress) = self.leader.as_mut().and_then(|it| it.progress(from)) {
                 progress.tell_at_once();
             }
@@ -136,11 +138,14 @@ impl Raft {
         Ok(())
     }
 
-    /// Once per turn: all reads that came in it share one round of heartbeats, or one question to the leader.
+    /// Starts the waiting reads, once per `Ready`. They share one heartbeat round or one request to
+    /// the leader.
     pub(crate) fn start_reads(&mut self) {
         if self.reads.waiting.is_empty() {
             return;
         }
+        // A follower asks the leader for the index. A new leader first commits an entry of its own
+        // term, because its commit index may be stale until then.
         if self.leader.is_none() {
             self.ask_leader();
         } else if self.knows_commit() && self.reads.round.is_none() {
@@ -178,7 +183,7 @@ impl Raft {
         if local.is_empty() {
             return;
         }
-        // JRaft's leader wants at least one context and looks at none.
+        // A JRaft leader requires at least one context but ignores its content.
         let token = self.out.request(
             &leader,
             Body::ReadIndexRequest {
@@ -192,7 +197,8 @@ impl Raft {
         });
     }
 
-    /// A majority has answered something that was sent after the reads came: this member led then.
+    /// Completes the round once a majority has acknowledged a request sent after the reads arrived.
+    /// That proves this member was still the leader at that time.
     pub(crate) fn confirm_reads(&mut self) {
         let (Some(round), Some(leader)) = (&self.reads.round, &self.leader) else {
             return;
@@ -204,7 +210,7 @@ impl Raft {
             .is_majority(|peer| peer == own || leader.acked_token(peer) >= from)
         {
             self.end_round();
-            // Those that came meanwhile begin the next round when this turn ends.
+            // Reads that arrived in the meantime start the next round in `start_reads`.
         }
     }
 
@@ -217,7 +223,7 @@ impl Raft {
     }
 
     fn end_read(&mut self, read: Read, index: Result<u64, ReadError>) {
-        // It may have been asked before.
+        // The read may have started before the conflict was detected.
         let index = match self.contradicted_at {
             Some(_) => Err(ReadError::NotConfirmed),
             None => index,
@@ -241,7 +247,7 @@ impl Raft {
         }
     }
 
-    /// Leadership ended: nobody here can confirm these reads.
+    /// Fails the reads in the current round, which can no longer be confirmed.
     pub(crate) fn fail_reads(&mut self) {
         let round = self
             .reads

@@ -1,4 +1,4 @@
-//! What the core wants done in the world, and what it tells about itself.
+//! Output of the Raft core: work for the runtime, events and errors.
 
 use std::sync::Arc;
 
@@ -9,30 +9,30 @@ use crate::message::{InstallRequest, Outgoing, Token};
 use crate::peer::PeerId;
 use crate::raft::Role;
 
-/// All that one turn asks for. Messages may leave before the write is done: those that depend on a write are held
-/// back inside the core until [`crate::Raft::persisted`] tells of it.
+/// Work that the runtime must perform. Messages may be sent before the write completes, because the
+/// core holds back those that depend on a write until [`crate::Raft::persisted`] is called.
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// To be made durable; answer with `persisted`.
+    /// State to make durable. Call `persisted` afterwards.
     pub write: Option<Write>,
-    /// To be sent.
+    /// Messages to send.
     pub messages: Vec<Outgoing>,
-    /// Committed, to be applied in order; answer with `applied`.
+    /// Committed entries to apply in order. Call `applied` afterwards.
     pub apply: Vec<Entry>,
     /// Reads whose index is known, or that failed.
     pub reads: Vec<ReadReady>,
-    /// To be read from the disk; answer with `entries_read`.
+    /// Entries to read from disk. Pass them to `entries_read`.
     pub read_back: Vec<ReadBack>,
-    /// Followers that need a snapshot; answer with `offer_snapshot` or `snapshot_refused`.
+    /// Followers that need a snapshot. Call `offer_snapshot` or `snapshot_refused` for each.
     pub offers: Vec<PeerId>,
-    /// A snapshot to fetch and load; answer with `snapshot_installed` or `snapshot_failed`.
+    /// Snapshot to fetch and load. Call `snapshot_installed` or `snapshot_failed` afterwards.
     pub fetch: Option<Fetch>,
-    /// What happened.
+    /// Changes of role, leadership and membership.
     pub events: Vec<Event>,
 }
 
 impl Ready {
-    /// Whether there is nothing to do.
+    /// Returns whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.write.is_none()
             && self.messages.is_empty()
@@ -45,27 +45,28 @@ impl Ready {
     }
 }
 
-/// One atomic step of the durable state, to be carried out in the order of the fields and in the order of `sequence`.
+/// An atomic change to the durable state. Its fields must be applied in declaration order, and
+/// writes in order of `sequence`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
-    /// Names the write for `persisted`.
+    /// Sequence number to pass to `persisted`.
     pub sequence: u64,
     /// New term and vote.
     pub hard_state: Option<HardState>,
-    /// The log begins anew after this entry.
+    /// If set, the log is discarded and restarts after this entry.
     pub reset: Option<LogId>,
-    /// Entries in place of everything from the first one's index on.
+    /// Entries to append. They replace all existing entries from the first one's index on.
     pub append: Vec<Entry>,
-    /// Entries up to this one may go.
+    /// If set, entries up to and including this one may be deleted.
     pub compact: Option<LogId>,
 }
 
 /// The state that a member stores atomically, before it sends a message that depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The newest term seen.
+    /// The current term.
     pub term: u64,
-    /// Who has this member's vote in it.
+    /// Candidate that this member voted for in `term`.
     pub vote: Option<PeerId>,
     /// The cluster that this member belongs to.
     pub identity: Identity,
@@ -77,186 +78,189 @@ pub struct HardState {
     pub recovering_to: Option<LogId>,
 }
 
-/// A read that may go on, or may not.
+/// Result of a read index request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadReady {
-    /// As given to `read_index`.
+    /// Context passed to `read_index`.
     pub context: u64,
-    /// Serve it once this index is applied.
+    /// Index that must be applied before the read is served.
     pub index: Result<u64, ReadError>,
 }
 
-/// Why a read got no index. Nothing was read: it may be tried again.
+/// Error from a read index request. The read is safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody leads, as far as this member knows.
+    /// This member knows of no leader.
     #[error("no leader is known")]
     NoLeader,
     /// The leader did not confirm in time or lost its leadership.
     #[error("the leader did not confirm the read")]
     NotConfirmed,
-    /// Too many reads are waiting.
-    #[error("too many reads are waiting")]
+    /// Too many reads are pending.
+    #[error("too many pending reads")]
     Busy,
 }
 
-/// Entries that left memory and are needed again.
+/// Request to read entries from disk that are no longer cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadBack {
-    /// What for.
+    /// Purpose of the read, to be passed back to `entries_read`.
     pub purpose: Purpose,
-    /// First index.
+    /// Index of the first entry.
     pub low: u64,
-    /// Last index.
+    /// Index of the last entry, inclusive.
     pub high: u64,
-    /// Fewer entries are welcome beyond this weight; at least one is needed.
+    /// Size limit for the result. At least one entry must be returned.
     pub bytes_max: usize,
 }
 
-/// What entries are read back for.
+/// Reason why entries are read from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// To send them to this follower.
+    /// The entries will be sent to this follower.
     Send(PeerId),
-    /// To apply them.
+    /// The entries will be applied.
     Apply,
 }
 
 /// A snapshot to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Names the fetch.
+    /// Token that identifies the fetch.
     pub token: Token,
-    /// Who offered it.
+    /// Leader that offered the snapshot.
     pub from: PeerId,
-    /// What was offered and where.
+    /// Metadata and location of the snapshot.
     pub request: InstallRequest,
 }
 
-/// What happened, for the log line, the metric and whoever waits.
+/// A state change, reported for logging, metrics and waiting callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Role, term or known leader changed.
     Role {
-        /// The role now.
+        /// The new role.
         role: Role,
-        /// The term now.
+        /// The new term.
         term: u64,
-        /// The leader now, as far as this member knows.
+        /// The new leader, if known.
         leader: Option<PeerId>,
     },
-    /// An entry of this leader's own term is committed: it may serve once it has applied up to `index`.
+    /// This leader has committed an entry of its own term. It may serve requests once it has
+    /// applied `index`.
     Leading {
-        /// Its term.
+        /// The leader's term.
         term: u64,
-        /// The first entry of the term.
+        /// Index of the first entry of the term.
         index: u64,
     },
-    /// A configuration is committed.
+    /// A configuration was committed.
     Configuration {
-        /// Its index.
+        /// Index of the configuration entry.
         index: u64,
-        /// The members.
+        /// The committed membership.
         configuration: Arc<Configuration>,
     },
-    /// The membership change that this leader was asked for has ended.
+    /// A membership change requested from this leader has finished.
     ChangeEnded(Result<(), ChangeError>),
-    /// The leadership transfer that this leader was asked for has ended without success.
+    /// The leadership transfer to this peer timed out.
     TransferFailed(PeerId),
 }
 
-/// Why a membership change was refused or failed.
+/// Error from a membership change or leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Only the leader changes members.
-    #[error("this member does not lead")]
+    /// This member is not the leader.
+    #[error("this member is not the leader")]
     NotLeader,
-    /// One change at a time, and none before the leader's first entry is committed.
-    #[error("another change is under way")]
+    /// Another change is in progress, or the leader's first entry is not committed yet.
+    #[error("another change is in progress")]
     Busy,
-    /// A group needs a voter, and nobody is voter and learner at once.
-    #[error("not possible: {0}")]
+    /// The request is invalid. For example, the configuration has no voter.
+    #[error("invalid change: {0}")]
     Invalid(&'static str),
-    /// A new member did not get the log in time.
+    /// A new member did not catch up in time.
     #[error("{0} did not catch up")]
     CatchUp(PeerId),
-    /// A new member has a log already, and not this group's.
+    /// A new member already has a log from another group.
     #[error(
-        "{0} has a log of its own, which is left as it is: to join, a node has to start with an empty data directory and --join"
+        "{0} has a log of its own, which was left unchanged; to join, a node must start with \
+         an empty data directory and --join"
     )]
     OwnLog(PeerId),
-    /// The leader lost its leadership before it knew the outcome.
-    #[error("the leader stepped down before the change was complete: look at the configuration")]
+    /// The leader stepped down before the outcome was known.
+    #[error("the leader stepped down before the change was complete; check the current membership")]
     SteppedDown,
 }
 
-/// Why a proposal was refused. It is not in the log and never will be.
+/// Reason why a proposal was rejected. The command is not in the log and never will be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Ask the leader, if one is known.
-    #[error("this member does not lead")]
+    /// This member is not the leader. The value is the leader, if known.
+    #[error("this member is not the leader")]
     NotLeader(Option<PeerId>),
-    /// Too much is proposed and not committed.
-    #[error("too much is waiting for commit")]
+    /// The limit on uncommitted bytes has been reached.
+    #[error("too many pending proposals")]
     Busy,
-    /// Leadership is being handed to another member.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred")]
     Transferring,
-    /// The disk of this leader takes no more entries.
+    /// The leader's disk is full.
     #[error("the disk is full")]
     DiskFull,
-    /// One command has more bytes than the log takes in one piece.
-    #[error("a command of {bytes} bytes, {limit} are the most")]
+    /// The command exceeds the entry size limit.
+    #[error("the command has {bytes} bytes, but the maximum is {limit}")]
     TooLarge {
-        /// Its bytes.
+        /// Size of the command.
         bytes: usize,
-        /// The limit.
+        /// Maximum size of a command, in bytes.
         limit: usize,
     },
 }
 
-/// Why a message was not accepted. Each kind is counted in [`crate::Counters`].
+/// Reason why a message was rejected. Each kind is counted in [`crate::Counters`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// An answer nobody waits for: late, doubled, or never asked for.
-    #[error("an answer from {0} to no request that is open")]
+    /// A response matches no pending request. It is late, duplicated or unsolicited.
+    #[error("the response from {0} matches no pending request")]
     NoRequest(PeerId),
-    /// A candidate or reader that is no member.
+    /// The sender of a pre-vote or read index request is not a member.
     #[error("{0} is not a member")]
     NotMember(PeerId),
-    /// Entries with gaps, terms that sink, absurd numbers.
-    #[error("a malformed request from {from}: {what}")]
+    /// A request is invalid, for example because of gaps, decreasing terms or out-of-range values.
+    #[error("malformed request from {from}: {what}")]
     Malformed {
-        /// Who sent it.
+        /// Sender of the request.
         from: PeerId,
-        /// What is wrong with it.
+        /// Description of the problem.
         what: &'static str,
     },
-    /// Two leaders in one term.
-    #[error("{from} claims to lead term {term}, which {leader} leads")]
+    /// A second member claims to be the leader of the current term.
+    #[error("{from} claims to be the leader of term {term}, but {leader} is")]
     TwoLeaders {
-        /// Who sent it.
+        /// Sender of the request.
         from: PeerId,
-        /// The term.
+        /// The contested term.
         term: u64,
-        /// Whom this member follows in it.
+        /// Leader that this member already follows in that term.
         leader: PeerId,
     },
-    /// A leader of another group of this name, to a member that is one of its own.
-    #[error("this node has a log of its own, which {from} does not lead")]
+    /// The sender belongs to a different group or cluster with the same name.
+    #[error("this node has a log of its own, and {from} belongs to a different cluster")]
     OwnLog {
-        /// Who sent it.
+        /// Sender of the message.
         from: PeerId,
     },
-    /// A candidate with a log, to a member that knows nothing: see `Config::blank_abstains`.
-    #[error("this member has no log, and does not vote for {0}, which has one")]
+    /// This member is blank and denied its vote to a candidate with a log. See
+    /// `Config::blank_abstains`.
+    #[error("this member has no log yet, so it does not vote for {0}, which has one")]
     Blank(PeerId),
-    /// An entry that contradicts one that is committed.
+    /// The leader's log conflicts with a committed entry.
     #[error("{from} contradicts the committed entry {index}")]
     CommittedConflict {
-        /// Who sent it.
+        /// Sender of the request.
         from: PeerId,
-        /// The entry.
+        /// Index of the conflicting entry.
         index: u64,
     },
 }

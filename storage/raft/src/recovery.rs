@@ -11,13 +11,13 @@ use crate::raft::Raft;
 use crate::ready::ChangeError;
 
 impl Raft {
-    /// Whether this member has never been in a term. It may have lost its disk.
+    /// Returns whether this member has never been in a term. Such a member may have lost its disk.
     pub(crate) fn is_blank(&self) -> bool {
         self.config.blank_abstains && self.hard_state.term == 0
     }
 
-    /// Whether a log that ends at `last` lacks entries that this member may have acknowledged
-    /// before it lost its disk.
+    /// Returns whether a log that ends at `last` lacks entries that this member may have
+    /// acknowledged before it lost its disk.
     pub(crate) fn lacks_commits(&self, last: LogId) -> bool {
         [self.catching_up, self.hard_state.recovering_to]
             .into_iter()
@@ -34,9 +34,9 @@ impl Raft {
         if held.index <= committed {
             known.term = known.term.max(held.term);
         }
-        // A new leader may not know yet what is committed, but an entry of its term follows all of
-        // that. In its own term, its first request to an empty member starts after everything that
-        // the member has acknowledged.
+        // A new leader may not know the commit index yet, but any entry of its term comes after all
+        // committed entries. Within its term, its first request to an empty member starts after
+        // everything that the member has acknowledged.
         let target = LogId {
             term: self.hard_state.term,
             index: held.index.max(committed),
@@ -52,13 +52,13 @@ impl Raft {
         }
     }
 
-    /// Called after the entries of `request` were appended.
+    /// Ends the catch-up state if the entries just appended from `request` complete it.
     pub(crate) fn check_caught_up(&mut self, request: &AppendRequest) {
         // An entry of the leader's own term follows everything that earlier leaders committed.
         if self.last_id().term == request.term && self.log.last_index() >= request.committed {
             self.catching_up = None;
         }
-        // The stored mark is removed only when the entries are durable as well.
+        // Remove the stored marker only once the entries are also durable.
         if let Some(target) = self.hard_state.recovering_to
             && self.log.term_at(self.stable()) == Some(request.term)
             && self.stable() >= target.index.min(request.committed)
@@ -94,7 +94,7 @@ impl Raft {
         marker: Option<Bytes>,
     ) -> Result<(), ChangeError> {
         if configuration.is_empty() {
-            return Err(ChangeError::Invalid("no voter"));
+            return Err(ChangeError::Invalid("the configuration has no voter"));
         }
         self.log.override_configuration(configuration.stable());
         self.reset_marker = marker;

@@ -1,39 +1,47 @@
-//! Published bugs of Raft implementations, to be switched on one at a time by the tests that prove that the simulator
-//! finds them. Only with the cargo feature `seeded-bugs`, which no release build has.
+//! Known bugs of Raft implementations, which tests enable one at a time to prove that the simulator
+//! detects them. Requires the Cargo feature `seeded-bugs`, which release builds never enable.
 
-/// A bug that somebody once shipped.
+/// A known Raft bug that can be reintroduced for testing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Bug {
-    /// sofastack/sofa-jraft#1245: a candidate asks for votes before its own vote is durable.
+    /// sofastack/sofa-jraft#1245: a candidate requests votes before its own vote is durable.
     VoteRequestBeforePersist,
-    /// sofastack/sofa-jraft#1243: a vote counts although it could not be written; here: is answered before it is.
+    /// sofastack/sofa-jraft#1243: a vote counts although writing it failed. Here, the response is
+    /// sent before the vote is durable.
     VoteAnswerBeforePersist,
-    /// sofastack/sofa-jraft `syncMeta=false`, and NATS: term and vote, or entries, are acknowledged unsynced.
+    /// sofastack/sofa-jraft with `syncMeta=false`, and NATS: the term and vote, or entries, are
+    /// acknowledged before they are synced.
     AcknowledgeUnsynced,
-    /// sofastack/sofa-jraft#1049: a leader answers reads before it has committed an entry of its own term.
+    /// sofastack/sofa-jraft#1049: a leader serves reads before it has committed an entry of its own
+    /// term.
     ReadBeforeTermCommit,
-    /// Reads are answered without asking a majority whether this member still leads, and nothing else makes a leader ask.
+    /// A leader serves reads without confirming its leadership with a majority, and it never steps
+    /// down for lack of one.
     ReadWithoutQuorum,
-    /// Figure 8 of the Raft paper: an entry of an older term is committed by counting copies.
+    /// Figure 8 of the Raft paper: an entry of an earlier term is committed by counting replicas.
     CommitOlderTerm,
-    /// databendlabs/openraft#1802: what counts as reached by a majority is looked up in a list that is not in order.
+    /// databendlabs/openraft#1802: the quorum's match index is taken from an unsorted list.
     CommitWithoutQuorum,
-    /// databendlabs/openraft#1808: a snapshot replaces the log, and a configuration that only the old log held stays in force.
+    /// databendlabs/openraft#1808: after a snapshot replaces the log, a configuration from the old
+    /// log stays in effect.
     StaleAfterSnapshot,
     /// Membership changes skip joint consensus.
     SkipJoint,
     /// databendlabs/openraft#2080: a leader without a majority never steps down.
     NoStepDown,
-    /// A follower believes the leader's committed index beyond what its log has in common with the leader's.
+    /// A follower adopts the leader's commit index beyond the prefix that matches the leader's log.
     CommitBeyondMatch,
-    /// Our own, found by the simulator: a leader that is leaving loses its leadership, cannot stand because the entry that
-    /// removes it is in its log, and the others need its vote because theirs lack it.
+    /// A former Diwan bug, found by the simulator. A leader that is being removed steps down and
+    /// cannot campaign, because its log contains the removal. The other members lack that entry and
+    /// still need its vote.
     LeaverMayNotStand,
-    /// JRaft's and our own, found by the simulator: a pre-vote is refused to whom the voter's configuration lacks, although the
-    /// candidate has entries, and thereby a configuration, that the voter lacks.
+    /// A bug in JRaft and formerly in Diwan, found by the simulator. A voter denies a pre-vote to a
+    /// candidate outside its configuration, although the candidate has a newer log and
+    /// configuration.
     StrangersGetNoPreVote,
-    /// etcd-io/etcd#14370: a leader counts its own entries before its disk has them.
+    /// etcd-io/etcd#14370: a leader counts its own entries towards the quorum before they are
+    /// durable.
     CountOwnUnsynced,
     /// Diwan 4bc2629: members that lost their disks bootstrap a new cluster, and an intact member follows it.
     NoClusterId,
@@ -42,7 +50,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// All of them.
+    /// All seeded bugs.
     pub const ALL: [Self; 16] = [
         Self::VoteRequestBeforePersist,
         Self::VoteAnswerBeforePersist,
@@ -63,12 +71,12 @@ impl Bug {
     ];
 }
 
-/// The bugs that are switched on.
+/// Set of enabled seeded bugs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs(u32);
 
 impl Bugs {
-    /// One bug, and what has to be missing with it for anybody to notice.
+    /// Returns a set with `bug` and any other bug that is needed to expose it.
     pub fn of(bug: Bug) -> Self {
         let with = if bug == Bug::ReadWithoutQuorum {
             Bug::NoStepDown
@@ -78,7 +86,7 @@ impl Bugs {
         Self(1 << bug as u8 | 1 << with as u8)
     }
 
-    /// Whether `bug` is switched on.
+    /// Returns whether `bug` is enabled.
     pub fn contains(self, bug: Bug) -> bool {
         self.0 & (1 << bug as u8) != 0
     }

@@ -1,4 +1,4 @@
-//! What a member tells people and metrics of itself.
+//! Status and counters of a member, for operators and metrics.
 
 use std::time::Duration;
 
@@ -8,9 +8,12 @@ use crate::identity::ClusterId;
 use crate::peer::PeerId;
 use crate::raft::{Raft, Role};
 
-/// What was refused or unusual, by kind.
+/// Counters of elections, rejected messages and other notable events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names of StepError and Event say it")]
+#[allow(
+    missing_docs,
+    reason = "the fields are named after StepError and Event"
+)]
 pub struct Counters {
     pub elections: u64,
     pub pre_votes: u64,
@@ -32,64 +35,67 @@ pub struct Counters {
     pub transfers: u64,
 }
 
-/// Where a member stands, for people and metrics.
+/// Status of a member, for operators and metrics.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// What it is doing.
+    /// Current role.
     pub role: Role,
-    /// The newest term it has seen.
+    /// Current term.
     pub term: u64,
-    /// The leader it knows.
+    /// Current leader, if known.
     pub leader: Option<PeerId>,
-    /// The last committed index it knows.
+    /// Commit index known to this member.
     pub committed: u64,
-    /// The last index it has applied.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// The entry before its first one.
+    /// ID of the entry just before the start of the log.
     pub compacted: LogId,
-    /// Its last entry.
+    /// ID of the last entry.
     pub last: LogId,
-    /// Its last durable index.
+    /// Index of the last durable entry.
     pub stable: u64,
-    /// The members.
+    /// Active membership.
     pub configuration: Configuration,
-    /// Of a leader: the others.
+    /// Replication status of the other members. Empty unless this member is the leader.
     pub peers: Vec<PeerStatus>,
-    /// Whether it has fallen silent because there is nothing to do.
+    /// Whether the member is quiescent because the group is idle.
     pub quiesced: bool,
-    /// Bytes of entries in memory.
+    /// Total size of the cached entries.
     pub cache_bytes: usize,
-    /// The first entry that is committed here and that the group's leader contradicts: nothing that this member says counts.
+    /// Index of the first committed entry that the leader has contradicted. If set, this member's
+    /// state cannot be trusted.
     pub contradicted_at: Option<u64>,
-    /// Since its start it has not held all that is committed, which reaches at least so far.
+    /// Highest known commit index while the member is still catching up after a start. `None` once
+    /// it has caught up.
     pub catching_up_to: Option<u64>,
     /// The ID of the group, once it is final.
     pub cluster_id: Option<ClusterId>,
-    /// Members that belong to another cluster, with its ID.
+    /// Members that belong to another cluster, each with that cluster's ID.
     pub foreign_members: Vec<(PeerId, ClusterId)>,
     /// The older cluster that made this member stop, see [`crate::HardState::displaced_by`].
     pub displaced_by: Option<ClusterId>,
-    /// Counters.
+    /// Event counters since the member started.
     pub counters: Counters,
 }
 
-/// Where a leader's follower stands.
+/// A leader's view of one follower.
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
-    /// Its name.
+    /// ID of the follower.
     pub peer: PeerId,
-    /// The last index it is known to hold.
+    /// Highest index known to be replicated on the follower.
     pub matched: u64,
-    /// `probe`, `replicate` or `snapshot`.
+    /// Replication state: `probe`, `replicate` or `snapshot`.
     pub state: &'static str,
-    /// Requests on their way.
+    /// Number of append requests in flight.
     pub inflight: usize,
-    /// Since its last answer. Zero while the group is silent, which it is only while all nodes answer.
+    /// Time since the follower's last response. Zero while the group is quiescent, which requires
+    /// that all nodes respond to pings.
     pub silent: Duration,
 }
 
 impl Raft {
-    /// Where this member stands.
+    /// Returns the status of this member.
     pub fn status(&self) -> Status {
         Status {
             role: self.role,

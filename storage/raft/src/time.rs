@@ -1,11 +1,11 @@
-//! Time as the caller tells it.
+//! Time and randomness, both supplied by the caller.
 
 use std::time::Duration;
 
 use diwan_random::SplitMix64;
 
-/// Microseconds of a monotonic clock whose origin is the caller's. It must go on while the machine sleeps (CLOCK_BOOTTIME):
-/// a lease must not outlive a suspended machine.
+/// Monotonic time in microseconds, with an origin chosen by the caller. The clock must include
+/// suspension (`CLOCK_BOOTTIME`), so that leases expire while the host is suspended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
 
@@ -13,7 +13,7 @@ impl Time {
     /// A time that is never reached.
     pub const NEVER: Time = Time(u64::MAX);
 
-    /// Since `earlier`, zero if that is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -30,7 +30,7 @@ impl std::ops::Add<Duration> for Time {
     }
 }
 
-/// SplitMix64: the only source of spread in the core, seeded by the caller.
+/// SplitMix64 generator seeded by the caller. It is the only source of randomness in the core.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(SplitMix64);
 
@@ -43,7 +43,7 @@ impl Random {
         self.0.next_u64()
     }
 
-    /// Between `low` and twice `low`.
+    /// Returns a random duration between `low` and twice `low`.
     pub(crate) fn spread(&mut self, low: Duration) -> Duration {
         let micros = u64::try_from(low.as_micros()).unwrap_or(u64::MAX).max(1);
         low + Duration::from_micros(self.next() % micros)

@@ -1,6 +1,9 @@
-//! Scenarios as texts: commands and what came of them, after the manner of etcd-io/raft's `testdata`. Each file in `scenarios/`
-//! begins with what it shows; a line that begins with `>` is a command, the lines under it are its effect. `UPDATE=1 cargo
-//! test -p diwan-raft --test scenarios` writes the effects anew: read them before they are committed.
+//! Scenario tests in the style of etcd-io/raft's `testdata`.
+//!
+//! Each file in `scenarios/` starts with a description. A line that starts with `>` is a command,
+//! and the lines below it are the expected output.
+//! `UPDATE=1 cargo test -p diwan-raft --test scenarios` regenerates the output; review it before
+//! committing.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
 
 mod world;

@@ -1,13 +1,15 @@
-//! Seeded bugs whose coincidences are too rare for chance: told as scenarios, command by command. With the bug the
-//! checks from outside must complain; without it the same commands do no harm. `cargo test -p diwan-raft --features seeded-bugs
-//! --test seeded_bugs`; `docs/seeded-bugs.md` tells the stories.
+//! Scripted scenarios for seeded bugs that random simulation is unlikely to trigger. The external
+//! checks must fail with the bug and pass without it.
+//!
+//! Run with `cargo test -p diwan-raft --features seeded-bugs --test
+//! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
 
 mod world;
 
 use diwan_raft::seeded_bugs::{Bug, Bugs};
 use world::World;
 
-/// What is wrong after the commands of a scenario.
+/// Runs a scenario and returns the first invariant violation, if any.
 fn wrong(scenario: &str, bugs: Bugs) -> Option<String> {
     let mut world = World::default();
     world.bugs = bugs;
@@ -43,11 +45,15 @@ fn a_leader_counts_what_its_disk_does_not_have() {
 #[test]
 fn strangers_get_no_pre_vote() {
     let scenario = include_str!("seeded_bugs/strangers.txt");
-    is_caught(Bug::StrangersGetNoPreVote, scenario, "nobody leads");
+    is_caught(
+        Bug::StrangersGetNoPreVote,
+        scenario,
+        "no leader was elected",
+    );
 }
 
 #[test]
 fn a_leaver_may_not_stand() {
     let scenario = include_str!("seeded_bugs/leaver.txt");
-    is_caught(Bug::LeaverMayNotStand, scenario, "nobody leads");
+    is_caught(Bug::LeaverMayNotStand, scenario, "no leader was elected");
 }

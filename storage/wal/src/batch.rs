@@ -1,15 +1,15 @@
-//! A batch: what is written at once, and recovered whole or not at all.
+//! A batch of changes that is written and recovered atomically.
 
 use crate::entry::{Entry, GroupId};
 use crate::format::{BATCH_HEADER_BYTES, Record, Tag, padded};
 
 const VOTE_BYTES_MAX: usize = 255;
 
-/// Gathers changes of any number of groups. After [`Wal::write`](crate::Wal::write) took it, it is empty again and keeps its
-/// memory.
+/// Changes to any number of groups, written atomically. [`Wal::write`](crate::Wal::write) empties
+/// the batch and keeps its buffer for reuse.
 #[derive(Debug)]
 pub struct Batch {
-    /// Room for the header, then the records.
+    /// Space for the header, followed by the encoded records.
     pub(crate) bytes: Vec<u8>,
     pub(crate) records: u32,
     pub(crate) entries: u32,
@@ -24,7 +24,7 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Batch {
         Batch {
             bytes: vec![0; BATCH_HEADER_BYTES],
@@ -35,17 +35,17 @@ impl Batch {
         }
     }
 
-    /// Whether there is nothing in it.
+    /// Returns whether the batch has no changes.
     pub fn is_empty(&self) -> bool {
         self.records == 0 && self.misuse.is_none()
     }
 
-    /// What it takes on disk.
+    /// Returns the size of the batch on disk, including padding.
     pub fn bytes(&self) -> u64 {
         padded(self.bytes.len() as u64)
     }
 
-    /// Empties it; its memory stays.
+    /// Empties the batch and keeps its buffer.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.resize(BATCH_HEADER_BYTES, 0);
@@ -55,7 +55,8 @@ impl Batch {
         self.misuse = None;
     }
 
-    /// On a full disk it goes by way of the reserve although it has entries: they have to be few and small.
+    /// Allows the batch to use the reserve on a full disk even if it has entries. Use this only for
+    /// a few small entries.
     pub fn allow_reserve(&mut self) {
         self.may_use_reserve = true;
     }
@@ -69,18 +70,22 @@ impl Batch {
         self.change(Tag::HardState, group, 0, term, vote);
     }
 
-    /// Replaces everything of the group from `first_index` on; without entries it only truncates.
+    /// Replaces all of the group's entries from `first_index` on. With no entries, this only
+    /// truncates the log.
     pub fn append(&mut self, group: GroupId, first_index: u64, entries: &[Entry]) {
         if entries.is_empty() {
             self.change(Tag::Truncate, group, first_index, 0, &[]);
         }
         for (entry, nth) in entries.iter().zip(0..) {
             if first_index.checked_add(nth) != Some(entry.index) {
-                self.misuse = Some((group, "the entries do not count up from the first index"));
+                self.misuse = Some((
+                    group,
+                    "the entry indexes are not consecutive from the first index",
+                ));
                 return;
             }
             if u32::try_from(entry.data.len()).is_err() {
-                self.misuse = Some((group, "an entry has 4 GiB or more"));
+                self.misuse = Some((group, "an entry is 4 GiB or larger"));
                 return;
             }
             self.push(&Record {
@@ -95,17 +100,19 @@ impl Batch {
         }
     }
 
-    /// Drops the entries up to `index`; `term` is that of the entry there. No effect if they are gone already.
+    /// Deletes the entries up to `index`, whose entry must have `term`. Has no effect if they are
+    /// already deleted.
     pub fn compact(&mut self, group: GroupId, index: u64, term: u64) {
         self.change(Tag::Compact, group, index, term, &[]);
     }
 
-    /// Drops all entries; the log goes on at `index + 1`, as after a snapshot of that state.
+    /// Deletes all of the group's entries and restarts its log at `index + 1`, as after installing
+    /// a snapshot.
     pub fn reset(&mut self, group: GroupId, index: u64, term: u64) {
         self.change(Tag::Reset, group, index, term, &[]);
     }
 
-    /// Forgets the group, its hard state too.
+    /// Deletes the group, including its hard state.
     pub fn remove(&mut self, group: GroupId) {
         self.change(Tag::Remove, group, 0, 0, &[]);
     }
@@ -126,7 +133,7 @@ impl Batch {
         self.records += 1;
     }
 
-    /// The records, each with its place in `bytes`.
+    /// Iterates over the records, each with its offset and length in `bytes`.
     pub(crate) fn records(&self) -> impl Iterator<Item = (Record<'_>, usize, usize)> {
         let mut at = BATCH_HEADER_BYTES;
         std::iter::from_fn(move || {

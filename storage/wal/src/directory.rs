@@ -1,44 +1,46 @@
-//! What the log needs of storage: a directory and files in it. The real ones are in `os`, the simulated ones in `diwan-sim`.
+//! Storage traits of the log. The real implementation is in `os`, and the simulated one in
+//! `diwan-sim`.
 
 use std::io;
 
 /// A directory that belongs to one log.
 ///
-/// An implementation says that storage is exhausted by [`io::ErrorKind::StorageFull`] or
-/// [`io::ErrorKind::QuotaExceeded`]; every other error of a writing call stops the log.
+/// An implementation reports a full disk with [`io::ErrorKind::StorageFull`] or
+/// [`io::ErrorKind::QuotaExceeded`]. Any other error from a write operation stops the log.
 pub trait Directory: Send + 'static {
-    /// Its files.
+    /// Type of the files in the directory.
     type File: File;
 
-    /// The names of all files, in any order.
+    /// Returns the names of all files, in any order.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Makes a file that does not exist yet.
+    /// Creates a file, which must not exist yet.
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Gives a file another name.
+    /// Renames a file.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes the names durable: whatever was created, renamed and removed before.
+    /// Makes all earlier creates, renames and removals durable.
     fn sync(&self) -> io::Result<()>;
 }
 
 /// A file that several threads may read while one writes.
 pub trait File: Send + Sync + 'static {
-    /// Its length.
+    /// Returns the length of the file.
     fn size_bytes(&self) -> io::Result<u64>;
-    /// Fills the buffer from `offset` on; a file that ends earlier is an error.
+    /// Fills `buffer` with the bytes at `offset`. Fails if the file is too short.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all bytes at `offset`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// The same for many zeros that nobody will read soon. Both numbers are multiples of 4096.
+    /// Writes `bytes` zeros that will not be read soon. `bytes` and `offset` are multiples of 4096.
     fn write_zeros_at(&self, bytes: u32, offset: u64) -> io::Result<()> {
         self.write_at(&vec![0; bytes as usize], offset)
     }
-    /// Makes what was written durable, as fdatasync does.
+    /// Makes all earlier writes durable, like fdatasync.
     fn sync(&self) -> io::Result<()>;
-    /// Makes durable what earlier processes wrote, as far as that still goes, and lets every later read see what is
-    /// durable only. For after a failed sync the page cache may go on showing what never reached the disk and never will.
+    /// Syncs what earlier processes wrote and ensures that later reads return only durable data.
+    /// After a failed sync, the page cache may otherwise keep showing data that will never reach
+    /// the disk.
     fn settle(&self) -> io::Result<()>;
 }

@@ -1,10 +1,10 @@
-//! The words of the log: groups, entries, hard state, positions.
+//! Basic types of the log: groups, entries, hard state and positions.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// One of the groups that share the log.
+/// ID of one of the groups that share the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct GroupId(pub u64);
 
@@ -14,25 +14,25 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// An entry of a group's log. What `kind` and `data` mean is the group's affair.
+/// An entry of a group's log. The WAL does not interpret `kind` and `data`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// From 1 on, without gaps.
+    /// Index of the entry. Indexes start at 1 and have no gaps.
     pub index: u64,
-    /// The leader's term.
+    /// Term of the leader that created the entry.
     pub term: u64,
-    /// Opaque.
+    /// Type tag defined by the caller.
     pub kind: u8,
-    /// Opaque.
+    /// Content defined by the caller.
     pub data: Bytes,
 }
 
-/// What a member of a group must remember before it answers: its term and its vote.
+/// Term and vote, which a member must persist before it responds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HardState {
     /// The current term.
     pub term: u64,
-    /// For whom it voted in that term; opaque, at most 255 bytes.
+    /// Opaque ID of the candidate voted for in `term`, at most 255 bytes.
     pub vote: Bytes,
 }
 
@@ -45,12 +45,12 @@ pub struct LogPoint {
     pub term: u64,
 }
 
-/// A place in the log, always between two batches.
+/// A position in the WAL, always at a batch boundary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Position {
     /// The sequence number of the segment.
     pub segment: u64,
-    /// The byte in its file.
+    /// Byte offset in the segment's file.
     pub offset: u32,
 }
 

@@ -1,118 +1,124 @@
-//! What can go wrong, and what to do then.
+//! Errors of the write-ahead log.
 
 use std::io;
 
 use crate::entry::GroupId;
 
-/// What the log refuses, and why.
+/// Error from the write-ahead log.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Bytes that were durable are damaged or gone. The log does not open, or the entry cannot be read.
+    /// Durable data is corrupt or missing. The log cannot be opened, or an entry cannot be read.
     #[error(
-        "{file} (segment {segment} of the log), byte {offset}: {what}. Data that had been acknowledged is damaged, so this \
-         node must not go on with it: set the whole directory aside, remove the node from its groups, and add it again with \
-         an empty directory and under another name (ip:port:idx), for it has forgotten its votes; or restore the directory as a whole from a copy of the stopped node"
+        "{file} (segment {segment} of the log), byte {offset}: {what}. Acknowledged data is \
+         corrupt, so this node must not continue with it. Move the whole directory away, \
+         remove the node from its groups, and add it again with an empty directory and a new \
+         name (ip:port:idx), because its votes are lost. Alternatively, restore the whole \
+         directory from a copy of the stopped node"
     )]
     Corrupt {
-        /// The file's name.
+        /// Name of the file.
         file: String,
-        /// Its sequence number in the log; 0 if that is unknown.
+        /// Sequence number of the segment, or 0 if unknown.
         segment: u64,
-        /// Where in the file.
+        /// Byte offset in the file.
         offset: u64,
-        /// What was found there.
+        /// Description of the corruption.
         what: String,
     },
-    /// The directory was written by another version of this program.
+    /// A segment has an unsupported format version.
     #[error(
-        "{file} has format version {found}, this program reads version {expected}; start the program that wrote it"
+        "{file} has format version {found}, but this release reads version {expected}; run \
+         the release that wrote it"
     )]
     Version {
-        /// The file's name.
+        /// Name of the file.
         file: String,
-        /// The version in it.
+        /// Format version of the file.
         found: u32,
-        /// The version of this program.
+        /// Format version that this release supports.
         expected: u32,
     },
-    /// No room for entries. Nothing was written and the log is intact: reading goes on, and so do batches without
-    /// entries, by way of the reserve. Free some space or compact; `maintain` finds out that there is room again.
-    #[error("the disk is full: entries are refused until space is freed or the log is compacted")]
+    /// The disk has no space for entries. Nothing was written and the log is intact.
+    ///
+    /// Reads still work, and batches without entries use the reserve. Free some space or compact
+    /// the log; `maintain` detects the free space.
+    #[error("the disk is full: entries are rejected until space is freed or the log is compacted")]
     Full,
-    /// A write or fdatasync failed earlier. What is on disk is unknown, so no call is served any more.
+    /// A write or fdatasync has failed. The state on disk is unknown, so all further calls fail.
     #[error(
-        "the log stopped after a failure: {0}. Stop the node, look at the disk, and start again: recovery keeps all that is \
-         durable"
+        "the log stopped after a failure: {0}. Stop the node, check the disk and restart; \
+         recovery keeps all durable data"
     )]
     Failed(String),
-    /// Storage could not be read, opened or listed.
+    /// A file or directory could not be read, opened or listed.
     #[error("cannot {operation} {file}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// With which file.
+        /// Name of the file.
         file: String,
-        /// Why it failed.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// A segment size out of range.
+    /// The configured segment size is invalid.
     #[error("segment_bytes {0} is not a multiple of 4096 between 16384 and 1073741824")]
     SegmentBytes(u32),
-    /// A batch that fits no segment.
+    /// A batch is too large for a segment.
     #[error(
-        "a batch of {bytes} bytes exceeds the {max} that a segment holds; write less at once, or larger segments"
+        "a batch of {bytes} bytes exceeds the segment capacity of {max} bytes; write smaller \
+         batches or use larger segments"
     )]
     TooLarge {
         /// The size of the batch on disk.
         bytes: u64,
-        /// What fits.
+        /// Maximum size of a batch.
         max: u64,
     },
-    /// The caller's mistake: an index beyond the end of the group's log.
+    /// The caller passed an index beyond the end of the group's log.
     #[error(
-        "group {group}: index {index} leaves a gap, the log ends at {last}; nothing was written"
+        "group {group}: index {index} would leave a gap because the log ends at {last}; nothing was written"
     )]
     Gap {
-        /// The group.
+        /// ID of the group.
         group: GroupId,
-        /// What the caller asked for.
+        /// The requested index.
         index: u64,
-        /// The last index there is.
+        /// Last index in the group's log.
         last: u64,
     },
-    /// The caller's mistake, or a reader that is too late: the index was compacted away.
-    #[error("group {group}: index {index} is compacted, the log begins after {compacted}")]
+    /// The requested index has been compacted.
+    #[error("group {group}: index {index} has been compacted; the log starts after {compacted}")]
     Compacted {
-        /// The group.
+        /// ID of the group.
         group: GroupId,
-        /// What the caller asked for.
+        /// The requested index.
         index: u64,
-        /// The last index that is gone.
+        /// Last compacted index.
         compacted: u64,
     },
-    /// The caller's mistake: the term of a compaction is not that of the entry.
+    /// The term passed for a compaction does not match the entry's term.
     #[error("group {group}: index {index} has term {expected}, not {found}; nothing was written")]
     Term {
-        /// The group.
+        /// ID of the group.
         group: GroupId,
         /// The index of the compaction.
         index: u64,
         /// The entry's term.
         expected: u64,
-        /// The caller's term.
+        /// Term passed by the caller.
         found: u64,
     },
-    /// The caller's mistake: entries that do not count up from the first index, or a vote or entry that is too long.
+    /// The batch is invalid: its entry indexes are not consecutive, or a vote or entry is too long.
     #[error("group {group}: {what}; nothing was written")]
     Misuse {
-        /// The group.
+        /// ID of the group.
         group: GroupId,
-        /// What is wrong.
+        /// Description of the problem.
         what: &'static str,
     },
 }
 
-/// Whether storage says that it is exhausted.
+/// Returns whether an error indicates a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! The files that are not in use: making them, heading them for use, keeping a reserve, giving them back.
+//! Management of unused segment files: preallocating, preparing, reserving and deleting them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,20 +10,20 @@ use crate::format::{HEADER_COPIES, Seed, SegmentHeader};
 use crate::index::Segment;
 use crate::wal::Options;
 
-/// The name of a file that is being filled; what is found under it after a crash is of no use.
+/// Name of the file being preallocated. After a crash, it is deleted.
 pub(crate) const UNFINISHED: &str = "unfinished";
 const SUFFIX: &str = ".segment";
-/// How much of a file is filled between two looks at the budget.
+/// Number of bytes preallocated between two checks of the budget.
 const FILL_BYTES: u32 = 128 << 10;
-/// The same while somebody waits for the whole file.
+/// Number of bytes preallocated per write while a caller waits for the whole file.
 const FILL_AT_ONCE_BYTES: u32 = 4 << 20;
 
-/// The number in a segment file's name.
+/// Parses the number in a segment file's name.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-/// A whole file that the log does not need.
+/// A fully preallocated file that is not part of the log.
 #[derive(Debug)]
 pub(crate) struct Spare<F> {
     pub name: String,
@@ -39,14 +39,15 @@ struct Unfinished<F> {
 pub(crate) struct Files<D: Directory> {
     pub directory: D,
     pub options: Options,
-    /// Headed with the sequence numbers behind the tail's, and synced.
+    /// Segments that follow the tail. Their headers are written and synced.
     pub next: VecDeque<Segment<D::File>>,
     pub spares: Vec<Spare<D::File>>,
-    /// Left the log at the given head, which is not durable yet: a crash may bring them back.
+    /// Files that left the log, each with the new head. They cannot be reused until that head is
+    /// durable, because recovery may still need them.
     pub leaving: VecDeque<(u64, Spare<D::File>)>,
     unfinished: Option<Unfinished<D::File>>,
     pub number_next: u64,
-    /// The last try to make a file found no room.
+    /// Whether the last attempt to preallocate a file found the disk full.
     pub full: bool,
 }
 
@@ -64,7 +65,7 @@ impl<D: Directory> Files<D> {
         }
     }
 
-    /// How many segments the log can go on into.
+    /// Returns the number of files available as further segments.
     pub(crate) fn ready(&self) -> usize {
         self.next.len() + self.spares.len()
     }
@@ -73,7 +74,7 @@ impl<D: Directory> Files<D> {
         self.unfinished.is_some()
     }
 
-    /// All bytes on disk but those of the log itself.
+    /// Returns the disk space used by files that are not part of the log.
     pub(crate) fn bytes(&self) -> u64 {
         let next = self.next.iter().map(|segment| u64::from(segment.bytes));
         let spares = self.spares.iter().map(|spare| u64::from(spare.bytes));
@@ -83,8 +84,8 @@ impl<D: Directory> Files<D> {
         next.sum::<u64>() + spares.sum::<u64>() + leaving.sum::<u64>() + unfinished
     }
 
-    /// Goes on making a spare, as far as the budget reaches; returns what it wrote. `full` tells whether room ran out,
-    /// and a later call goes on where this one stopped.
+    /// Continues preallocating a spare within the budget and returns the bytes written. Sets `full`
+    /// if the disk is full. A later call resumes where this one stopped.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> io::Result<u64> {
         let mut spent = 0;
         match self.fill_within(budget_bytes, &mut spent) {
@@ -107,7 +108,7 @@ impl<D: Directory> Files<D> {
         let zeros = vec![0; FILL_BYTES.min(segment_bytes) as usize];
         while unfinished.filled < segment_bytes {
             if *spent >= budget_bytes {
-                // Synced piece by piece, for one large sync would hold up the batches that wait behind it.
+                // Sync each part, because one large sync would delay the batches waiting behind it.
                 return unfinished.file.sync();
             }
             let (left, at) = (segment_bytes - unfinished.filled, unfinished.filled.into());
@@ -147,7 +148,8 @@ impl<D: Directory> Files<D> {
         Ok(())
     }
 
-    /// Heads a spare with the sequence number behind all others. Whether there was one.
+    /// Writes the headers of a spare so that it becomes segment `sequence`. Returns false if there
+    /// is no spare.
     pub(crate) fn prepare(&mut self, sequence: u64) -> io::Result<bool> {
         let Some(spare) = self.spares.pop() else {
             return Ok(false);
@@ -173,7 +175,7 @@ impl<D: Directory> Files<D> {
         Ok(true)
     }
 
-    /// What left the log before `head` is a spare as soon as that head is durable.
+    /// Turns files that left the log into spares once the head after them is durable.
     pub(crate) fn settle(&mut self, durable_head: u64) {
         while let Some((head, _)) = self.leaving.front()
             && *head <= durable_head
@@ -184,7 +186,7 @@ impl<D: Directory> Files<D> {
         }
     }
 
-    /// Removes spares that are too many or of another size.
+    /// Deletes a spare file and syncs the directory.
     pub(crate) fn remove(&mut self, spare: Spare<D::File>) -> io::Result<()> {
         self.directory.remove(&spare.name)?;
         self.directory.sync()

@@ -1,93 +1,108 @@
-//! The format on disk.
+//! The on-disk format.
 //!
 //! # The log
-//! One log per node, cut into segments with consecutive **sequence numbers**. A segment is a file `N.segment`; N is only
-//! a name, for the file is recycled: it serves as segment 3, later as segment 9. The log begins at its **head**, the oldest
-//! segment that holds anything live, and every segment from there on is there. What is live in the oldest segment is
-//! rewritten at the end, and then the head moves on; so a record only ever supersedes older records, and replaying any
-//! suffix of the log that begins at the head or before it gives the same state (see `index`).
+//!
+//! Each log is divided into segments with consecutive **sequence numbers**. A segment is a file
+//! `N.segment`. N is only a name, because files are recycled: one file may serve as segment 3 and
+//! later as segment 9.
+//!
+//! The log starts at its **head**, the oldest segment with live records, and all later segments
+//! exist. Live records in the oldest segment are rewritten at the end, and then the head advances.
+//! A record only supersedes older records, so replaying from the head or from any earlier segment
+//! gives the same state (see `index`).
 //!
 //! All integers are little-endian. All checksums are CRC-32C.
 //!
 //! # Segment
+//!
 //! ```text
-//! 0       header, first copy       } each written and synced before the other, so that one is always whole
+//! 0       header, first copy       } written and synced one at a time, so that one is always intact
 //! 4096    header, second copy      }
 //! 8192    batches, each at a multiple of 4096
 //!
 //! header: 0 magic "DIWANWAL"  8 checksum u32  12 version u32  16 segment bytes u32  20 zero u32  24 sequence u64
 //!         32 salt u64
-//!         The checksum is that of bytes 12..40, seeded with the offset of the copy. Sequence 0: a spare.
+//!         The checksum covers bytes 12..40 and is seeded with the offset of the copy. Sequence 0 marks a spare.
 //! ```
-//! A file gets its final name when it is filled with zeros, headed and synced. Filling it makes its blocks real: fallocate
-//! alone would leave unwritten extents, and each fdatasync would pay for a journal commit.
+//!
+//! A file gets its final name once it is filled with zeros, has its headers and is synced. Writing
+//! zeros allocates the blocks. With fallocate alone, the extents would be unwritten and each
+//! fdatasync would need a journal commit.
 //!
 //! # Batch
+//!
 //! ```text
 //! 0 magic "BATC"  4 checksum u32  8 checksum of the previous batch u32  12 digest of the records u32
 //! 16 body bytes u32  20 records u32  24 number u64  32 epoch u64  40 head u64  48 mark: segment u64  56 mark: offset u32
 //! 60 zero u32
 //! 64 records, back to back; zeros up to the next multiple of 4096
 //! ```
-//! - The **checksum** is that of bytes 8..64, seeded with the segment's salt and sequence and the batch's offset: what an
-//!   earlier use of the file left behind never validates, nor does what was written to a wrong place. For equal salts the
-//!   seeds of two segments are never equal, since a CRC tells any two inputs apart that differ in 32 neighbouring bits only.
-//! - The **digest** is the CRC of the records' checksums, so that data is summed once.
-//! - **Number** counts batches, and each names the checksum of the one before: the batches of the log are a chain, across
-//!   segments too.
-//! - **Head** is the first segment that recovery needs once this batch is durable.
-//! - **Mark** is the end of the last completed fdatasync. What is damaged below the highest mark of the log had been durable,
-//!   so it is corruption. What is damaged above is the torn tail of writes that nobody was told of; it is cut. Damage to
-//!   the very last synced batch cannot be told from a torn tail, for nothing behind it says that it was durable.
-//! - **Epoch** is that of the opening that wrote the batch. Behind a cut tail there may lie whole batches, whose chain would
-//!   fit again if the lost one were written again with the same bytes. So opening syncs what it has found, then writes
-//!   an empty batch with the next epoch and syncs it before it writes anything else. From there on a smaller epoch ends
-//!   the log, and no two openings share an epoch: a batch of an epoch exists only where that empty one is durable.
 //!
-//! Why 4096: a batch never shares a block with an older one. The page cache writes whole pages, and many disks have sectors
-//! of 4096 bytes behind an interface of 512; a write torn there could damage synced bytes beside it. Padding to 512 would
-//! save log space (which recycling makes cheap), but not one byte of what the kernel writes.
+//! - The **checksum** covers bytes 8..64. It is seeded with the segment's salt and sequence number
+//!   and the batch's offset, so data from an earlier use of the file and misdirected writes never
+//!   validate. Two segments with the same salt have different seeds, because a CRC distinguishes
+//!   inputs that differ only within 32 consecutive bits.
+//! - The **digest** is the CRC of the records' checksums, so the data is checksummed only once.
+//! - The **number** counts batches. Each batch also stores the previous batch's checksum, so the
+//!   batches form a chain across segments.
+//! - The **head** is the first segment that recovery needs once this batch is durable.
+//! - The **mark** is the end of the last completed fdatasync. An invalid batch below the highest
+//!   mark was durable, so it is corruption. An invalid batch above it is a torn tail of
+//!   unacknowledged writes and is truncated. Corruption of the last synced batch looks like a torn
+//!   tail, because no later batch proves that it was durable.
+//! - The **epoch** increases each time the log is opened. Intact batches may remain after a
+//!   truncated tail, and they would rejoin the chain if the lost batch were rewritten with the same
+//!   bytes. Opening therefore syncs what it found, then writes and syncs an empty batch with the
+//!   next epoch before anything else. From there on, a lower epoch ends the log. No two openings
+//!   share an epoch, because an epoch has other batches only after its empty batch is durable.
+//!
+//! Batches are aligned to 4096 bytes so that a batch never shares a block with an older one. The
+//! page cache writes whole pages, and many disks emulate 512-byte sectors on 4096-byte ones, so a
+//! torn write could corrupt synced bytes in the same block. Padding to 512 bytes would save log
+//! space, which recycling makes cheap, but would not reduce what the kernel writes.
 //!
 //! # Record
+//!
 //! ```text
 //! 0 checksum u32  4 tag u8  5 kind u8  6 zero u16  8 data bytes u32  12 group u64  20 index u64  28 term u64  36 data
 //! ```
-//! The checksum is that of bytes 4.. to the end of the data, seeded like a batch's with the record's own offset; so one
-//! record can be read and checked alone. Tags:
+//!
+//! The checksum covers byte 4 to the end of the data. It is seeded like a batch's, but with the
+//! record's own offset, so a record can be read and verified alone.
 //!
 //! | tag | meaning |
 //! |---|---|
-//! | 1 entry | the entry at `index`; whatever the group had from there on is gone |
-//! | 2 moved | the entry at `index` again, rewritten; nothing else changes |
-//! | 3 hard state | `term`, data is the vote |
-//! | 4 truncate | the entries from `index` on are gone |
-//! | 5 compact | the entries up to `index` are gone, and `term` was the last one's |
-//! | 6 reset | all entries are gone, the log goes on after (`index`, `term`) |
-//! | 7 remove | the group is gone |
+//! | 1 entry | the entry at `index`; replaces the group's entries from that index on |
+//! | 2 moved | a rewritten copy of the entry at `index`; nothing else changes |
+//! | 3 hard state | `term`, with the vote as data |
+//! | 4 truncate | deletes the entries from `index` on |
+//! | 5 compact | deletes the entries up to `index`, whose term was `term` |
+//! | 6 reset | deletes all entries; the log continues after (`index`, `term`) |
+//! | 7 remove | deletes the group |
 
 use crate::entry::{GroupId, LogPoint, Position};
 
 pub(crate) const VERSION: u32 = 1;
-/// What batches are aligned to.
+/// Alignment of batches, in bytes.
 pub(crate) const BLOCK: u32 = 4096;
 pub(crate) const HEADER_COPIES: [u32; 2] = [0, BLOCK];
 pub(crate) const HEADER_BYTES: usize = 40;
-/// Where the first batch of a segment stands.
+/// Offset of the first batch in a segment.
 pub(crate) const BATCHES_BEGIN: u32 = 2 * BLOCK;
 pub(crate) const SEGMENT_BYTES_MIN: u32 = 4 * BLOCK;
-/// Keeps every offset well within 32 bits.
+/// Maximum segment size. It keeps every offset well within 32 bits.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 1 << 30;
-/// No log gets there; what claims more is not ours to count on from.
+/// Highest plausible sequence number. A header with a higher one is treated as corrupt.
 pub(crate) const SEQUENCE_MAX: u64 = 1 << 48;
 pub(crate) const COUNT_MAX: u64 = 1 << 62;
 pub(crate) const BATCH_HEADER_BYTES: usize = 64;
-/// What an entry takes in the log besides its data, without the padding of its batch.
+/// Per-entry overhead in the log, excluding the padding of its batch.
 pub const RECORD_HEADER_BYTES: usize = 36;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"DIWANWAL";
 const BATCH_MAGIC: &[u8; 4] = b"BATC";
 
-/// The next multiple of [`BLOCK`].
+/// Rounds up to a multiple of [`BLOCK`].
 pub(crate) fn padded(bytes: u64) -> u64 {
     bytes.next_multiple_of(u64::from(BLOCK))
 }
@@ -104,14 +119,14 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array(bytes, at))
 }
 
-/// Callers have looked at the length.
+/// Copies `N` bytes at offset `at`. The caller must have checked the length.
 fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut array = [0; N];
     array.copy_from_slice(&bytes[at..at + N]);
     array
 }
 
-/// What the checksums of a segment begin with.
+/// Initial value for the checksums of one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seed(u32);
 
@@ -121,7 +136,7 @@ impl Seed {
         Seed(crc32c::crc32c_append(salt, &sequence.to_le_bytes()))
     }
 
-    /// The checksum of bytes that belong to `offset`.
+    /// Returns the checksum of `bytes` stored at `offset`.
     pub(crate) fn checksum(self, offset: u32, bytes: &[u8]) -> u32 {
         let seed = crc32c::crc32c_append(self.0, &offset.to_le_bytes());
         crc32c::crc32c_append(seed, bytes)
@@ -131,7 +146,7 @@ impl Seed {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
     pub segment_bytes: u32,
-    /// 0: a spare.
+    /// Sequence number of the segment, or 0 for a spare.
     pub sequence: u64,
     pub salt: u64,
 }
@@ -198,7 +213,7 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The bytes of the header; sets its checksum.
+    /// Encodes the header and sets its checksum.
     pub(crate) fn seal(&mut self, seed: Seed, offset: u32) -> [u8; BATCH_HEADER_BYTES] {
         let mut bytes = [0; BATCH_HEADER_BYTES];
         bytes[..4].copy_from_slice(BATCH_MAGIC);
@@ -216,7 +231,8 @@ impl BatchHeader {
         bytes
     }
 
-    /// `None`: there is no batch of this segment at this offset. `bytes` are at least [`BATCH_HEADER_BYTES`].
+    /// Decodes a batch header, or returns `None` if no batch of this segment starts at `offset`.
+    /// `bytes` must have at least [`BATCH_HEADER_BYTES`].
     pub(crate) fn decode(bytes: &[u8], seed: Seed, offset: u32) -> Option<BatchHeader> {
         if &bytes[..4] != BATCH_MAGIC {
             return None;
@@ -241,7 +257,7 @@ impl BatchHeader {
         })
     }
 
-    /// What the batch takes in its segment.
+    /// Returns the size of the batch in its segment, including padding.
     pub(crate) fn extent_bytes(&self) -> u64 {
         padded(BATCH_HEADER_BYTES as u64 + u64::from(self.body_bytes))
     }
@@ -292,7 +308,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Appends the record with room for its checksum, which [`seal_record`] sets. `data` is below 4 GiB.
+    /// Appends the encoded record with a placeholder checksum, which [`seal_record`] sets. `data`
+    /// must be smaller than 4 GiB.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&[self.tag as u8, self.kind, 0, 0]);
@@ -303,7 +320,8 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.data);
     }
 
-    /// The record at the front and how long it is; the checksum is not looked at. `None`: there is no whole record.
+    /// Decodes the record at the start of `bytes` and returns it with its length, without verifying
+    /// the checksum. Returns `None` if the record is truncated or invalid.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<(Record<'a>, usize)> {
         let head = bytes.get(..RECORD_HEADER_BYTES)?;
         let data_bytes = usize::try_from(u32_at(head, 8)).ok()?;
@@ -324,20 +342,20 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Sets the checksum of a whole record that stands at `offset`.
+/// Sets and returns the checksum of an encoded record stored at `offset`.
 pub(crate) fn seal_record(bytes: &mut [u8], seed: Seed, offset: u32) -> u32 {
     let checksum = seed.checksum(offset, &bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
     checksum
 }
 
-/// The checksum of a whole record, if it is right.
+/// Returns the checksum of an encoded record if it is correct.
 pub(crate) fn record_checksum(bytes: &[u8], seed: Seed, offset: u32) -> Option<u32> {
     let checksum = u32_at(bytes, 0);
     (checksum == seed.checksum(offset, &bytes[4..])).then_some(checksum)
 }
 
-/// The digest of the records so far with one more checksum.
+/// Adds a record's checksum to a batch digest.
 pub(crate) fn digest(digest: u32, checksum: u32) -> u32 {
     crc32c::crc32c_append(digest, &checksum.to_le_bytes())
 }
@@ -367,7 +385,7 @@ mod tests {
             let seed = Seed::of_segment(salt, sequence);
             let bytes = header.seal(seed, BATCHES_BEGIN);
             prop_assert_eq!(BatchHeader::decode(&bytes, seed, BATCHES_BEGIN), Some(header));
-            // Neither at another place, nor in the segment's next life.
+            // The header must be invalid at another offset and after the file is recycled.
             prop_assert_eq!(BatchHeader::decode(&bytes, seed, BATCHES_BEGIN + BLOCK), None);
             let next = Seed::of_segment(salt, sequence + 1);
             prop_assert_eq!(BatchHeader::decode(&bytes, next, BATCHES_BEGIN), None);

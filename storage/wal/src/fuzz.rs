@@ -1,7 +1,8 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seeds, and cargo-fuzz runs it from `fuzz/`.
 //!
-//! Two kinds of input, told apart by the first byte: the bytes of segment files as they are, which mostly fail at a checksum;
-//! and a description of records and batches, which gets right checksums, so that what a hostile log may say is tried as well.
+//! The first byte selects one of two input kinds. Raw segment files mostly fail a checksum. A
+//! description of records and batches is encoded with valid checksums, which tests the handling of
+//! inconsistent content.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +22,7 @@ const OPTIONS: Options = Options {
 };
 const SEGMENTS_MAX: usize = 4;
 
-/// Whatever the files hold, opening ends with a log that works or a typed error.
+/// Checks that opening any files yields either a working log or a typed error.
 pub fn fuzz_segments(data: &[u8]) {
     let (Some(&kind), data) = (data.first(), data.get(1..).unwrap_or_default()) else {
         return;
@@ -45,30 +46,33 @@ pub fn fuzz_segments(data: &[u8]) {
         for (&id, group) in &recovery.groups {
             let range = group.compacted.index + 1..group.last.index + 1;
             let read = reader.read(id, range.clone(), u64::MAX);
-            let read = read.expect("what was recovered can be read");
+            let read = read.expect("recovered entries must be readable");
             assert_eq!(read.len() as u64, range.end - range.start);
         }
     };
     read_all(&wal);
     for _ in 0..100 {
-        let done = wal.maintain(1 << 16).expect("nothing fails here");
+        let done = wal
+            .maintain(1 << 16)
+            .expect("maintenance of an in-memory log cannot fail");
         if done.awaits_sync {
-            wal.sync().expect("nothing fails here");
+            wal.sync().expect("syncing an in-memory log cannot fail");
         } else if !done.more {
             break;
         }
     }
     read_all(&wal);
-    wal.sync().expect("nothing fails here");
-    let (_, again) = Wal::open(memory, OPTIONS).expect("it was opened before");
+    wal.sync().expect("syncing an in-memory log cannot fail");
+    let (_, again) = Wal::open(memory, OPTIONS).expect("a log that opened once must open again");
     assert_eq!(again.groups, recovery.groups);
     assert_eq!(again.torn, None);
 }
 
-/// Inputs to begin with.
+/// Returns the initial fuzz corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let memory = Memory::default();
-    let (mut wal, _) = Wal::open(memory.clone(), OPTIONS).expect("memory does not fail");
+    let (mut wal, _) =
+        Wal::open(memory.clone(), OPTIONS).expect("opening an in-memory log cannot fail");
     let mut batch = Batch::new();
     for index in 1..6 {
         let data = Bytes::from_static(b"some data");
@@ -87,15 +91,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
         if index == 4 {
             batch.compact(GroupId(1), 2, 1);
         }
-        wal.write(&mut batch).expect("memory does not fail");
-        wal.sync().expect("memory does not fail");
-        wal.maintain(1 << 16).expect("memory does not fail");
+        wal.write(&mut batch)
+            .expect("writing an in-memory log cannot fail");
+        wal.sync().expect("syncing an in-memory log cannot fail");
+        wal.maintain(1 << 16)
+            .expect("maintenance of an in-memory log cannot fail");
     }
     let mut raw = vec![0];
     for file in memory.files().values() {
         raw.extend_from_slice(&file.bytes());
     }
-    // Entries and a vote; then a log that begins in its second segment, with an entry rewritten.
+    // The first seed has entries and a vote. The second is a log that starts in its second segment
+    // and has a rewritten entry.
     let described = b"\x01\x01\x01\x01\x01\x02ab\x01\x01\x02\x01\x00\x03\x02\x00\x07\x01v\xf0\x05\x01\x01\x01\x00\xf0".to_vec();
     let moved = b"\x01\x01\x01\x02\x01\x01x\xf0\xf1\x02\x01\x01\x01\x01y\xf0\x06\x01\x09\x03\x00\x07\x01\x00\x00\x00\xf2\x01\xf0".to_vec();
     vec![raw, described, moved]
@@ -106,7 +113,7 @@ fn raw(data: &[u8]) -> Vec<Vec<u8>> {
     files.take(SEGMENTS_MAX).map(<[u8]>::to_vec).collect()
 }
 
-/// Segments as a log would have them, with what the description says in them.
+/// Builder of segment files with valid checksums from a fuzz description.
 struct Description {
     files: Vec<Vec<u8>>,
     offset: u32,
@@ -203,7 +210,7 @@ fn described(mut data: &[u8]) -> Vec<Vec<u8>> {
                 return 0;
             };
             data = rest;
-            // Mostly small, sometimes at the end of what 64 bits hold.
+            // Numbers are usually small and sometimes near the 64-bit limit.
             match byte {
                 0xff => u64::MAX,
                 0xfe => u64::MAX - 1,
@@ -336,7 +343,7 @@ impl File for MemoryFile {
 mod tests {
     use super::*;
 
-    /// How often a described log opens says whether the target gets past the checksums.
+    /// A described log must open, which shows that the fuzz target gets past the checksums.
     #[test]
     fn seeds_open() {
         for seed in seeds() {

@@ -1,8 +1,8 @@
-//! What is live and where it stands: the state that the records of the log make, without the entries' data.
+//! In-memory index of the live records and their locations, without the entries' data.
 //!
-//! The same [`Index::apply`] serves writing and recovery. Recovery may begin anywhere at or before the head, so it may meet
-//! a group in the middle of its history: entries that were rewritten come after their successors, and wait in `moved` for
-//! [`Index::finish`].
+//! [`Index::apply`] is used for both writing and recovery. Recovery may start in the middle of a
+//! group's history, where rewritten entries appear after their successors. Those wait in `moved`
+//! until [`Index::finish`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use bytes::Bytes;
 use crate::entry::{GroupId, HardState, LogPoint};
 use crate::format::{Record, Seed, Tag};
 
-/// Where a record is. 12 bytes for each live entry.
+/// Location of a record. It takes 12 bytes of memory per live entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
-    /// The low half of the segment's sequence number: four billion segments are never live at once.
+    /// Low 32 bits of the segment's sequence number. They suffice because far fewer segments are
+    /// live at a time.
     pub segment: u32,
     pub offset: u32,
-    /// Of the whole record.
+    /// Size of the record, including its header.
     pub bytes: u32,
 }
 
@@ -30,7 +31,7 @@ pub(crate) struct Segment<F> {
     pub file: Arc<F>,
     pub seed: Seed,
     pub bytes: u32,
-    /// The records in it that still count.
+    /// Total size of the live records in this segment.
     pub live_bytes: u64,
 }
 
@@ -76,15 +77,15 @@ impl<F> Segments<F> {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub hard_state: Option<(HardState, Location)>,
-    /// What was compacted; its record is live unless it is the point before the first entry.
+    /// Last compacted entry. Its record is live unless the index is 0.
     pub base: LogPoint,
     pub base_at: Option<Location>,
     /// The index of the first of `entries`; `base.index + 1` outside of recovery.
     first: u64,
     entries: VecDeque<Location>,
-    /// Where the terms of `entries` change: (first index, term).
+    /// Runs of equal terms in `entries`, as (first index, term).
     terms: VecDeque<(u64, u64)>,
-    /// In recovery: rewritten entries below `first`.
+    /// Rewritten entries below `first`. Used only during recovery.
     moved: BTreeMap<u64, (Location, u64)>,
 }
 
@@ -111,7 +112,7 @@ impl Group {
         self.entries.get(usize::try_from(nth).ok()?).copied()
     }
 
-    /// The term of an entry or of the compacted point.
+    /// Returns the term of an entry or of the compaction point.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -125,11 +126,11 @@ impl Group {
         self.terms.iter().copied().collect()
     }
 
-    /// The places of the entries from `index` on.
+    /// Iterates over the indexes and locations of the entries from `index` on.
     pub(crate) fn locations(&self, index: u64) -> impl Iterator<Item = (u64, Location)> {
         let skip = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let skip = skip.min(self.entries.len());
-        // In this order, for the number after the last index may not exist.
+        // Zip the entries first, because the index after the last one could overflow.
         let rest = self.entries.range(skip..).copied();
         rest.zip(self.first + skip as u64..)
             .map(|(location, index)| (index, location))
@@ -214,7 +215,8 @@ impl<F> Index<F> {
         }
     }
 
-    /// What a record does. An error means that the log contradicts itself, which only recovery can meet.
+    /// Applies a record to the index. An error means that the log is inconsistent, which can happen
+    /// only during recovery.
     pub(crate) fn apply(&mut self, record: &Record, at: Location) -> Result<(), &'static str> {
         let Index { groups, segments } = self;
         if record.tag == Tag::Remove {
@@ -244,11 +246,11 @@ impl<F> Index<F> {
                 }
                 if index >= group.first && !group.entries.is_empty() {
                     if group.term(index).is_some_and(|known| known != term) {
-                        return Err("a rewritten entry with another term");
+                        return Err("a rewritten entry with a different term");
                     }
                     let nth = usize::try_from(index - group.first).unwrap_or(usize::MAX);
                     let Some(place) = group.entries.get_mut(nth) else {
-                        return Err("a rewritten entry beyond the end");
+                        return Err("a rewritten entry beyond the end of the log");
                     };
                     segments.release(std::mem::replace(place, at));
                 } else if let Some((old, _)) = group.moved.insert(index, (at, term)) {
@@ -268,10 +270,10 @@ impl<F> Index<F> {
             Tag::Truncate => group.truncate(index, segments),
             Tag::Compact | Tag::Reset => {
                 if index == u64::MAX {
-                    return Err("a compacted index without a next one");
+                    return Err("a compacted index of u64::MAX");
                 }
                 if index == 0 && term != 0 {
-                    return Err("a term before the first entry");
+                    return Err("a nonzero term for index 0");
                 }
                 if record.tag == Tag::Reset {
                     group.drop_entries(segments);
@@ -292,7 +294,8 @@ impl<F> Index<F> {
         Ok(())
     }
 
-    /// The end of recovery: every group must be whole now. An error names the group that is not.
+    /// Completes recovery by merging the rewritten entries. Fails with the ID of the first group
+    /// that has a gap in its log.
     pub(crate) fn finish(&mut self) -> Result<(), (GroupId, &'static str)> {
         for (&id, group) in &mut self.groups {
             if !group.moved.is_empty() {
@@ -313,7 +316,7 @@ impl<F> Index<F> {
                     }
                 }
                 if !entries.is_empty() && group.last() + 1 != rest {
-                    return Err((id, "entries missing between the rewritten and the others"));
+                    return Err((id, "a gap after its rewritten entries"));
                 }
                 group.entries.extend(entries);
                 for (index, term) in terms {
@@ -326,7 +329,7 @@ impl<F> Index<F> {
                 group.first = group.base.index + 1;
             }
             if group.first != group.base.index + 1 {
-                return Err((id, "entries missing after the compacted index"));
+                return Err((id, "a gap after the compacted index"));
             }
         }
         self.groups.retain(|_, group| {

@@ -1,9 +1,12 @@
-//! The write-ahead log of a node: one for all its groups, so that one fdatasync serves them all.
+//! The write-ahead log of a node. All groups share it, so that one fdatasync serves them all.
 //!
-//! [`Wal`] writes [`Batch`]es of entries and hard states and syncs them; [`Reader`]s read entries back from other threads;
-//! [`Wal::open`] recovers what was synced and tells it as a [`Recovery`]. Storage is a [`Directory`]: [`OsDirectory`], or the
-//! simulated disk of `diwan-sim`. No thread, no clock and no protocol is in here. The format on disk, and why it is as it
-//! is, stands in `format.rs`.
+//! Start reading at [`Wal`], which writes and syncs [`Batch`]es of entries and hard states.
+//! [`Reader`]s read entries from other threads. [`Wal::open`] recovers the synced data and reports
+//! it as a [`Recovery`].
+//!
+//! Storage is a [`Directory`]: either [`OsDirectory`] or the simulated disk of `diwan-sim`. The
+//! crate has no threads, clocks or protocol logic. `format.rs` describes the on-disk format and its
+//! rationale.
 
 mod batch;
 mod directory;

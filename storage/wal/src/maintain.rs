@@ -1,12 +1,14 @@
-//! Upkeep between batches: live records of the oldest segment are rewritten at the end so that it can be used again, and
-//! the next segment is made ready ahead of use.
+//! Maintenance between batches. Live records of the oldest segment are rewritten at the end so that
+//! its file can be recycled, and the next segment is prepared in advance.
 //!
-//! Used segments stay within twice the live bytes and two segments more; with the next one and the reserve that makes four.
-//! Waiting until that bound is reached would be too late if the oldest segments are all live, for rewriting them frees nothing
-//! until the first dead bytes come. So [`Wal::excess_bytes`] looks ahead: if from now on as much is rewritten as is written,
-//! will the bound hold all the way? While the answer is yes nothing is rewritten, and what dies by itself in the order in
-//! which it was written never is. Otherwise rewriting keeps pace with writing; where segments are few
-//! it may take twice as much, never more.
+//! The used segments stay within twice the live bytes plus two segments, or plus four with the next
+//! segment and the reserve. Rewriting cannot wait until that bound is reached, because rewriting
+//! fully live segments frees nothing.
+//!
+//! [`Wal::excess_bytes`] therefore looks ahead. It checks whether the bound would hold if rewriting
+//! kept pace with writing from now on. While it would, nothing is rewritten, so data that becomes
+//! obsolete in write order is never copied. Otherwise rewriting keeps pace with writing. With few
+//! segments, it may write up to twice as much.
 
 use std::sync::Arc;
 
@@ -19,27 +21,27 @@ use crate::index::Location;
 use crate::reader::checked;
 use crate::wal::{Allowance, Wal};
 
-/// The next segment and the reserve.
+/// Number of files kept ready: the next segment and the reserve.
 const READY: usize = 2;
-/// How much is rewritten in one batch.
+/// Maximum number of bytes rewritten in one batch.
 const REWRITE_BYTES: u64 = 1 << 20;
-/// Less than this is not worth a batch, unless a segment is small.
+/// Minimum number of bytes worth rewriting in one batch. It is lower for small segments.
 const REWRITE_BYTES_MIN: u64 = 64 << 10;
-/// How many entries are looked at for one batch.
+/// Maximum number of index entries examined for one batch.
 const VISITS_MAX: u64 = 1 << 16;
 
-/// What a call of [`Wal::maintain`] did and left.
+/// Result of one call to [`Wal::maintain`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Maintenance {
-    /// What it wrote: rewritten records and prepared space.
+    /// Bytes written for rewritten records and preallocation.
     pub written_bytes: u64,
-    /// Whether another call has something to do now.
+    /// Whether another call has work to do now.
     pub more: bool,
-    /// Whether another call has something to do after a [`Wal::sync`].
+    /// Whether another call will have work to do after a [`Wal::sync`].
     pub awaits_sync: bool,
 }
 
-/// How far the oldest segment is rewritten.
+/// Progress of rewriting the oldest segment.
 #[derive(Default)]
 pub(crate) struct Cursor {
     segment: u64,
@@ -47,7 +49,7 @@ pub(crate) struct Cursor {
     index: u64,
 }
 
-/// What is live in the oldest segment: something to say again, or an entry to copy.
+/// A live record in the oldest segment that must be rewritten.
 struct Find {
     group: GroupId,
     tag: Tag,
@@ -56,9 +58,12 @@ struct Find {
 }
 
 impl<D: Directory> Wal<D> {
-    /// Does what keeps the log within its bounds, writing about as much as the budget says, and at least one batch if any
-    /// is needed. To be called between batches, with at least twice the bytes of the last one, and when idle for as long as
-    /// it says that there is more. It never syncs batches; what it has freed can be used after the next [`Wal::sync`].
+    /// Keeps the log within its space bound, writing about `budget_bytes` but at least one batch if
+    /// any is needed.
+    ///
+    /// Call this between batches with at least twice the size of the last batch, and when idle for
+    /// as long as it reports more work. It never syncs batches, so freed space becomes usable after
+    /// the next [`Wal::sync`].
     pub fn maintain(&mut self, budget_bytes: u64) -> Result<Maintenance, Error> {
         self.check()?;
         let mut spent = 0;
@@ -108,14 +113,14 @@ impl<D: Directory> Wal<D> {
         segments.map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// Bytes of used segments beyond twice the live ones.
+    /// Returns by how many bytes the used segments exceed twice the live bytes.
     fn used_beyond_live(&self) -> u64 {
         let live = self.shared.read().segments.live_bytes();
         self.used_bytes().saturating_sub(2 * live)
     }
 
-    /// How much has to be rewritten now so that the bound holds in the worst case, in which nothing live dies and as much is
-    /// written as is rewritten.
+    /// Returns how many bytes must be rewritten now to keep the bound in the worst case, in which
+    /// no live record becomes obsolete and new writes match the rewriting rate.
     fn excess_bytes(&self) -> u64 {
         let index = self.shared.read();
         let segments = &index.segments.0;
@@ -127,7 +132,8 @@ impl<D: Directory> Wal<D> {
             .iter()
             .map(|segment| u64::from(segment.bytes))
             .sum();
-        // Rewriting a segment takes its live bytes twice, for as much is written meanwhile, before it gives back the whole.
+        // Before a segment is freed, the log grows by twice its live bytes: once for rewriting and
+        // once for concurrent writes.
         let (mut growth, mut growth_max) = (0, 0);
         for segment in segments.iter().take(segments.len() - 1) {
             growth += 2 * i128::from(segment.live_bytes);
@@ -135,12 +141,12 @@ impl<D: Directory> Wal<D> {
             growth -= i128::from(segment.bytes);
         }
         let live = index.segments.live_bytes();
-        // In whole segments, less what the end of a segment may lose because a batch does not fit.
+        // Round the bound to whole segments, then allow for unused space at a segment's end.
         let bound = (2 * live / self.segment_bytes() + 2) * self.segment_bytes();
         let bound = bound - self.segment_bytes() / 8;
         let excess = i128::from(used - unused) + growth_max - i128::from(bound);
         let excess = u64::try_from(excess).unwrap_or_default();
-        // Where nothing is gained, as with entries that nearly fill a segment, it must end nevertheless.
+        // The credit ends rewriting that gains nothing, as with entries that nearly fill a segment.
         if self.credit_bytes < self.rewrite_bytes_min() {
             0
         } else {
@@ -148,7 +154,7 @@ impl<D: Directory> Wal<D> {
         }
     }
 
-    /// Whether one more file keeps the bound.
+    /// Returns whether one more file would keep the log within its bound.
     fn may_grow(&self) -> bool {
         let bound = (2 + READY as u64) * self.segment_bytes();
         self.used_beyond_live() + self.files.bytes() + self.segment_bytes() <= bound
@@ -176,7 +182,8 @@ impl<D: Directory> Wal<D> {
         wanted && !self.files.leaving.is_empty() && self.is_unsynced()
     }
 
-    /// Writes a batch that carries the new head, if what left the log is needed and nothing else has said so.
+    /// Writes an empty batch with the new head if the freed files are needed and no batch has
+    /// recorded that head yet.
     fn announce(&mut self) -> Result<(), Error> {
         let newest = self.files.leaving.back().map(|(head, _)| *head);
         let unsaid = newest.is_some_and(|head| head > self.chain.head);
@@ -184,7 +191,7 @@ impl<D: Directory> Wal<D> {
             return Ok(());
         }
         let mut batch = Batch::new();
-        // A block that an opening would need becomes a whole segment.
+        // Using a block reserved for opening is worthwhile, because it frees a whole segment.
         match self.make_room(batch.bytes(), Allowance::Opening) {
             Ok(()) => self.put(&mut batch),
             Err(Error::Full) => Ok(()),
@@ -192,7 +199,7 @@ impl<D: Directory> Wal<D> {
         }
     }
 
-    /// Gives back spares that are too many, or of another size than new segments have.
+    /// Deletes surplus spares, and spares whose size differs from the configured segment size.
     fn trim(&mut self) -> Result<(), Error> {
         loop {
             let odd = |bytes: u32| u64::from(bytes) != self.segment_bytes();
@@ -204,15 +211,16 @@ impl<D: Directory> Wal<D> {
             };
             let spare = self.files.spares.swap_remove(nth);
             let removed = self.files.remove(spare);
-            removed.map_err(|error| self.fail(format!("removing a segment: {error}")))?;
+            removed.map_err(|error| self.fail(format!("cannot remove a segment: {error}")))?;
             self.counts.files_removed += 1;
         }
     }
 
     fn get_ready(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let mut spent = 0;
-        // What is about to be freed is cheaper than what is made. But on a full disk the batch that frees it may find no room,
-        // and nothing be left to rewrite into: then whatever room has come back is taken, bound or not.
+        // Recycling a file is cheaper than creating one. On a full disk, however, there may be no
+        // space for the batch that frees it. In that case use any available space, even beyond the
+        // bound.
         let stuck = self.files.full && (self.files.ready() == 0 || self.files.leaving.is_empty());
         let grows = self.files.leaving.is_empty() && (self.files.is_filling() || self.may_grow());
         if self.files.ready() < READY && (stuck || grows) {
@@ -227,7 +235,8 @@ impl<D: Directory> Wal<D> {
         Ok(spent)
     }
 
-    /// Writes a batch of what is live in the oldest segment; returns its size, or what looking for it is worth.
+    /// Rewrites one batch of live records from the oldest segment. Returns the batch size, or a
+    /// nominal cost if the search found nothing.
     fn rewrite(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let segment_max = self.segment_bytes() - u64::from(BATCHES_BEGIN);
         let limit = budget_bytes.min(REWRITE_BYTES).min(segment_max);
@@ -252,7 +261,7 @@ impl<D: Directory> Wal<D> {
                             segment: self.cursor.segment,
                             offset: find.location.offset.into(),
                             what: format!(
-                                "entry {} of group {} is not what was written",
+                                "entry {} of group {} is corrupt",
                                 find.index, find.group
                             ),
                         });
@@ -294,8 +303,9 @@ impl<D: Directory> Wal<D> {
         Ok(bytes)
     }
 
-    /// On a full disk a segment that is mostly dead may be rewritten into the reserve, which it becomes when that is done;
-    /// the rest of the old reserve serves batches without entries meanwhile.
+    /// Returns which space rewriting may use. On a full disk, a mostly obsolete segment may be
+    /// rewritten into the reserve and then becomes the new reserve. The rest of the old reserve
+    /// serves batches without entries in the meantime.
     fn room_for_rewriting(&self) -> Allowance {
         let index = self.shared.read();
         let oldest = index.segments.0.front();
@@ -307,7 +317,8 @@ impl<D: Directory> Wal<D> {
         }
     }
 
-    /// What is live in the oldest segment from the cursor on, as much as makes a batch of `limit` bytes; at least one.
+    /// Collects live records of the oldest segment from the cursor on, up to a batch of `limit`
+    /// bytes. The first record is included even if it is larger.
     fn find(&mut self, limit: u64) -> (Vec<Find>, Arc<D::File>, String, Seed) {
         let index = self.shared.read();
         let oldest = &index.segments.0[0];
@@ -321,7 +332,7 @@ impl<D: Directory> Wal<D> {
         let mut finds = Vec::new();
         let mut bytes = crate::format::BATCH_HEADER_BYTES as u64;
         let mut visits = 0;
-        // Back to the start if nothing more is found.
+        // Restart from the beginning if nothing more is found.
         let mut cursor = (0, 0);
         'groups: for (&id, group) in index.groups.range(GroupId(self.cursor.group)..) {
             let from = if id.0 == self.cursor.group {
@@ -360,14 +371,14 @@ impl<D: Directory> Wal<D> {
         let (file, name, seed) = (oldest.file.clone(), oldest.name.clone(), oldest.seed);
         drop(index);
         if finds.is_empty() {
-            // Too many entries of other segments; or the end, after which it begins anew.
+            // The search hit its visit limit or the end. Save where to continue.
             (self.cursor.group, self.cursor.index) = cursor;
         }
         (finds, file, name, seed)
     }
 }
 
-/// Neighbouring records, read at once.
+/// Buffer of adjacent records that were read in one call.
 #[derive(Default)]
 struct Stretch {
     offset: u32,
@@ -375,7 +386,8 @@ struct Stretch {
 }
 
 impl Stretch {
-    /// The frame of the first find; reads it together with those of the following finds that stand right behind it.
+    /// Returns the bytes of the first record in `finds`, reading the directly following ones in the
+    /// same call.
     fn get<F: File>(&mut self, file: &F, finds: &[Find]) -> std::io::Result<&[u8]> {
         let first = finds[0].location;
         let end = u64::from(self.offset) + self.bytes.len() as u64;

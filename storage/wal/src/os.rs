@@ -1,4 +1,4 @@
-//! The real directory: `std::fs`, positioned reads and writes.
+//! Storage in the real file system, using `std::fs` with positioned reads and writes.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ use crate::format::BLOCK;
 
 const LOCK: &str = "lock";
 
-/// A directory of the operating system, locked against a second process.
+/// A file system directory, locked against use by a second process.
 #[derive(Debug)]
 pub struct OsDirectory {
     path: PathBuf,
@@ -21,13 +21,13 @@ pub struct OsDirectory {
 }
 
 impl OsDirectory {
-    /// Opens the directory, makes it if it is missing, and locks it. [`io::ErrorKind::WouldBlock`] means that another
-    /// process has it.
+    /// Opens and locks the directory, creating it if necessary. [`io::ErrorKind::WouldBlock`] means
+    /// that another process holds the lock.
     pub fn open(path: impl AsRef<Path>) -> io::Result<OsDirectory> {
         let path = path.as_ref().to_owned();
         if !path.is_dir() {
             fs::create_dir_all(&path)?;
-            // So that the new directory itself outlives a crash.
+            // Sync the parent so that the new directory survives a crash.
             if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
                 fs::File::open(parent)?.sync_all()?;
             }
@@ -64,7 +64,7 @@ impl Directory for OsDirectory {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            // A name that is not UTF-8 is none of ours.
+            // Ignore names that are not UTF-8, because the log never creates them.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -114,7 +114,8 @@ impl File for OsFile {
         self.0.write_all_at(bytes, offset)
     }
 
-    /// Past the page cache, where the file system allows it: getting pages for zeros takes several times as long as the disk does.
+    /// Writes zeros with direct I/O if the file system allows it. Allocating page cache for them
+    /// takes several times as long as the disk write.
     fn write_zeros_at(&self, bytes: u32, offset: u64) -> io::Result<()> {
         let room = vec![0; (bytes + BLOCK) as usize];
         let aligned = room.as_ptr().align_offset(BLOCK as usize);
@@ -124,7 +125,8 @@ impl File for OsFile {
             let written = self.write_at(zeros, offset);
             fcntl_setfl(&self.0, flags)?;
             match written {
-                // Its blocks are larger, or a full disk has cut the write short within one.
+                // Fall back to buffered I/O. Either the file system has larger blocks, or a full
+                // disk cut the write short within a block.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
                 written => return written,
             }
@@ -138,7 +140,8 @@ impl File for OsFile {
 
     fn settle(&self) -> io::Result<()> {
         self.0.sync_data()?;
-        // After the sync all pages are clean, those of a failed one too: Linux marks them so and drops what they held.
+        // Linux marks pages as clean even after a failed sync. Evict them so that later reads come
+        // from the disk.
         fadvise(&self.0, 0, None, Advice::DontNeed)?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reading entries back, while others are written and synced.
+//! Reading entries concurrently with writes and syncs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use crate::format::{BLOCK, RECORD_HEADER_BYTES, Record, Seed, Tag, record_checks
 use crate::index::Location;
 use crate::wal::Shared;
 
-/// A handle that reads entries; clones are cheap and may be used from any thread.
+/// Handle for reading entries. Clones are cheap and may be used from any thread.
 pub struct Reader<F> {
     shared: Arc<Shared<F>>,
 }
@@ -25,7 +25,7 @@ impl<F> Clone for Reader<F> {
     }
 }
 
-/// Entries that stand side by side in one file.
+/// A run of adjacent entries in one file.
 struct Stretch<F> {
     file: Arc<F>,
     name: String,
@@ -41,14 +41,14 @@ impl<F: File> Reader<F> {
         Reader { shared }
     }
 
-    /// The last compacted point and the last entry of the group; both zero if the log does not know it.
+    /// Returns the group's compaction point and last entry. Both are zero for an unknown group.
     pub fn bounds(&self, group: GroupId) -> (LogPoint, LogPoint) {
         let index = self.shared.read();
         let group = index.groups.get(&group);
         group.map_or_else(Default::default, |group| (group.base, group.last_point()))
     }
 
-    /// The term of an entry or of the compacted point, without touching the disk.
+    /// Returns the term of an entry or of the compaction point, without disk I/O.
     pub fn term(&self, group: GroupId, index: u64) -> Option<u64> {
         let shared = self.shared.read();
         shared.groups.get(&group)?.term(index)
@@ -57,7 +57,7 @@ impl<F: File> Reader<F> {
     /// Returns the size of the disk blocks that a range of entries occupies, which includes the
     /// padding of their batches. It does not read the disk.
     pub fn disk_bytes(&self, group: GroupId, mut range: std::ops::Range<u64>) -> u64 {
-        /// The writer needs the lock, so it is released after this many entries.
+        /// Number of entries after which the lock is released, so that the writer is not blocked.
         const ENTRIES_PER_LOCK: usize = 4_096;
         let (mut blocks, mut previous) = (0, None);
         loop {
@@ -80,7 +80,7 @@ impl<F: File> Reader<F> {
         }
     }
 
-    /// The entries `from..to`, as many as have `bytes_max` bytes of data, but at least one if there is one to read.
+    /// Reads the entries in `range`, up to `bytes_max` bytes of data but at least one.
     pub fn read(
         &self,
         group: GroupId,
@@ -89,7 +89,7 @@ impl<F: File> Reader<F> {
     ) -> Result<Vec<Entry>, Error> {
         loop {
             if self.shared.failed.load(Ordering::Acquire) {
-                let failure = "see the error of the write or sync that failed";
+                let failure = "an earlier write or sync failed; see its error";
                 return Err(Error::Failed(failure.into()));
             }
             let stretches = self.locate(group, range.clone(), bytes_max)?;
@@ -103,7 +103,8 @@ impl<F: File> Reader<F> {
             }
             match damage {
                 None => return Ok(entries),
-                // The segment may have been recycled since the entry was looked up; then it stands elsewhere now.
+                // Report the error only if the entries have not moved. Otherwise the segment was
+                // recycled after the lookup, so retry.
                 Some(error) if self.stands(group, &stretches) => return Err(error),
                 Some(_) => {}
             }
@@ -200,7 +201,7 @@ impl<F: File> Stretch<F> {
                     file: self.name.clone(),
                     segment: self.sequence,
                     offset: location.offset.into(),
-                    what: format!("entry {index} of group {group} is not what was written"),
+                    what: format!("entry {index} of group {group} is corrupt"),
                 });
             };
             entries.push(Entry {
@@ -214,7 +215,7 @@ impl<F: File> Stretch<F> {
     }
 }
 
-/// The record that fills the frame, if its checksum is right.
+/// Decodes a record that exactly fills `frame` and has a correct checksum.
 pub(crate) fn checked(frame: &[u8], seed: Seed, offset: u32) -> Option<Record<'_>> {
     let (record, bytes) = Record::decode(frame)?;
     (bytes == frame.len()).then_some(())?;

@@ -1,5 +1,5 @@
-//! From the files of a directory to the state they hold: which segments make the log, where it ends, and whether that end
-//! is a torn tail or damage.
+//! Recovery: determines which segments form the log, where it ends, and whether that end is a torn
+//! tail or corruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,30 +15,30 @@ use crate::format::{
 use crate::index::{Group, Index, Location, Segment};
 use crate::scan::Scan;
 
-/// What opening found.
+/// State and statistics recovered when the log was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovery {
-    /// Every group that has anything in the log.
+    /// State of every group that has data in the log.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// What was cut from the end: writes that had not been synced.
+    /// Unsynced writes that were discarded from the end, if any.
     pub torn: Option<TornTail>,
-    /// Where the log ended.
+    /// End position of the recovered log.
     pub end: Position,
-    /// Up to where the log itself proves that it had been synced.
+    /// Position up to which the log's own content proves that it was synced.
     pub mark: Position,
-    /// How many batches were replayed.
+    /// Number of batches replayed.
     pub batches: u64,
-    /// How many records were in them.
+    /// Number of records replayed.
     pub records: u64,
-    /// How many segments were read.
+    /// Number of segments replayed.
     pub segments: u64,
-    /// Segment headers of which one of the two copies was damaged or half renewed. The other one served.
+    /// Number of segments with one corrupt or outdated header copy. The other copy was used.
     pub headers_damaged: u64,
-    /// How often the log has been opened, this time included.
+    /// Number of times that the log has been opened, including this time.
     pub epoch: u64,
 }
 
-/// A group as the log has it.
+/// Recovered state of one group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveredGroup {
     /// Term and vote, if they were ever written.
@@ -47,7 +47,7 @@ pub struct RecoveredGroup {
     pub compacted: LogPoint,
     /// The last entry, or the compacted point if there is none.
     pub last: LogPoint,
-    /// The terms of the entries: (first index, term).
+    /// Runs of equal terms in the entries, as (first index, term).
     pub terms: Vec<(u64, u64)>,
 }
 
@@ -62,16 +62,16 @@ impl RecoveredGroup {
     }
 }
 
-/// Remains of batches behind the end of the log.
+/// Remains of batches found after the end of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail {
-    /// The file in which the log ends.
+    /// Name of the file in which the log ends.
     pub file: String,
-    /// Where it ends.
+    /// End position of the log.
     pub position: Position,
-    /// How many batches can still be told to have been there.
+    /// Number of discarded batches whose headers were found.
     pub batches: u64,
-    /// What they took.
+    /// Total size of those batches.
     pub bytes: u64,
 }
 
@@ -103,9 +103,9 @@ impl Chain {
     }
 }
 
-/// A log as it was found.
+/// Result of replaying the log.
 pub(crate) struct Found<F> {
-    /// Its segments are all that follow each other without a gap, those behind the end included.
+    /// Recovered index. It has all consecutive segments, including those after the end of the log.
     pub index: Index<F>,
     pub chain: Option<Chain>,
     pub end: Position,
@@ -131,7 +131,7 @@ fn reading(file: &str) -> impl Fn(std::io::Error) -> Error {
     }
 }
 
-/// The segments in the directory by sequence number; spares go to `files`.
+/// Opens all segment files and returns them by sequence number. Spares are added to `files`.
 pub(crate) fn load<D: Directory>(
     files: &mut Files<D>,
     recovery: &mut Recovery,
@@ -140,6 +140,7 @@ pub(crate) fn load<D: Directory>(
     names.sort();
     let mut segments = BTreeMap::<u64, Segment<D::File>>::new();
     for name in names {
+        // A file that was still being preallocated never held any records.
         if name == UNFINISHED {
             let removed = files.directory.remove(UNFINISHED);
             removed.map_err(|source| Error::Io {
@@ -159,9 +160,11 @@ pub(crate) fn load<D: Directory>(
             file: name.clone(),
             source,
         })?;
-        // What a killed process left in the page cache becomes durable before anything is built on it.
+        // Sync what a killed process left in the page cache before relying on it.
         let settled = file.settle();
-        settled.map_err(|error| Error::Failed(format!("opening cannot sync {name}: {error}")))?;
+        settled.map_err(|error| {
+            Error::Failed(format!("cannot sync {name} while opening the log: {error}"))
+        })?;
         let header = header(&file, &name, recovery)?;
         let (sequence, bytes) = (header.sequence, header.segment_bytes);
         let file = Arc::new(file);
@@ -177,6 +180,8 @@ pub(crate) fn load<D: Directory>(
             bytes,
             live_bytes: 0,
         };
+        // The log never creates two files with one sequence number, and there is no safe way to
+        // choose between them.
         if let Some(other) = segments.get(&sequence) {
             let what = format!("{} is the same segment of the log", other.name);
             return Err(corrupt(&segment.name, sequence, 0, what));
@@ -186,7 +191,8 @@ pub(crate) fn load<D: Directory>(
     Ok(segments)
 }
 
-/// A segment is renewed one copy after the other, so the newer of two copies counts.
+/// Reads a segment's header and repairs a bad copy. The copies are updated one at a time, so the
+/// one with the higher sequence number wins.
 fn header<F: File>(file: &F, name: &str, recovery: &mut Recovery) -> Result<SegmentHeader, Error> {
     let size = file.size_bytes().map_err(reading(name))?;
     let mut found: Option<SegmentHeader> = None;
@@ -216,25 +222,31 @@ fn header<F: File>(file: &F, name: &str, recovery: &mut Recovery) -> Result<Segm
         }
     }
     let Some(header) = found else {
-        return Err(corrupt(name, 0, 0, "neither copy of the header is whole"));
+        return Err(corrupt(
+            name,
+            0,
+            0,
+            "both copies of the segment header are corrupt",
+        ));
     };
     if size != u64::from(header.segment_bytes) {
         let what = format!(
-            "the file has {size} bytes, its header says {}",
+            "the file has {size} bytes, but its header specifies {}",
             header.segment_bytes
         );
         return Err(corrupt(name, header.sequence, size, what));
     }
     if copies != 2 {
-        // The next renewal may tear one copy, so the other one has to be whole.
+        // Repair the copy now, because the next update may tear the only intact one.
         recovery.headers_damaged += 1;
-        mend(file, &header)
-            .map_err(|error| Error::Failed(format!("mending the header of {name}: {error}")))?;
+        mend(file, &header).map_err(|error| {
+            Error::Failed(format!("cannot repair the header of {name}: {error}"))
+        })?;
     }
     Ok(header)
 }
 
-/// Writes the copies that are not as they should be. At least one is.
+/// Rewrites the header copies that differ from `header`. At least one copy is already correct.
 fn mend<F: File>(file: &F, header: &SegmentHeader) -> std::io::Result<()> {
     for offset in HEADER_COPIES {
         let mut found = [0; HEADER_BYTES];
@@ -248,25 +260,26 @@ fn mend<F: File>(file: &F, header: &SegmentHeader) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What lies behind the end of the log.
+/// Summary of the batch headers found after the end of the log.
 #[derive(Default)]
 struct Beyond {
     batches: u64,
     bytes: u64,
     mark: Position,
-    /// The next segment with which the log has begun since, if there is one. Not the last one: that may be what a torn batch
-    /// says, and the log still need what lies before it.
+    /// Lowest head beyond the end's segment that these batches record. The highest is not used: it
+    /// may come from a torn batch, and the log may still need earlier segments.
     head: Option<u64>,
     epoch: u64,
 }
 
-/// Replays the log that the segments hold. Those that are older than it are given to `files` as spares.
+/// Replays the log in `segments`. Segments before its head are added to `files` as spares.
 pub(crate) fn replay<D: Directory>(
     files: &mut Files<D>,
     mut segments: BTreeMap<u64, Segment<D::File>>,
     mut recovery: Recovery,
 ) -> Result<Found<D::File>, Error> {
-    // The tail and the head are in the run that ends with the highest number: whatever lies below a gap left the log.
+    // The log is in the consecutive run that ends with the highest sequence number. Segments below
+    // a gap have already left the log.
     let Some(&top) = segments.keys().next_back() else {
         return Ok(Found {
             index: Index::new(),
@@ -289,9 +302,12 @@ pub(crate) fn replay<D: Directory>(
         let expected = chain.map_or(1, |chain| chain.number.saturating_add(1));
         let beyond = look_beyond(&index, end, chain.map_or(0, |chain| chain.epoch), expected)?;
         let at = end_segment(&index, end);
+        // A later batch records a sync beyond the end, so the chain broke in durable data. That
+        // cannot be a torn tail, which affects only unsynced writes.
         if beyond.mark > end {
             if let Some(head) = beyond.head {
-                // The damage is in a segment that had left the log.
+                // The corruption is in a segment that had already left the log. Replay again from
+                // the newer head.
                 while let Some(mut segment) = index.segments.0.pop_front() {
                     segment.live_bytes = 0;
                     if segment.sequence < head {
@@ -301,14 +317,14 @@ pub(crate) fn replay<D: Directory>(
                     }
                 }
                 if run.first_key_value().map(|(&first, _)| first) != Some(head) {
-                    let what = format!("the log begins with segment {head}, which is missing");
+                    let what = format!("the log's first segment, {head}, is missing");
                     return Err(corrupt("the directory", head, 0, what));
                 }
                 first = head;
                 continue;
             }
             let what = format!(
-                "no whole batch, though the log had been synced up to {}",
+                "no valid batch, although the log was synced up to {}",
                 beyond.mark
             );
             let place = damaged_at(&index, chain, end)?;
@@ -316,29 +332,36 @@ pub(crate) fn replay<D: Directory>(
             return Err(corrupt(&file, place.segment, place.offset.into(), what));
         }
         let Some(known) = chain else {
-            // Nothing was ever synced in a log that has only its first segments; any other begins with a batch.
+            // Only a new log, which starts at segment 1, can be empty. Any other log starts with a
+            // batch.
             if first > 1 {
-                let what = "no batch begins the segment, and the one before it is missing";
+                let what =
+                    "the segment has no valid first batch, and the previous segment is missing";
                 return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
             }
             return Ok(found(index, chain, end, beyond, recovery));
         };
+        // The last valid batch names the first segment that recovery needs. Without that segment,
+        // live records would be lost silently.
         if known.head < first || known.head > end.segment {
             let what = format!(
-                "either segment {}, with which the log begins, is missing, or the last batch is damaged here",
+                "either the log's first segment, {}, is missing, or the last batch is corrupt at this offset",
                 known.head
             );
             return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
         }
+        // Gaps can be judged only now, because rewritten entries appear after their successors.
         if let Err((group, what)) = index.finish() {
             let what = format!("group {group} has {what}");
             return Err(corrupt(&at.0, end.segment, end.offset.into(), what));
         }
+        // Segments before the head were replayed only because their files had not been recycled
+        // yet. Later records must have superseded all of their content.
         while let Some(segment) = index.segments.0.front()
             && segment.sequence < known.head
         {
             if segment.live_bytes > 0 {
-                let what = "a segment that left the log holds what is live";
+                let what = "a segment before the log's head still has live records";
                 return Err(corrupt(&segment.name, segment.sequence, 0, what));
             }
             spares.extend(index.segments.0.pop_front());
@@ -390,8 +413,9 @@ fn found<F>(
     }
 }
 
-/// Where the batch is that should continue the log: right at its end, or at the start of the next segment, if that one does
-/// not begin with a batch that has another predecessor.
+/// Returns the likely position of the corrupt batch that should continue the log. It is the start
+/// of the next segment, unless the end's segment has further batches or the next one starts with an
+/// unrelated batch.
 fn damaged_at<F: File>(
     index: &Index<F>,
     chain: Option<Chain>,
@@ -416,7 +440,8 @@ fn damaged_at<F: File>(
     }
 }
 
-/// Applies batch after batch for as long as they continue each other. Returns the last one and where it ends.
+/// Applies batches for as long as they form a valid chain. Returns the last one and its end
+/// position.
 fn read_log<F: File>(
     index: &mut Index<F>,
     recovery: &mut Recovery,
@@ -431,9 +456,12 @@ fn read_log<F: File>(
         let mut offset = u64::from(BATCHES_BEGIN);
         let mut batches = 0;
         while let Some(header) = scan.header(offset).map_err(reading(&name))? {
+            // A valid header is not enough: it may be left over from a tail that an earlier
+            // recovery discarded.
             if chain.is_some_and(|chain| !chain.is_followed_by(&header)) {
                 break;
             }
+            // Verify the whole batch before applying any record, so that batches are atomic.
             let body = scan.body(offset, &header).map_err(reading(&name))?;
             let Some(body) = body else {
                 break;
@@ -462,7 +490,8 @@ fn read_log<F: File>(
                 offset: offset as u32,
             };
         }
-        // A segment without a batch that continues the log is one that was only prepared, or its first batch is damaged.
+        // A segment with no batch that continues the log was only prepared, or its first batch is
+        // corrupt.
         if batches == 0 {
             break;
         }
@@ -472,7 +501,8 @@ fn read_log<F: File>(
     Ok((chain, end))
 }
 
-/// Looks for batches behind the end that say more than the log does.
+/// Scans for batch headers after the end of the log. Their marks show whether the log had been
+/// synced further.
 fn look_beyond<F: File>(
     index: &Index<F>,
     end: Position,
@@ -494,11 +524,13 @@ fn look_beyond<F: File>(
                 beyond.head = Some(head);
             }
             beyond.epoch = beyond.epoch.max(header.epoch);
-            // What an earlier opening cut is not cut again.
+            // Do not count batches that an earlier recovery has already discarded.
             if header.epoch >= epoch && header.number >= expected {
                 beyond.batches += 1;
                 beyond.bytes += header.extent_bytes();
             }
+            // Advance by one block rather than by the batch size, because a torn batch may overlap
+            // the headers of other batches.
             offset = at + u64::from(BLOCK);
         }
     }
@@ -509,7 +541,7 @@ fn look_beyond<F: File>(
 mod tests {
     use super::*;
 
-    /// The chain may fit by chance or by repetition; the epoch tells the openings apart for certain.
+    /// A stale batch may match the chain by chance or repetition, but its lower epoch excludes it.
     #[test]
     fn a_batch_of_an_earlier_opening_continues_nothing() {
         let header = BatchHeader {

@@ -1,4 +1,4 @@
-//! Reading batches out of one segment file, in order or in search of what lies behind damage.
+//! Reading batches from one segment file, sequentially or while searching past corruption.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::index::Segment;
 
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// A view into a file, at most as large as the largest batch.
+/// A buffered window into a segment file, which grows to fit the largest batch.
 pub(crate) struct Scan<F> {
     file: Arc<F>,
     seed: Seed,
@@ -31,7 +31,7 @@ impl<F: File> Scan<F> {
         }
     }
 
-    /// Bytes within the segment.
+    /// Returns a byte range, which must be within the segment.
     fn get(&mut self, offset: u64, bytes: u64) -> io::Result<&[u8]> {
         let end = self.window_at + self.window.len() as u64;
         if offset < self.window_at || offset + bytes > end {
@@ -47,7 +47,7 @@ impl<F: File> Scan<F> {
         Ok(&self.window[from..from + bytes as usize])
     }
 
-    /// The header at a block, if a batch of this segment begins there and does not end outside.
+    /// Returns the batch header at `offset` if it is valid and the batch fits in the segment.
     pub(crate) fn header(&mut self, offset: u64) -> io::Result<Option<BatchHeader>> {
         if offset < u64::from(BATCHES_BEGIN) || offset + u64::from(BLOCK) > self.bytes {
             return Ok(None);
@@ -58,7 +58,7 @@ impl<F: File> Scan<F> {
         Ok(header.filter(|header| offset + header.extent_bytes() <= self.bytes))
     }
 
-    /// The records of a batch, back to back, if every byte of it is as it was written.
+    /// Returns the records of a batch if all checksums and the padding are valid.
     pub(crate) fn body(&mut self, offset: u64, header: &BatchHeader) -> io::Result<Option<&[u8]>> {
         let seed = self.seed;
         let extent = self.get(offset, header.extent_bytes())?;
@@ -79,7 +79,7 @@ impl<F: File> Scan<F> {
         Ok((whole && zeros).then_some(body))
     }
 
-    /// The next block from `offset` on where a batch of this segment begins, whole or not.
+    /// Finds the next valid batch header at or after `offset`, without verifying the batch's body.
     pub(crate) fn next_header(&mut self, offset: u64) -> io::Result<Option<(u64, BatchHeader)>> {
         let mut offset = offset.max(BATCHES_BEGIN.into());
         while offset + u64::from(BLOCK) <= self.bytes {

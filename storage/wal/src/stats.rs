@@ -1,40 +1,41 @@
-//! What the log counts.
+//! Statistics of the write-ahead log.
 
-/// Counts since the log was opened, and sizes of now.
+/// Current sizes of the log, and counters since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
-    /// Records that count: live entries, hard states, compaction points, with their record headers.
+    /// Size of the live entries, hard states and compaction points, including record headers.
     pub live_bytes: u64,
-    /// All files of the directory.
+    /// Total size of the log's files, including spares.
     pub disk_bytes: u64,
-    /// Segments that the log occupies.
+    /// Number of segments in use.
     pub segments: u64,
-    /// Files that are ready to be the next segment. One is a reserve for batches without entries.
+    /// Number of files ready to become segments. One of them is the reserve for batches without
+    /// entries.
     pub spares: u64,
-    /// Batches that were written, rewriting ones included.
+    /// Number of batches written, including those for rewriting.
     pub batches: u64,
-    /// What they took on disk, padding included.
+    /// Total size of the written batches, including padding.
     pub written_bytes: u64,
-    /// Completed syncs.
+    /// Number of completed syncs.
     pub syncs: u64,
-    /// Records that were rewritten forward.
+    /// Number of records rewritten from old segments.
     pub rewrites: u64,
-    /// What they took.
+    /// Total size of the batches for rewriting.
     pub rewritten_bytes: u64,
-    /// Segments that left the log.
+    /// Number of segments that left the log.
     pub segments_freed: u64,
-    /// Files that were made.
+    /// Number of segment files created.
     pub files_made: u64,
-    /// Files that were given back.
+    /// Number of segment files deleted.
     pub files_removed: u64,
-    /// How often a write had to wait for the next segment to be made or headed.
+    /// Number of times that a write waited for a segment to be created or prepared.
     pub stalls: u64,
-    /// Batches that were refused because the disk was full.
+    /// Number of batches rejected because the disk was full.
     pub refused_full: u64,
-    /// Whether room for a further file is missing.
+    /// Whether the disk has no space for another segment file.
     pub full: bool,
-    /// Batches that opening cut from the end.
+    /// Number of torn batches discarded during recovery.
     pub torn_batches: u64,
-    /// What they took.
+    /// Total size of the torn batches.
     pub torn_bytes: u64,
 }

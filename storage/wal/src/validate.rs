@@ -1,4 +1,5 @@
-//! Whether a batch fits the log as it is. Found out before anything is written, so that a caller's mistake harms nothing.
+//! Validation of a batch against the current log. It runs before anything is written, so that an
+//! invalid batch has no effect.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use crate::error::Error;
 use crate::format::Tag;
 use crate::index::Index;
 
-/// A group's log as the earlier records of the batch leave it.
+/// Bounds of a group's log after the earlier records of the batch.
 #[derive(Clone, Copy)]
 struct Shape {
     base: LogPoint,
     last: u64,
-    /// Entries below are those of the index.
+    /// Lowest index that the batch has changed. Entries below it still match the index.
     changed_from: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The log: opening, writing, syncing.
+//! Opening, writing and syncing the log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,12 +19,14 @@ use crate::recovery::{Chain, Recovery, load, replay};
 use crate::stats::Stats;
 use crate::validate::validate;
 
-/// How a log is laid out.
+/// Settings of a write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// The size of new segments: a multiple of 4096 between 16 KiB and 1 GiB. A batch must fit into one.
+    /// Size of new segments: a multiple of 4096 between 16 KiB and 1 GiB. A batch must fit in one
+    /// segment.
     pub segment_bytes: u32,
-    /// Goes into the checksums of new segments. With a random one nobody can make an entry that looks like a batch of the log.
+    /// Salt for the checksums of new segments. A random salt prevents clients from crafting an
+    /// entry that looks like a valid batch.
     pub salt: u64,
 }
 
@@ -37,7 +39,7 @@ impl Default for Options {
     }
 }
 
-/// What readers and the writer share.
+/// State shared by the writer and the readers.
 pub(crate) struct Shared<F> {
     index: RwLock<Index<F>>,
     pub failed: AtomicBool,
@@ -53,7 +55,7 @@ impl<F> Shared<F> {
     }
 }
 
-/// Where the next batch goes.
+/// Segment and offset at which the next batch is written.
 struct Tail<F> {
     sequence: u64,
     file: Arc<F>,
@@ -74,34 +76,37 @@ impl<F> Tail<F> {
     }
 }
 
-/// What a batch may take of the segments that are ready.
+/// How much of the reserved space a batch may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Allowance {
-    /// Leaves the reserve untouched.
+    /// The batch must not use the reserve.
     Entries,
-    /// May use the reserve, but for what openings need.
+    /// The batch may use the reserve, except for the space kept for opening the log.
     Reserve,
-    /// May use everything: a log on a full disk must open, or nobody could compact it.
+    /// The batch may use all space. A log on a full disk must be able to open so that it can be
+    /// compacted.
     Opening,
 }
 
-/// How many openings a log survives after its reserve is used up.
+/// Number of times that a log can still be opened after its reserve is exhausted.
 const OPENINGS: u32 = 16;
 
-/// The log that all groups of a node share. One thread drives it; [`Reader`]s read from others.
+/// The write-ahead log shared by all groups of a node. One thread writes to it, and [`Reader`]s
+/// read from other threads.
 pub struct Wal<D: Directory> {
     pub(crate) files: Files<D>,
     pub(crate) shared: Arc<Shared<D::File>>,
     tail: Tail<D::File>,
     /// The last batch written.
     pub(crate) chain: Chain,
-    /// Up to where everything is durable, and the head that is.
+    /// Position up to which the log is durable. `durable_head` is the head recorded by the last
+    /// durable batch.
     mark: Position,
     pub(crate) durable_head: u64,
     unsynced: Vec<Arc<D::File>>,
     failure: Option<String>,
     pub(crate) cursor: Cursor,
-    /// How much may be rewritten: twice what was written, less what was rewritten for it.
+    /// Budget for rewriting: twice the bytes written, minus the bytes already rewritten.
     pub(crate) credit_bytes: u64,
     /// See [`Wal::delete_free_segments`].
     pub(crate) deletes_free_segments: bool,
@@ -109,7 +114,8 @@ pub struct Wal<D: Directory> {
 }
 
 impl<D: Directory> Wal<D> {
-    /// Opens the log of a directory, or makes one in an empty directory. What it returns is durable, all of it.
+    /// Opens the log in a directory, or creates one if the directory is empty. All recovered state
+    /// is durable when this returns.
     pub fn open(directory: D, options: Options) -> Result<(Wal<D>, Recovery), Error> {
         if !segment_bytes_valid(options.segment_bytes) {
             return Err(Error::SegmentBytes(options.segment_bytes));
@@ -130,11 +136,12 @@ impl<D: Directory> Wal<D> {
                 file: "the directory".into(),
                 segment: found.end.segment,
                 offset: found.end.offset.into(),
-                what: "a batch number or epoch that no log reaches".into(),
+                what: "the batch number or epoch is out of range".into(),
             });
         }
         let synced = files.directory.sync();
-        synced.map_err(failed("opening cannot sync the directory"))?;
+        synced.map_err(failed("cannot sync the directory while opening the log"))?;
+        // Segments after the end already have their headers, so reuse them as the next segments.
         while let Some(segment) = found.index.segments.0.back()
             && segment.sequence > found.end.segment
         {
@@ -146,10 +153,10 @@ impl<D: Directory> Wal<D> {
             None => {
                 files
                     .fill(u64::MAX)
-                    .map_err(failed("making the first segment"))?;
+                    .map_err(failed("cannot create the first segment"))?;
                 files
                     .prepare(1)
-                    .map_err(failed("making the first segment"))?;
+                    .map_err(failed("cannot prepare the first segment"))?;
                 let Some(segment) = files.next.pop_front() else {
                     return Err(Error::Full);
                 };
@@ -177,7 +184,7 @@ impl<D: Directory> Wal<D> {
             unsynced: Vec::new(),
             failure: None,
             cursor: Cursor::default(),
-            // Two passes over the log.
+            // `maintain` caps this at two passes over the log.
             credit_bytes: u64::MAX / 2,
             deletes_free_segments: false,
             counts: Stats::default(),
@@ -187,20 +194,24 @@ impl<D: Directory> Wal<D> {
             wal.counts.torn_bytes = torn.bytes;
         }
         found.recovery.epoch = wal.chain.epoch;
+        // Make the new epoch durable before any other write, so that stale batches after a
+        // truncated tail can never rejoin the chain.
         let mut opening = Batch::new();
         wal.make_room(opening.bytes(), Allowance::Opening)?;
         wal.put(&mut opening)?;
         wal.sync()?;
-        // The reserve is there from the start, or the log knows that the disk is full.
+        // Create the reserve now, or find out that the disk is full.
         if wal.files.ready() == 0 {
             wal.fill(u64::MAX)?;
         }
         Ok((wal, found.recovery))
     }
 
-    /// Writes a batch and empties it. It is durable after the next [`Wal::sync`]; returns where it ends.
+    /// Writes and empties a batch, and returns its end position. The batch is durable after the
+    /// next [`Wal::sync`].
     ///
-    /// A batch that is refused was not written and stays as it is. Batches without entries go through on a full disk.
+    /// A rejected batch is neither written nor modified. Batches without entries can use the
+    /// reserve on a full disk.
     pub fn write(&mut self, batch: &mut Batch) -> Result<Position, Error> {
         self.check()?;
         if let Some((group, what)) = batch.misuse {
@@ -222,7 +233,7 @@ impl<D: Directory> Wal<D> {
         Ok(self.end())
     }
 
-    /// Makes everything that was written durable; returns up to where.
+    /// Makes all written batches durable and returns the durable position.
     pub fn sync(&mut self) -> Result<Position, Error> {
         self.check()?;
         if self.unsynced.is_empty() {
@@ -239,12 +250,12 @@ impl<D: Directory> Wal<D> {
         Ok(self.mark)
     }
 
-    /// Whether the reserve is there. Without it no entry is taken.
+    /// Returns whether the reserve is available. Without it, entries are rejected.
     pub fn has_reserve(&self) -> bool {
         self.files.ready() > 0
     }
 
-    /// Where the next batch would begin.
+    /// Returns the end position of the last written batch.
     pub fn end(&self) -> Position {
         Position {
             segment: self.tail.sequence,
@@ -252,17 +263,17 @@ impl<D: Directory> Wal<D> {
         }
     }
 
-    /// Up to where everything is durable.
+    /// Returns the position up to which the log is durable.
     pub fn durable(&self) -> Position {
         self.mark
     }
 
-    /// A handle for reading entries, from any thread.
+    /// Returns a handle for reading entries from any thread.
     pub fn reader(&self) -> Reader<D::File> {
         Reader::new(self.shared.clone())
     }
 
-    /// Counts and sizes.
+    /// Returns the log's sizes and counters.
     pub fn stats(&self) -> Stats {
         let index = self.shared.read();
         let used = index
@@ -291,22 +302,23 @@ impl<D: Directory> Wal<D> {
         }
     }
 
-    /// After a failed write or sync the kernel may have dropped what it could not write, so trying again proves nothing.
+    /// Marks the log as failed permanently. After a failed write or sync, the kernel may have
+    /// dropped the data, so a successful retry would prove nothing.
     pub(crate) fn fail(&mut self, failure: String) -> Error {
         self.shared.failed.store(true, Ordering::Release);
         self.failure = Some(failure.clone());
         Error::Failed(failure)
     }
 
-    /// Goes on with the file that is being made.
+    /// Continues preallocating a spare file within the budget.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let spares = self.files.spares.len();
         let spent = self.files.fill(budget_bytes);
         self.counts.files_made += (self.files.spares.len() - spares) as u64;
-        spent.map_err(|error| self.fail(format!("making a segment: {error}")))
+        spent.map_err(|error| self.fail(format!("cannot create a segment: {error}")))
     }
 
-    /// Makes sure that the tail has room, by going on to the next segment if need be.
+    /// Ensures that the tail has space for `bytes`, switching to the next segment if necessary.
     pub(crate) fn make_room(&mut self, bytes: u64, room: Allowance) -> Result<(), Error> {
         let max = u64::from(self.files.options.segment_bytes - BATCHES_BEGIN);
         if bytes > max {
@@ -336,8 +348,8 @@ impl<D: Directory> Wal<D> {
         u64::from(self.tail.offset) + bytes + u64::from(kept) <= u64::from(self.tail.bytes)
     }
 
-    /// Goes on to a segment with room. One that is too small, made under other options, gets an empty batch, so that the
-    /// chain runs through it.
+    /// Switches to the next segment with enough space. A smaller segment from earlier settings gets
+    /// an empty batch, so that the chain passes through it.
     fn go_on(&mut self, bytes: u64) -> Result<(), Error> {
         loop {
             let sequence = self.tail.sequence + 1;
@@ -348,7 +360,10 @@ impl<D: Directory> Wal<D> {
             let Some(segment) = self.files.next.pop_front() else {
                 return Err(Error::Full);
             };
-            assert_eq!(segment.sequence, sequence, "segments follow each other");
+            assert_eq!(
+                segment.sequence, sequence,
+                "segment sequence numbers must be consecutive"
+            );
             self.tail = Tail::at(&segment, BATCHES_BEGIN);
             self.shared.write().segments.0.push_back(segment);
             if u64::from(self.tail.offset) + bytes <= u64::from(self.tail.bytes) {
@@ -360,10 +375,10 @@ impl<D: Directory> Wal<D> {
 
     pub(crate) fn prepare(&mut self, sequence: u64) -> Result<bool, Error> {
         let prepared = self.files.prepare(sequence);
-        prepared.map_err(|error| self.fail(format!("preparing a segment: {error}")))
+        prepared.map_err(|error| self.fail(format!("cannot prepare a segment: {error}")))
     }
 
-    /// Writes a batch for which there is room.
+    /// Writes a batch to the tail, which must have enough space.
     pub(crate) fn put(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let offset = self.tail.offset;
         let seed = self.tail.seed;
@@ -400,13 +415,13 @@ impl<D: Directory> Wal<D> {
         let written = self.tail.file.write_at(&batch.bytes, offset.into());
         batch.bytes.truncate(used);
         if let Err(error) = written {
-            // Room was made beforehand, so a full disk is a failure here like any other.
+            // The space was preallocated, so a full disk is a fatal error here.
             let full = if is_full(&error) {
-                ", on space that was reserved"
+                " to preallocated space"
             } else {
                 ""
             };
-            return Err(self.fail(format!("write of a batch{full}: {error}")));
+            return Err(self.fail(format!("cannot write a batch{full}: {error}")));
         }
         {
             let mut index = self.shared.write();
@@ -417,7 +432,10 @@ impl<D: Directory> Wal<D> {
                     bytes: bytes as u32,
                 };
                 let applied = index.apply(&record, location);
-                assert!(applied.is_ok(), "the batch was validated: {applied:?}");
+                assert!(
+                    applied.is_ok(),
+                    "a validated batch must apply cleanly: {applied:?}"
+                );
             }
         }
         self.tail.offset += bytes as u32;
@@ -432,7 +450,7 @@ impl<D: Directory> Wal<D> {
         Ok(())
     }
 
-    /// The file that leaves the log with the head's advance.
+    /// Removes the oldest segment from the log if it has no live records. Returns whether it did.
     pub(crate) fn free_head(&mut self) -> bool {
         let mut index = self.shared.write();
         let segments = &mut index.segments.0;

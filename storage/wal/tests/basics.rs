@@ -1,4 +1,4 @@
-//! What the log promises when nothing goes wrong, on the simulated disk and on a real one.
+//! Tests of the log without faults, on the simulated disk and on a real one.
 
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
@@ -21,7 +21,7 @@ fn entry(index: u64, term: u64, data: &str) -> Entry {
     }
 }
 
-/// What is written is read, and still there after opening again.
+/// Written entries are readable and survive reopening.
 fn writes_and_recovers<D: Directory>(open: impl Fn() -> D) {
     let entries = [entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 2, "")];
     let (mut wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
@@ -48,7 +48,7 @@ fn writes_and_recovers<D: Directory>(open: impl Fn() -> D) {
     assert_eq!(recovery.torn, None);
     assert_eq!(wal.reader().read(G, 1..4, 1 << 20).unwrap(), entries);
 
-    // Truncation is implied; compaction keeps what comes later.
+    // Appending at an existing index truncates the log, and compaction keeps later entries.
     let mut batch = Batch::new();
     batch.append(G, 2, &[entry(2, 3, "new")]);
     batch.compact(G, 1, 1);
@@ -165,7 +165,7 @@ fn mistakes_of_the_caller_are_refused_before_anything_is_written() {
     assert_eq!(reader.read(G, 2..4, 0).unwrap().len(), 1);
 }
 
-/// One write and one fdatasync for a batch, and nothing else.
+/// Each batch costs exactly one write and one fdatasync.
 #[test]
 fn a_batch_costs_one_write_and_one_sync() {
     let disk = SimDisk::new(1);
@@ -183,7 +183,8 @@ fn a_batch_costs_one_write_and_one_sync() {
     assert_eq!(disk.counts(), expected);
 }
 
-/// Readers on other threads, while segments are written, compacted, rewritten and recycled under them.
+/// Readers on other threads get intact entries while segments are written, compacted, rewritten and
+/// recycled.
 #[test]
 fn readers_see_entries_whole_or_compacted() {
     const SILENT: GroupId = GroupId(6);

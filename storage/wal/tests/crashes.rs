@@ -1,4 +1,5 @@
-//! Power fails at every point of a script, again and again: what was synced is there, and of the rest a prefix.
+//! Tests of power failures at every point of a script. All synced batches and a prefix of the
+//! others must survive.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use diwan_sim::{Random, SimDisk};
@@ -7,17 +8,19 @@ use proptest::prelude::*;
 
 use crate::support::{Model, OPTIONS, Step, assert_reads, observed, random_script};
 
-/// How a life ends.
+/// The way in which a run of the log is interrupted.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum End {
     PowerLoss,
     Garbling,
     Kill,
-    /// One or the other: what a killed process left in the page cache must not be lost after it was read back.
+    /// A process crash or a power loss at random. Data recovered from the page cache after a crash
+    /// must survive a later power loss.
     KillOrPowerLoss,
 }
 
-/// The states that a log may be in, each with the step that follows, and how many of them are certain.
+/// The states that recovery may produce, each with the next script step. `synced` is the index of
+/// the last synced one.
 struct History {
     states: Vec<(Model, usize)>,
     synced: usize,
@@ -47,7 +50,8 @@ fn live(wal: &mut Wal<SimDisk>, script: &[Step], history: &mut History) -> Resul
     Ok(())
 }
 
-/// What happened in the lives of a log. A test that never saw one of these proves nothing about it.
+/// Counters of events across all restarts. A test proves nothing about an event that never
+/// occurred.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     lives: u64,
@@ -71,7 +75,8 @@ impl Seen {
     }
 }
 
-/// Lets the power fail after so many operations of each life, until the script is through.
+/// Runs the script to the end with repeated power failures. The first occurs after `operations`
+/// disk operations.
 fn run(script: &[Step], seed: u64, operations: u64, end: End) -> Seen {
     let mut seen = Seen::default();
     let mut disk = SimDisk::new(seed);
@@ -81,7 +86,8 @@ fn run(script: &[Step], seed: u64, operations: u64, end: End) -> Seen {
     };
     let mut random = Random::new(seed);
     for lives in 1.. {
-        // Long lives, so that the script ends, and short ones, so that remains of the last life meet few batches of this.
+        // Mix long runs, which let the script finish, with short ones, which leave stale batches
+        // from the previous run after the tail.
         let power = match lives {
             1 => operations,
             _ => random.below(operations + 10 * lives),
@@ -95,7 +101,7 @@ fn run(script: &[Step], seed: u64, operations: u64, end: End) -> Seen {
                     let synced = &states[0].0;
                     panic!("seed {seed}, {operations} operations: {state:?}, synced: {synced:?}");
                 };
-                // What opening returns is durable.
+                // The recovered state is durable, so it is the new baseline.
                 seen.torn += u64::from(recovery.torn.is_some());
                 seen.lost_batches += (states.len() - 1 - nth) as u64;
                 seen.kept_unsynced += nth as u64;
@@ -163,7 +169,7 @@ proptest! {
     }
 }
 
-/// One copy of a segment's header was damaged, and its renewal tore the other one.
+/// Regression test: one header copy was corrupt, and the next update tore the other.
 #[test]
 fn a_damaged_header_is_mended_before_the_other_copy_is_renewed() {
     let seed = 10_576_076_428_808_394_789;

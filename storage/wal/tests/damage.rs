@@ -1,4 +1,5 @@
-//! Damage is found, named, and told from a torn tail; failures stop the log; strange directories are refused.
+//! Tests that corruption is detected, located and distinguished from a torn tail, that I/O failures
+//! stop the log, and that invalid directories are rejected.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use diwan_sim::{Random, SimDisk};
@@ -10,7 +11,8 @@ fn open(disk: &SimDisk) -> Result<(Wal<SimDisk>, Recovery), Error> {
     Wal::open(disk.current(), OPTIONS)
 }
 
-/// Runs a script with a sync after each write; returns the state, and where the last batch stands.
+/// Runs a script with a sync after each write. Returns the state and the start and end of the last
+/// batch.
 fn fill(disk: &SimDisk, script: &[Step]) -> (Model, Position, Position) {
     let (mut wal, _) = open(disk).unwrap();
     let mut model = Model::new();
@@ -26,7 +28,7 @@ fn fill(disk: &SimDisk, script: &[Step]) -> (Model, Position, Position) {
         }
         wal.sync().unwrap();
     }
-    // The next segment is there, so that it would be noticed if this one were not.
+    // Prepare the next segment, so that a missing current segment is detectable.
     support::settle(&mut wal);
     wal.sync().unwrap();
     let last = wal.end();
@@ -59,8 +61,8 @@ fn append(index: u64, bytes: usize) -> Batch {
     batch
 }
 
-/// One byte is damaged, anywhere: opening refuses, or nothing that was durable is missing. Only damage to the very last
-/// batch looks like a torn tail.
+/// After any single byte is corrupted, opening either fails or recovers all durable data. Only
+/// corruption of the last batch looks like a torn tail.
 #[test]
 fn damage_anywhere_is_found() {
     for seed in 0..8 {
@@ -86,7 +88,7 @@ fn damage_is_found(seed: u64) {
     for nth in 0..2000 {
         let disk = copy(&disk);
         let name = &names[random.below(names.len() as u64) as usize];
-        // Half of the damage goes where headers are.
+        // Aim half of the corruptions at headers.
         let mut offset = random.below(OPTIONS.segment_bytes.into());
         if nth % 2 == 0 {
             offset = offset / 4096 * 4096 + random.below(120);
@@ -133,7 +135,8 @@ fn damage_is_found(seed: u64) {
     assert!(refused > 100 && unharmed > 100 && headers > 10 && cut > 5);
 }
 
-/// Whole batches behind a cut tail: their chain fits again as soon as the lost batch is written again.
+/// Intact batches after a truncated tail must not reappear, although their chain matches once the
+/// lost batch is rewritten.
 #[test]
 fn what_lies_behind_a_cut_tail_never_comes_back() {
     for again in [0, 1, 2] {
@@ -144,7 +147,7 @@ fn what_lies_behind_a_cut_tail_never_comes_back() {
         for index in 2..6 {
             wal.write(&mut append(index, 10)).unwrap();
         }
-        // The disk lost the first of the four batches, and kept the others.
+        // Simulate a disk that lost the first of the four batches and kept the others.
         let disk = copy(&disk);
         let name = disk.names().into_iter().next().unwrap();
         let mut content = disk.content(&name).unwrap();
@@ -164,13 +167,13 @@ fn what_lies_behind_a_cut_tail_never_comes_back() {
         drop(wal);
         let (_, recovery) = open(&disk).unwrap();
         assert_eq!(recovery.groups[&GroupId(1)].last.index, 1 + again);
-        // And it is not told again.
+        // The torn tail is not reported a second time.
         assert_eq!(recovery.torn, None);
     }
 }
 
-/// A segment is damaged that has left the log, and the next one was about to leave when power was lost: a batch says so that was
-/// not durable, and what it rests upon is gone.
+/// Corruption in a segment that has left the log is harmless, even if a batch that was not durable
+/// records a still later head.
 #[test]
 fn damage_before_the_head_is_not_the_logs() {
     let disk = SimDisk::new(1);
@@ -179,7 +182,7 @@ fn damage_before_the_head_is_not_the_logs() {
         ..OPTIONS
     };
     let (mut wal, _) = Wal::open(disk.current(), options).unwrap();
-    // The last entry of each segment.
+    // Track the last entry of each segment.
     let (mut index, mut lasts) = (0, [0; 4]);
     while lasts[3] == 0 {
         index += 1;
@@ -222,7 +225,8 @@ fn damage_before_the_head_is_not_the_logs() {
     assert_eq!(recovery.torn.unwrap().position, durable);
 }
 
-/// A batch in the middle of the log, damaged after it was synced.
+/// Corruption of a synced batch in the middle of the log is reported with its location and a
+/// remedy.
 #[test]
 fn corruption_names_the_place_and_says_what_to_do() {
     let disk = SimDisk::new(1);
@@ -235,7 +239,7 @@ fn corruption_names_the_place_and_says_what_to_do() {
     }
     let name = disk.names().into_iter().next().unwrap();
     disk.corrupt(&name, u64::from(place.offset) + 105, 1);
-    // The reader finds it as well.
+    // The reader also detects the corruption.
     let error = wal.reader().read(GroupId(1), 1..4, 1000).unwrap_err();
     assert!(
         matches!(error, Error::Corrupt { segment: 1, .. }),
@@ -245,10 +249,12 @@ fn corruption_names_the_place_and_says_what_to_do() {
     assert_eq!(
         error.to_string(),
         format!(
-            "{name} (segment 1 of the log), byte {}: no whole batch, though the log had been synced up to 1:{}. Data that had \
-             been acknowledged is damaged, so this node must not go on with it: set the whole directory aside, remove the \
-             node from its groups, and add it again with an empty directory and under another name (ip:port:idx), for it has forgotten its votes; or restore the directory as a whole from a \
-             copy of the stopped node",
+            "{name} (segment 1 of the log), byte {}: no valid batch, although the log was \
+             synced up to 1:{}. Acknowledged data is corrupt, so this node must not continue \
+             with it. Move the whole directory away, remove the node from its groups, and add \
+             it again with an empty directory and a new name (ip:port:idx), because its \
+             votes are lost. Alternatively, restore the whole directory from a copy of the \
+             stopped node",
             place.offset,
             place.offset + 4096
         )
@@ -269,7 +275,7 @@ fn missing_cut_or_doubled_files(seed: u64) {
     assert!(end.segment > 6);
     let (wal, recovery) = open(&copy(&disk)).unwrap();
     let state = observed(&wal, &recovery);
-    // The opening's batch may have begun a further segment.
+    // The batch written by opening may have started another segment.
     let used = wal.stats().segments - (wal.durable().segment - end.segment);
     assert!(used >= 2);
     let (mut refused, mut unharmed) = (0, 0);
@@ -290,7 +296,8 @@ fn missing_cut_or_doubled_files(seed: u64) {
         damaged.put(&name, &content[..content.len() - 512]);
         assert!(matches!(open(&damaged), Err(Error::Corrupt { .. })));
     }
-    // The spares were not missed, all others were: the one in use because the next one is prepared, or else not.
+    // Only deleted spares go unnoticed. A missing tail segment is detected only if the next one was
+    // prepared.
     let noticed = used - u64::from(last.offset == 8192);
     assert_eq!(refused, noticed);
     assert_eq!(unharmed, disk.names().len() as u64 - used);
@@ -324,7 +331,8 @@ fn another_version_and_a_read_only_disk_are_refused() {
     );
     disk.set_read_only(false);
     drop(open(&disk).unwrap());
-    // The version of both copies of a header, with the checksum that a later version would set.
+    // Change the version in both header copies and fix their checksums, as a later release would
+    // write them.
     let name = disk.names().into_iter().next().unwrap();
     let mut content = disk.content(&name).unwrap();
     for copy in [0, 4096] {
@@ -347,7 +355,8 @@ fn another_version_and_a_read_only_disk_are_refused() {
     );
 }
 
-/// The kernel may drop what a failed sync did not write, and a second sync would succeed.
+/// A failed sync or write is fatal, because the kernel may drop the data and a second sync would
+/// succeed.
 #[test]
 fn a_failed_sync_or_write_stops_the_log() {
     for (seed, sync) in (0..40).flat_map(|seed| [(seed, true), (seed, false)]) {
@@ -384,7 +393,7 @@ fn a_failed_sync_or_write_stops_the_log() {
     }
 }
 
-/// A batch that went elsewhere is missing at its place, and it is valid nowhere else.
+/// A misdirected batch is missing at its own offset and invalid at any other.
 #[test]
 fn a_misdirected_write_is_found() {
     let (mut refused, mut reads_refused) = (0, 0);

@@ -1,4 +1,4 @@
-//! How much disk the log takes, and what it does when there is no more.
+//! Tests of the log's disk usage and its behavior on a full disk.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use bytes::Bytes;
@@ -7,13 +7,13 @@ use diwan_wal::{Batch, Entry, Error, GroupId, Options, Wal};
 
 use crate::support::{self, Model, Op, assert_reads, copy, observed, settle};
 
-/// Large enough for the segments' headers to play no part.
+/// Options with segments large enough that their headers are negligible.
 const LARGER: Options = Options {
     segment_bytes: 256 << 10,
     salt: 1,
 };
 
-/// An entry that fills a block together with the headers.
+/// Data size of an entry that exactly fills a block together with the headers.
 const DENSE_BYTES: usize = 4096 - 64 - 36;
 
 fn entry(index: u64, bytes: usize) -> Entry {
@@ -25,8 +25,9 @@ fn entry(index: u64, bytes: usize) -> Entry {
     }
 }
 
-/// Ten thousand groups have entries and a vote and then stay silent; one goes on writing and compacting. Disk use stays within
-/// twice the live bytes and four segments, and nothing of the silent groups is lost, through openings and power loss.
+/// Ten thousand idle groups have entries and a vote, while one group keeps writing and compacting.
+/// Disk usage stays within twice the live bytes plus four segments, and the idle groups lose
+/// nothing across restarts and power loss.
 #[test]
 fn ten_thousand_groups_of_which_one_writes() {
     let options = LARGER;
@@ -75,7 +76,7 @@ fn ten_thousand_groups_of_which_one_writes() {
             let bytes = batch.bytes();
             wal.write(&mut batch).unwrap();
             wal.sync().unwrap();
-            // What the driver may do: twice the bytes of the batch.
+            // Use the same budget as the disk thread: twice the size of the batch.
             let done = wal.maintain(2 * bytes).unwrap();
             if done.awaits_sync {
                 wal.sync().unwrap();
@@ -96,7 +97,7 @@ fn ten_thousand_groups_of_which_one_writes() {
             "{stats:?}"
         );
         assert_eq!(stats.stalls, 0, "the next segment was always there");
-        // What was written before may be gone if it was not synced; everything was.
+        // Everything was synced, so nothing may be lost.
         let next = if round == 1 {
             disk.crash()
         } else {
@@ -174,7 +175,8 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
     let count = refused_at.unwrap();
     assert!(count > 250, "{count}");
     assert!(wal.stats().full && disk.counts().writes_refused_full > 0);
-    // Hard state goes through, many times, by the reserve; entries are refused throughout, and reading goes on.
+    // Hard state writes keep succeeding through the reserve. Entries are rejected, and reads still
+    // work.
     for term in 1..=4 {
         Op::HardState {
             group: 1,
@@ -191,7 +193,7 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
         batch.clear();
         assert_reads(&wal, &model);
     }
-    // Until the reserve is used up, too; and even then the log opens.
+    // Exhaust the reserve. The log must still open.
     let spare = disk.crash();
     let (mut last, _) = Wal::open(copy(&spare), options).unwrap();
     let full = copy(&spare);
@@ -215,14 +217,14 @@ fn a_full_disk_refuses_entries_and_nothing_else() {
         assert_eq!(state.term, 9);
         assert_eq!(wal.stats().spares, 0);
     }
-    // So does opening.
+    // Opening also succeeds on the full disk.
     let (reopened, recovery) = Wal::open(spare, options).unwrap();
     wal = reopened;
     assert_eq!(observed(&wal, &recovery), model);
     batch.append(GroupId(1), count + 1, &[entry(count + 1, DENSE_BYTES)]);
     assert!(matches!(wal.write(&mut batch), Err(Error::Full)));
     batch.clear();
-    // And truncation and compaction, after which there is room without a larger disk.
+    // Truncation and compaction also succeed, and they free space without a larger disk.
     batch.append(GroupId(1), count, &[]);
     model.get_mut(&1).unwrap().entries.remove(&count);
     wal.write(&mut batch).unwrap();
@@ -274,13 +276,13 @@ fn a_full_disk_recovers_when_space_returns() {
             wal.maintain(1 << 20).unwrap();
         }
         batch.clear();
-        // The reserve is untouched: that many segments are full.
+        // All segments except the reserve are full.
         let full = capacity - 1;
         assert!(next >= full * 58, "{capacity}: {next}");
     }
 }
 
-/// However a log came to its last block on a full disk, it takes entries again when there is room.
+/// A log that has exhausted its space in any way accepts entries again once space is freed.
 #[test]
 fn a_log_at_its_last_block_recovers_when_space_returns() {
     let options = Options {
@@ -296,13 +298,13 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
         let mut batch = Batch::new();
         let capacity = random.between(6, 20) * u64::from(options.segment_bytes);
         disk.set_capacity(Some(capacity));
-        // How much of a block lives.
+        // Approximate number of live bytes per block.
         let dense = random.between(100, 3_400) as usize;
         let mut refused = 0;
         for _ in 0..1_000 {
             let mut wanted = model.clone();
             let op = match random.below(if refused < 30 { 50 } else { 2_000 }) {
-                // Votes go on where entries do not, until they do not either.
+                // Keep writing votes after entries are rejected, until votes are also rejected.
                 50.. => Op::HardState {
                     group: 1 + random.below(6),
                     term: 3,
@@ -338,7 +340,7 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
                 disk = disk.kill();
                 wal = match Wal::open(disk.clone(), options) {
                     Ok((opened, _)) => opened,
-                    // Too many openings.
+                    // The space reserved for opening is exhausted.
                     Err(Error::Full) => {
                         disk.set_capacity(None);
                         Wal::open(disk.clone(), options).unwrap().0
@@ -371,7 +373,7 @@ fn a_log_at_its_last_block_recovers_when_space_returns() {
     assert!(exhausted > 1_000, "{exhausted}");
 }
 
-/// A log may be opened with segments of another size.
+/// A log can be reopened with a different segment size.
 #[test]
 fn segments_of_several_sizes() {
     let disk = SimDisk::new(1);
@@ -397,7 +399,7 @@ fn segments_of_several_sizes() {
             }
         }
         wal.write(&mut batch).unwrap();
-        // As large a batch as the options allow.
+        // Write the largest batch that the options allow.
         let max = segment_bytes as usize - 8192 - 64 - 36;
         let last = model.get(&3).map_or(0, support::Group::last);
         let large = Entry {

@@ -1,4 +1,4 @@
-//! Members that are told what to do by commands, one at a time, and what they do.
+//! Interpreter for scenario commands, which drives a group of members and prints their behavior.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,53 +9,53 @@ use diwan_raft::{
     Payload, PeerId, Purpose, Raft, Role, SnapshotMeta, Start, Time,
 };
 
-/// A member and what it keeps.
+/// A member and its simulated disk.
 struct Member {
     id: PeerId,
     raft: Option<Raft>,
     lives: u64,
     initial: Configuration,
-    /// What is configured otherwise than by default: `name=value`.
+    /// Settings that differ from the defaults, as `name=value`.
     options: Vec<String>,
-    /// The member's clock in thousandths of the world's, and how far it is ahead.
+    /// Rate of the member's clock in thousandths of simulated time. `ahead_ms` is its offset.
     clock_permille: u64,
     ahead_ms: u64,
     hard_state: HardState,
     compacted: LogId,
     entries: BTreeMap<u64, Entry>,
     snapshot: Option<SnapshotMeta>,
-    /// Writes wait for `sync`.
+    /// Whether writes are held until the `sync` command.
     holds_writes: bool,
-    /// Entries wait for room, terms and votes do not.
+    /// Whether the disk is full. Entries are then held, but terms and votes are written.
     is_full: bool,
     held: Vec<diwan_raft::Write>,
-    /// Snapshots are not there before `fetched`.
+    /// Whether snapshot fetches are held until the `fetched` command.
     holds_fetch: bool,
     fetch: Option<Fetch>,
 }
 
 #[derive(Default)]
 pub(crate) struct World {
-    /// Old bugs that are present.
+    /// Enabled seeded bugs.
     #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: diwan_raft::seeded_bugs::Bugs,
-    /// The first thing that must never be, seen from outside.
+    /// First invariant violation found by the external checks.
     pub(crate) wrong: Option<String>,
-    /// What was applied, by whom first.
+    /// Each applied entry by index, with the member that applied it first.
     applied: BTreeMap<u64, (u16, Entry)>,
-    /// Members of groups of their own, which agree with nobody.
+    /// Members of other groups, which are exempt from the checks.
     others: BTreeSet<u16>,
-    /// Who led which term.
+    /// Leader of each term.
     leaders: BTreeMap<u64, u16>,
     now_ms: u64,
     members: BTreeMap<u16, Member>,
-    /// Messages on their way: from, message.
+    /// Messages in flight, each with its sender.
     way: Vec<(u16, Outgoing)>,
     cut: BTreeSet<(u16, u16)>,
-    /// Messages that left since the last `traffic`.
+    /// Number of messages sent since the last `traffic` command.
     sent: usize,
     quiet: bool,
-    /// Messages are written down as they arrive.
+    /// Whether messages are printed as they arrive.
     shows: bool,
 }
 
@@ -80,7 +80,7 @@ fn configuration(voters: &str, learners: &str) -> Configuration {
 }
 
 impl World {
-    /// Carries a command out and tells what came of it.
+    /// Executes a command and returns its output.
     pub(crate) fn run(&mut self, command: &str) -> String {
         let words: Vec<&str> = command.split_whitespace().collect();
         let mut out = String::new();
@@ -111,7 +111,7 @@ impl World {
             "priority" => self.give_priority(number(1), words[2]),
             "clock" => self.member(number(1)).clock_permille = words[2].parse().unwrap(),
             "campaign" => {
-                // Its clock jumps, so that its election timer ends.
+                // Advance the member's clock so that its election timer expires.
                 self.member(number(1)).ahead_ms += 2500;
                 let now_ms = self.now_ms;
                 let now = self.member(number(1)).clock(now_ms);
@@ -146,7 +146,7 @@ impl World {
                     member.persist(write);
                 }
             }
-            // The nodes of all answer each other's pings, or not.
+            // Set whether all nodes respond to each other's pings.
             "nodes" => {
                 for raft in self
                     .members
@@ -157,7 +157,7 @@ impl World {
                 }
             }
             "sync" => {
-                // All of its writes, or so many of them.
+                // Complete all held writes, or only the given number.
                 let member = self.member(number(1));
                 let count = words.get(2).map(|count| count.parse().unwrap());
                 member.holds_writes = count.is_some();
@@ -184,7 +184,7 @@ impl World {
             "start" => self.start(number(1)),
             "change" => {
                 let mut target = configuration(words[2], words.get(3).copied().unwrap_or(""));
-                // With their priorities.
+                // Use the members' full IDs, which include their priorities.
                 for peer in &mut target.peers {
                     if let Some(member) = self.members.get(&peer.port()) {
                         *peer = member.id.clone();
@@ -212,14 +212,14 @@ impl World {
                 raft.compact(index, 0);
                 writeln!(out, "{} snapshot at {index}", number(1)).unwrap();
             }
-            // Somebody must lead by now.
+            // Check that the group has a leader by now.
             "led" => {
                 let leads = |member: &Member| {
                     let raft = member.raft.as_ref();
                     raft.is_some_and(|raft| raft.role() == Role::Leader)
                 };
                 if !self.members.values().any(leads) {
-                    self.is_wrong("nobody leads".into());
+                    self.is_wrong("no leader was elected".into());
                 }
             }
             "quiet" => self.quiet = true,
@@ -250,7 +250,7 @@ impl World {
         self.wrong.get_or_insert(what);
     }
 
-    /// Election safety, and state-machine safety.
+    /// Checks election safety and state machine safety.
     fn check(&mut self, name: u16, events: &[Event], apply: &[Entry]) {
         if self.others.contains(&name) {
             return;
@@ -380,7 +380,7 @@ impl World {
         member.raft = Some(Raft::new(config, start, now));
     }
 
-    /// Time passes in steps of 10 ms; every message takes one step.
+    /// Advances time in steps of 10 ms. Each message takes one step to arrive.
     fn settle(&mut self, ms: u64, out: &mut String) {
         for _ in 0..ms / 10 {
             self.now_ms += 10;
@@ -518,7 +518,7 @@ impl World {
         }
     }
 
-    /// How a leader sends to the others.
+    /// Prints a leader's replication progress for each follower.
     fn progress(&self, name: u16, out: &mut String) {
         let raft = self.members[&name].raft.as_ref().unwrap();
         for peer in raft.status().peers {
@@ -558,7 +558,7 @@ impl World {
     }
 }
 
-/// `lease`, or a limit: `name=value`.
+/// Applies an option, which is either `lease` or a limit written as `name=value`.
 fn configure(config: &mut Config, option: &str) {
     let Some((name, value)) = option.split_once('=') else {
         assert_eq!(option, "lease");
@@ -610,7 +610,7 @@ fn said(body: &Body) -> String {
         }
         Body::InstallRequest(install) => format!("snapshot at {}", at(install.meta.last)),
         Body::InstallResponse { success, .. } => format!("snapshot: {}", yes(*success)),
-        Body::TimeoutNowRequest { term } => format!("stand at once, term {term}"),
+        Body::TimeoutNowRequest { term } => format!("TimeoutNow, term {term}"),
         Body::TimeoutNowResponse { success, .. } => format!("stands: {}", yes(*success)),
         Body::ReadIndexRequest { .. } => "up to where may be read?".to_owned(),
         Body::ReadIndexResponse { index, success } => {

@@ -1,4 +1,4 @@
-//! A model of what a log should hold, and scripts that change log and model alike.
+//! A reference model of the log's content, and scripts that change both the log and the model.
 #![allow(clippy::unwrap_used, dead_code, reason = "helpers of tests")]
 
 use std::collections::BTreeMap;
@@ -26,10 +26,10 @@ impl Group {
     }
 }
 
-/// Everything a log should hold.
+/// Expected content of the log, by group.
 pub type Model = BTreeMap<u64, Group>;
 
-/// A change, relative to what there is, so that it is always valid.
+/// A change relative to the current state, so that it is always valid.
 #[derive(Clone, Debug)]
 pub enum Op {
     HardState {
@@ -37,7 +37,7 @@ pub enum Op {
         term: u64,
         vote: usize,
     },
-    /// Goes `back` from the end, then appends `count` entries of `bytes`.
+    /// Truncates the last `back` entries, then appends `count` entries of `bytes` bytes.
     Append {
         group: u64,
         back: u64,
@@ -77,7 +77,8 @@ impl Op {
         }
     }
 
-    /// Data depends on the place alone, so that what a crash lost is written again with the same bytes.
+    /// Applies the change to the model and the batch. Entry data is deterministic, so a write lost
+    /// in a crash is repeated with the same bytes.
     pub fn apply(&self, model: &mut Model, batch: &mut Batch) {
         match *self {
             Op::HardState { group, term, vote } => {
@@ -139,7 +140,7 @@ impl Op {
 
 pub fn random_op(random: &mut Random, groups: u64) -> Op {
     let group = random.below(groups);
-    // Four operations of four entries fit a segment.
+    // Four operations of four entries each must fit in a segment.
     let bytes_max = if random.chance(1, 6) { 1400 } else { 200 };
     match random.below(20) {
         0..4 => Op::HardState {
@@ -185,7 +186,7 @@ pub fn random_script(random: &mut Random, steps: u64, groups: u64) -> Vec<Step> 
         .collect()
 }
 
-/// What the log holds, as recovery told it and as the reader reads it.
+/// Builds a model from the recovery result and the entries that the reader returns.
 pub fn observed(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
     let reader = wal.reader();
     let mut model = Model::new();
@@ -210,7 +211,7 @@ pub fn observed(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
     model
 }
 
-/// Whether the readers see what the model says, without opening again.
+/// Asserts that the open log's entries match the model.
 pub fn assert_reads(wal: &Wal<SimDisk>, model: &Model) {
     let reader = wal.reader();
     for (&id, group) in model {
@@ -223,7 +224,7 @@ pub fn assert_reads(wal: &Wal<SimDisk>, model: &Model) {
     }
 }
 
-/// Maintains the log until there is nothing left to do.
+/// Runs maintenance until no work is left.
 pub fn settle(wal: &mut Wal<SimDisk>) {
     for _ in 0..1000 {
         let done = wal.maintain(1 << 20).unwrap();
@@ -236,7 +237,7 @@ pub fn settle(wal: &mut Wal<SimDisk>) {
     panic!("maintenance never ends: {:?}", wal.stats());
 }
 
-/// The same files on a disk of their own.
+/// Copies all files to a new simulated disk.
 pub fn copy(disk: &SimDisk) -> SimDisk {
     let copy = SimDisk::new(0);
     for name in disk.names() {
