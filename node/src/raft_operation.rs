@@ -305,7 +305,7 @@ mod tests {
         for (name, parameters, says) in [
             ("add-peer", &[][..], "needs ?peer="),
             ("add-peer", &[("per", "h:1")], "no parameter `per`"),
-            ("add-peer", &[("peer", "h")], "`h` is not a peer"),
+            ("add-peer", &[("peer", "h")], "invalid peer ID `h`"),
             ("reset-peers", &[("peers", "h:1")], "accept_loss=yes"),
             ("explode", &[], "there is no operation explode"),
         ] {

@@ -195,12 +195,12 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     let other = root.path().join("other");
     let (code, _, err) = restore(&half, &other);
     assert!(
-        code == 1 && err.contains("it was cut short"),
+        code == 1 && err.contains("the backup is truncated"),
         "{code} {err}"
     );
     drop(restored);
     let mut half_restored = Server::start_at(&other, &host, &[]);
-    half_restored.until_logged("not all of them are there", 1);
+    half_restored.until_logged("contains an incomplete copy of the logs", 1);
     assert!(!half_restored.child.wait().unwrap().success());
     let (code, _, err) = restore(&backup, &data);
     assert!(code == 1 && err.contains("is not empty"), "{code} {err}");

@@ -63,7 +63,9 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
         renamed.logged()
     );
     assert!(
-        renamed.logged().contains("only a node that is alone"),
+        renamed
+            .logged()
+            .contains("only the sole member of a cluster can be renamed"),
         "{}",
         renamed.logged()
     );
@@ -101,7 +103,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     let again = first.done(&["cluster", "remove", &fourth.name()]);
     assert!(again.contains("is no member"), "{again}");
     let (code, _, why) = first.diwan(&["cluster", "add", "nobody"]);
-    assert!(code == 2 && why.contains("is not a peer"), "{code} {why}");
+    assert!(code == 2 && why.contains("invalid peer ID"), "{code} {why}");
 
     // Without a majority it is still told who is missing.
     others[1].kill();
@@ -232,7 +234,7 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
     restore.args(["restore", &file, "--data"]).arg(&first.data);
     assert_eq!(said(restore.output().unwrap()).0, 0);
     let others = [start(&hosts[1]), start(&hosts[2])];
-    others[0].until_logged("no connection to a member", 1);
+    others[0].until_logged("cannot connect to a member", 1);
     others.iter().for_each(until_it_stands_in_vain);
     let first = start(&hosts[0]);
     first.until_ready();
@@ -273,7 +275,7 @@ fn a_member_comes_back_at_another_address() {
         pod.until_ready();
         first.until_ready();
     }
-    first.until_logged("a member has another address", 1);
+    first.until_logged("a member's address has changed", 1);
 }
 
 #[test]

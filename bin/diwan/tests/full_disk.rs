@@ -92,7 +92,7 @@ fn a_full_disk_refuses_changes_until_there_is_room() {
         match response.expect("every write gets a response") {
             (200, _) => written[key] = value(number),
             // The write that fills the disk. It may be applied later.
-            (500, why) if why.contains("unknown") => written[key].clear(),
+            (500, why) if why.contains("may or may not have been applied") => written[key].clear(),
             rejected => return Some(rejected),
         }
         None
@@ -114,7 +114,10 @@ fn a_full_disk_refuses_changes_until_there_is_room() {
     // A few writes may still fit into the end of the current segment.
     let mut responses = (0..CHANGES_MAX).map(|_| node.ask("PUT /meta/more", &value(0)).unwrap());
     let (code, why) = responses.find(|(code, _)| *code != 200).unwrap();
-    assert!(code == 507 || why.contains("unknown"), "{code} {why}");
+    assert!(
+        code == 507 || why.contains("may or may not have been applied"),
+        "{code} {why}"
+    );
     fs::remove_file(disk.file("filler")).unwrap();
     node.until("PUT /meta/more", "after all");
     assert_eq!(node.until("GET /meta/more", ""), "after all");

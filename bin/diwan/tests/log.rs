@@ -304,12 +304,9 @@ fn a_log_moves_there_and_back(urls: [&str; 2]) {
         assert_eq!(node.end("-TERM").0, Some(0));
         let (code, out, err) = copy(&[&own, url, "system", "tx"]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
-        assert!(out.contains("tx: there is no such log"), "{out}");
+        assert!(out.contains("tx: the source has no such log"), "{out}");
         let (code, _, err) = copy(&[&own, url, "system"]);
-        assert!(
-            code == 1 && err.contains("there is such a log already"),
-            "{err}"
-        );
+        assert!(code == 1 && err.contains("the log already exists"), "{err}");
 
         let node = Node::start(root.path(), &id, &[&["--log", url], &OFF[..]].concat());
         node.until_ready();
@@ -364,7 +361,10 @@ fn a_cluster_moves(url: &str) {
     }
     let path = |id: &String| root.path().join(id).to_string_lossy().into_owned();
     let (code, _, err) = copy(&[&path(&ids[0]), url, "system"]);
-    assert!(code == 1 && err.contains("disks of a majority"), "{err}");
+    assert!(
+        code == 1 && err.contains("data directories of a majority"),
+        "{err}"
+    );
     let two = format!("{},{}", path(&ids[0]), path(&ids[2]));
     let (code, out, err) = copy(&[&two, url]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
@@ -375,7 +375,10 @@ fn a_cluster_moves(url: &str) {
         "--as",
         "127.0.0.1:1",
     ]);
-    assert!(code == 1 && err.contains("no such log"), "{out}{err}");
+    assert!(
+        code == 1 && err.contains("does not exist in the source store"),
+        "{out}{err}"
+    );
     let (code, out, err) = copy(&[url, &path(&"127.0.0.1:1".into()), "--as", "127.0.0.1:1"]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
     let id = free_address();
@@ -452,7 +455,7 @@ fn a_full_etcd_loses_nothing() {
         let _ = put(leads, stored);
         let status = ["log", "status", "--admin", &nodes[leads].admin];
         let (code, out, err) = said(diwan().args(status).output().unwrap());
-        if code == 0 && out.contains("system: the engine has no space") {
+        if code == 0 && out.contains("system: the external log store is full") {
             break;
         }
         let waited = began.elapsed();
@@ -555,7 +558,7 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
                     "UPDATE edited.block SET data = set_byte(data, 60, 7) THERE",
                 ))
             }),
-            "block 3: its checksum is",
+            "block 3: corrupt block: stored checksum",
         ),
         (
             format!("{}&schema=missing", postgres.url()),
@@ -569,7 +572,7 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
                 let key = keys.lines().filter(|key| !key.is_empty()).nth(3).unwrap();
                 etcd.ctl(&["put", key, "something else"]);
             }),
-            "block 3: it is not a block",
+            "block 3: invalid magic bytes",
         ),
     ];
     for (place, (url, damage, says)) in damages.into_iter().enumerate() {
@@ -600,7 +603,7 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
         let (code, _, err) = copy(&[&url, &half, "system"]);
         assert!(code == 1 && err.contains("block 3"), "{err}");
         let (code, err) = ends(&["--log", &half]);
-        assert!(code != 0 && err.contains("copied here"), "{code} {err}");
+        assert!(code != 0 && err.contains("incomplete copy"), "{code} {err}");
     }
 }
 
@@ -610,11 +613,15 @@ fn an_engine_that_is_not_to_be_had_is_named() {
     let root = tempfile::tempdir().unwrap();
     let (nobody, node) = (free_address(), free_address());
     for (url, code, says) in [
-        (format!("etcd://{nobody}/x"), 9, "unknown: "),
+        (
+            format!("etcd://{nobody}/x"),
+            9,
+            "request to the external log store failed: ",
+        ),
         (
             format!("postgres://u:secret@{nobody}/x?sslmode=disable"),
             9,
-            "no connection",
+            "cannot connect",
         ),
         ("etcd:///x".to_owned(), 2, "no host"),
         (

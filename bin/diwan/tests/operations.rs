@@ -261,7 +261,7 @@ fn a_node_waits_for_its_own_name() {
     let data = root.path().join("data");
     let more = ["--node", "late.test:8701"];
     let node = Server::start_by(command(&[&program]), &data, "127.0.0.1", &more);
-    node.until_logged("name is not known yet", 1);
+    node.until_logged("host name does not resolve yet", 1);
     fs::write(&hosts, "127.0.0.1 localhost late.test\n").unwrap();
     node.until_logged("started node=late.test:8701", 1);
 }

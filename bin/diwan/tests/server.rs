@@ -311,7 +311,7 @@ fn nodes_with_a_token_and_certificates_take_nobody_else() {
     };
     assert!(!nodes.iter().any(untokened));
     for (config, says) in [
-        (&without, "has not proved that it knows the cluster token"),
+        (&without, "has not authenticated with the cluster token"),
         (&wrong, "the cluster tokens differ"),
     ] {
         let (code, _, why) = nodes[0].try_raft(&["peers", "--config", config]);
@@ -335,13 +335,13 @@ fn mistakes_of_an_operator_are_said() {
         (
             &["peers", "--group", "nothing"][..],
             1,
-            "there is no group nothing here",
+            "group nothing does not exist on this node",
         ),
         (&["peers", "--addr", &nobody], 1, "not connected"),
         (
             &["status", "--group", "nothing"],
             1,
-            "there is no group nothing here",
+            "group nothing does not exist on this node",
         ),
         (
             &["learners", "promote", "127.0.0.1:9"],
@@ -352,12 +352,12 @@ fn mistakes_of_an_operator_are_said() {
         (
             &["transfer-leader", "127.0.0.1:9"],
             1,
-            "only a voter can lead",
+            "only a voter can become the leader",
         ),
         (
             &["add-peer", "nonsense"],
             2,
-            "`nonsense` is not a peer: want ip:port",
+            "invalid peer ID `nonsense`: expected ip:port",
         ),
         (&["change-peers"], 2, "PEER"),
     ] {
@@ -434,7 +434,7 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
 
     let set_aside = root.path().join("set aside");
     fs::rename(data.join("wal"), &set_aside).unwrap();
-    expect(&id, &data, 6, "its log is gone");
+    expect(&id, &data, 6, "its write-ahead log is missing");
     fs::rename(&set_aside, data.join("wal")).unwrap();
     let node = start(root.path(), &id, &[]);
     node.until_ready();

@@ -134,8 +134,11 @@ fn interpret(operation: u8, content: &[u8]) -> RequestResult {
             RequestResult::NotDone(leader.split(':').nth(1).and_then(|port| port.parse().ok()))
         }
         Some((2, _)) => RequestResult::Done(None),
-        // The words of `ProposalError`: everything else may have been carried out.
-        Some((3, why)) if why.starts_with(b"not carried out") => RequestResult::NotDone(None),
+        // These are the prefixes of `ProposalError` in this and in earlier releases. After any
+        // other error, the write may have been applied.
+        Some((3, why)) if why.starts_with(b"rejected: ") || why.starts_with(b"not carried out") => {
+            RequestResult::NotDone(None)
+        }
         _ => RequestResult::Unknown,
     }
 }

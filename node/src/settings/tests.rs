@@ -60,7 +60,7 @@ fn values_that_make_no_sense_are_refused() {
             "peers = ['127.0.0.1:8701', '127.0.0.1:8701']",
             "stands there twice",
         ),
-        ("peers = ['x']", "`x` is not a peer"),
+        ("peers = ['x']", "invalid peer ID `x`"),
         (
             "join = true\npeers = ['127.0.0.1:8701']",
             "exclude each other",
@@ -72,7 +72,7 @@ fn values_that_make_no_sense_are_refused() {
         ("[raft]\ngroup = 'a b'", "a name is a letter"),
         (
             "[raft]\njraft = ['10.0.0.5', 'host:1']",
-            "raft.jraft: `host:1` is not an address",
+            "raft.jraft: invalid address `host:1`",
         ),
         (
             "[cluster]\ntoken_file = '/no/such/file'",

@@ -1,10 +1,14 @@
-//! What has ended and left a state machine. The machine hands over each ended thing with the index of the log's entry that ended it;
-//! a thread of the archive writes it down and forgets it after a stated time. Handing over the same again changes nothing, so
-//! a log that is applied again after a restart fills in what was not on disk yet. Before a snapshot replaces a log,
-//! [`Archive::settle`] waits until all that was handed over is on disk.
+//! On-disk archive of finished items, such as transactions and sagas, that a state machine has
+//! dropped from memory.
 //!
-//! The archive never holds a state machine up: what comes faster than it is written, or while the disk refuses, is lost to the archive and
-//! counted. Each node has its own, with what ended while it applied the log itself.
+//! The state machine adds each item with the index of the log entry that finished it. A background
+//! thread writes the item and deletes it after the retention period. Adding is idempotent, so
+//! replaying the log after a restart fills in records that were not yet on disk. Before a snapshot
+//! replaces the log, [`Archive::settle`] waits until all added records are on disk.
+//!
+//! The archive never blocks the state machine. Records that arrive faster than they can be written,
+//! or while the disk fails, are dropped and counted. Each node has its own archive, which contains
+//! the items that finished while that node applied the log.
 
 mod store;
 
@@ -17,55 +21,56 @@ use std::time::{Duration, Instant};
 use store::Store;
 pub use store::{ArchiveError, Page, Position, Record};
 
-/// Its name in the first release.
-#[deprecated(note = "it is called `Record`")]
+/// Name of `Record` in the first release.
+#[deprecated(note = "renamed to `Record`")]
 pub type Kept = Record;
 
-/// How much is kept.
+/// Retention limits of an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// So long, in milliseconds of the log's time, counted from what ended last.
+    /// Maximum age of a record relative to the newest record, in milliseconds of log time.
     pub keep_ms: u64,
-    /// At most so many; the oldest leave first.
+    /// Maximum number of records. The oldest are deleted first.
     pub entries_max: u64,
 }
 
-/// What has ended.
+/// A finished item to add to the archive.
 pub struct Entry {
-    /// Where.
+    /// Log position at which the item finished.
     pub place: Position,
-    /// Its name: an xid, the id of a saga. A later one of the same name is found by it.
+    /// ID of the item, such as an XID or a saga ID. A lookup returns the latest record with that
+    /// ID.
     pub id: String,
-    /// When, in milliseconds of the log's time.
+    /// Time at which the item finished, in milliseconds of log time.
     pub ended_ms: u64,
-    /// What is kept of it, made by the archive's thread.
+    /// Serializer of the record, called on the archive's thread.
     pub value: Value,
 }
 
-/// Makes what is kept.
+/// Function that produces the bytes of a record.
 pub type Value = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
-/// What an archive has done since it was opened.
+/// Counters of an archive since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// What it holds, as of the last time it was opened or written.
+    /// Number of stored records as of the last open or write.
     pub entries: u64,
-    /// Written down.
+    /// Number of records written.
     pub written: u64,
-    /// Not written down: too much came at once, or the disk refused.
+    /// Number of records dropped because the write queue was full or a write failed.
     pub lost: u64,
 }
 
-/// Entries that wait to be written; more are lost.
+/// Maximum number of queued records. Further records are dropped.
 const WAITING_MAX: u64 = 100_000;
-/// Entries of one transaction of the store.
+/// Maximum number of records per database transaction.
 const BATCH_MAX: usize = 4_096;
-/// What was written is on disk after this.
+/// Maximum time between writing a record and syncing it to disk.
 const SYNC: Duration = Duration::from_secs(5);
 
 enum Job {
     Add(Entry),
-    /// To be told once all that came before is found, and on disk if `sync`.
+    /// Notifies `tell` once all earlier records are readable, and also synced if `sync` is set.
     Settle {
         sync: bool,
         tell: Sender<()>,
@@ -80,7 +85,7 @@ struct Counts {
     lost: AtomicU64,
 }
 
-/// An archive. Cheap to clone; closes when the last clone goes.
+/// Handle to an archive. Cloning is cheap, and the archive closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Archive {
     store: Arc<Store>,
@@ -89,10 +94,12 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// An archive in a file, which is opened when it is needed, and made if it is not there.
+    /// Creates a handle for the archive file at `path`. The file is opened, and created if
+    /// necessary, on first use.
     ///
     /// # Errors
-    /// There is no thread for it.
+    ///
+    /// Fails if the writer thread cannot be spawned.
     pub fn new(path: PathBuf, retention: Retention) -> std::io::Result<Self> {
         let store = Arc::new(Store::new(path, retention));
         let counts = Arc::new(Counts::default());
@@ -113,22 +120,23 @@ impl Archive {
         })
     }
 
-    /// Opens the file now.
+    /// Opens the file immediately.
     ///
     /// # Errors
-    /// It is no archive, is in use, or cannot be written.
+    ///
+    /// Fails if the file is not an archive, is in use or is not writable.
     pub fn open(&self) -> Result<(), ArchiveError> {
         self.counts.entries.store(self.store.len()?, Relaxed);
         Ok(())
     }
 
-    /// Hands over what has ended. It never waits.
+    /// Queues a finished item for writing. Never blocks.
     pub fn add(&self, entry: Entry) {
         if self.counts.waiting.load(Relaxed) >= WAITING_MAX {
             if self.counts.lost.fetch_add(1, Relaxed) == 0 {
                 tracing::warn!(
                     id = entry.id,
-                    "more ends than the archive can write down: some are lost to it"
+                    "archive write queue is full; finished records are being dropped"
                 );
             }
             return;
@@ -137,7 +145,7 @@ impl Archive {
         self.send(Job::Add(entry));
     }
 
-    /// Waits until all that was handed over is on disk, or lost.
+    /// Waits until every record added so far is on disk or has been dropped.
     pub fn settle(&self) {
         self.until_written(true);
     }
@@ -145,7 +153,7 @@ impl Archive {
     fn until_written(&self, sync: bool) {
         let (tell, told) = mpsc::channel();
         self.send(Job::Settle { sync, tell });
-        // The writer ends only after all that was sent.
+        // The writer exits only after processing all queued jobs.
         let _ = told.recv();
     }
 
@@ -154,20 +162,24 @@ impl Archive {
         let _ = jobs.send(job);
     }
 
-    /// What was kept of the last one of a name, of all that was handed over before: what has just ended is waited for.
+    /// Returns the latest record with the given ID. Waits for queued records to be written first.
     ///
     /// # Errors
-    /// The store fails.
+    ///
+    /// Fails if the database cannot be read.
     pub fn get(&self, id: &str) -> Result<Option<Record>, ArchiveError> {
         self.until_written(false);
         self.store.get(id)
     }
 
-    /// The newest before a place, or the newest of all, as far as `pick` makes something of them: at most `limit`, among those looked at.
-    /// What has just ended is waited for.
+    /// Lists records from newest to oldest, starting before the position `before` if given.
+    ///
+    /// Returns at most `limit` values for which `pick` returned `Some`. One call scans a bounded
+    /// number of records. Waits for queued records to be written first.
     ///
     /// # Errors
-    /// The store fails.
+    ///
+    /// Fails if the database cannot be read.
     pub fn list<T>(
         &self,
         before: Option<Position>,
@@ -178,10 +190,11 @@ impl Archive {
         self.store.list(before, limit, pick)
     }
 
-    /// Counts the records that match. It reads the whole archive.
+    /// Counts the matching records by scanning the whole archive.
     ///
     /// # Errors
-    /// The archive cannot be read.
+    ///
+    /// Fails if the database cannot be read.
     pub fn count(&self, matches: &dyn Fn(Record) -> bool) -> Result<usize, ArchiveError> {
         let (mut count, mut before) = (0, None);
         loop {
@@ -194,10 +207,12 @@ impl Archive {
         }
     }
 
-    /// Gives `each` all that ended up to the entry `last` of the log, the oldest first, as of one moment.
+    /// Calls `each` for every record up to log index `last`, oldest first, within one read
+    /// transaction.
     ///
     /// # Errors
-    /// The store fails, or `each` does.
+    ///
+    /// Fails if the database cannot be read or `each` fails.
     pub fn read_through<E: From<ArchiveError>>(
         &self,
         last: u64,
@@ -207,7 +222,7 @@ impl Archive {
         self.store.read_through(last, each)
     }
 
-    /// What it has done.
+    /// Returns the archive's counters.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -221,7 +236,7 @@ impl Archive {
 struct Writer {
     store: Arc<Store>,
     counts: Arc<Counts>,
-    /// Something is written and may not be on disk until then.
+    /// Deadline for the next sync, if there are unsynced writes.
     unsynced: Option<Instant>,
     settling: Vec<Sender<()>>,
 }
@@ -275,7 +290,7 @@ impl Writer {
                 self.counts.written.fetch_add(count, Relaxed);
             }
             Err(error) => {
-                tracing::warn!(%error, entries = count, "the archive cannot be written: what has ended is lost to it");
+                tracing::warn!(%error, entries = count, "archive write failed; {count} finished records were dropped");
                 self.counts.lost.fetch_add(count, Relaxed);
             }
         }

@@ -1,4 +1,4 @@
-//! The file: a redb database with one table by place and one by name.
+//! The archive file: a redb database with one table keyed by log position and one keyed by ID.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError, RwLock};
@@ -9,46 +9,46 @@ use redb::{
 
 use crate::{Entry, Retention};
 
-/// Where something ended: the index of the log's entry, and which one of those that ended there.
+/// Position in the log at which an item finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The entry.
+    /// Index of the log entry.
     pub index: u64,
-    /// Counted from zero.
+    /// Zero-based number among the items that this entry finished.
     pub number: u32,
 }
 
-/// What is kept of something that has ended.
+/// Stored record of a finished item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where it ended.
+    /// Log position at which the item finished.
     pub place: Position,
-    /// Its name.
+    /// ID of the item.
     pub id: String,
-    /// When, in milliseconds of the log's time.
+    /// Time at which the item finished, in milliseconds of log time.
     pub ended_ms: u64,
-    /// What was handed over of it.
+    /// Serialized item.
     pub value: Vec<u8>,
 }
 
-/// Some of what is kept, the newest first.
+/// One page of archive records, newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// What was picked.
+    /// Values that the filter selected.
     pub entries: Vec<T>,
-    /// There is more behind this place; None: that is all.
+    /// Position from which to continue the listing. `None` on the last page.
     pub more: Option<Position>,
 }
 
-/// Why the archive does not answer.
+/// Error from an archive operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The file.
+    /// The database file could not be opened, read or written.
     #[error("archive {path:?}: {error}")]
     Store {
-        /// Where it is.
+        /// Path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// Underlying redb error.
         error: Box<redb::Error>,
     },
 }
@@ -57,17 +57,18 @@ type Row = (u64, &'static str, &'static [u8]);
 
 const ENTRIES: TableDefinition<'static, (u64, u32), Row> = TableDefinition::new("entries");
 const IDS: TableDefinition<'static, &str, (u64, u32)> = TableDefinition::new("ids");
-/// One page of a list looks at so many.
+/// Maximum number of records scanned for one page.
 const LOOKED_AT_MAX: usize = 100_000;
-/// More than were added leave in one transaction, so that a shorter retention is reached.
+/// Number of records that a transaction may delete beyond the number it adds. This lets the archive
+/// shrink after the retention is reduced.
 const LEAVE_MORE: usize = 1_000;
 
 pub(crate) struct Store {
     path: PathBuf,
     retention: Retention,
-    /// None until it is needed, and after it failed.
+    /// The open database. `None` before first use and after a write error.
     database: RwLock<Option<Database>>,
-    /// When the last of what it holds ended.
+    /// Finish time of the newest record.
     newest_ms: Mutex<u64>,
 }
 
@@ -83,7 +84,7 @@ impl Store {
         }
     }
 
-    /// Turns any of redb's error types into ours.
+    /// Converts any redb error into an `ArchiveError`.
     fn store_error<T, E: Into<redb::Error>>(&self, result: std::result::Result<T, E>) -> Result<T> {
         result.map_err(|error| ArchiveError::Store {
             path: self.path.clone(),
@@ -131,7 +132,7 @@ impl Store {
         self.open()?;
         match &*self.database.read().unwrap_or_else(PoisonError::into_inner) {
             Some(database) => act(database),
-            // It failed again at once.
+            // A concurrent write failed and closed the database again.
             None => self.store_error(Err(redb::Error::PreviousIo)),
         }
     }
@@ -144,11 +145,11 @@ impl Store {
         })
     }
 
-    /// Adds entries, lets old ones leave, and says how many there are then.
+    /// Adds records and deletes expired ones. Returns the number of stored records.
     pub(crate) fn write(&self, batch: Vec<Entry>, sync: bool) -> Result<u64> {
         let written = self.with(|database| self.written(database, batch, sync));
         if written.is_err() {
-            // After an error of the disk redb refuses everything until it is opened anew.
+            // After an I/O error, redb rejects all operations until the database is reopened.
             *self
                 .database
                 .write()
@@ -192,7 +193,7 @@ impl Store {
                 let id = id.to_owned();
                 drop(first);
                 self.store_error(entries.remove(key))?;
-                // The name may be a later one's.
+                // The ID may now refer to a later record.
                 let is_its = self
                     .store_error(ids.get(id.as_str()))?
                     .is_some_and(|at| at.value() == key);
@@ -225,7 +226,7 @@ impl Store {
         last: u64,
         mut each: impl FnMut(Record) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
-        // Whoever reads takes its time: only the beginning needs the database itself.
+        // The callback may be slow, so hold the database lock only while starting the transaction.
         let read = self.with(|database| self.store_error(database.begin_read()))?;
         let entries = self.store_error(read.open_table(ENTRIES))?;
         for row in self.store_error(entries.range(..=(last, u32::MAX)))? {

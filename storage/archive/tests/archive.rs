@@ -1,4 +1,4 @@
-//! What is handed over is found, once, and leaves in time; whatever the disk and the process do.
+//! Tests of archive lookup, idempotence and retention, including restarts and disk errors.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::path::Path;
@@ -33,7 +33,8 @@ fn open(path: &Path, retention: Retention) -> Archive {
     archive
 }
 
-/// A file is let go of by the writer's thread, a moment after the last clone.
+/// Reopens an archive. The writer thread releases the file shortly after the last clone is dropped,
+/// so this retries.
 fn reopened(path: &Path, retention: Retention) -> Archive {
     let archive = Archive::new(path.to_owned(), retention).unwrap();
     while archive.open().is_err() {
@@ -119,7 +120,7 @@ fn old_ones_leave_and_the_oldest_of_too_many() {
     archive.settle();
     assert_eq!(ids(&archive), ["e3", "e4"]);
     assert_eq!(archive.get("e3").unwrap().unwrap().place.index, 5);
-    // Its name is a later one's now: it goes without that one's.
+    // The ID now refers to a later record, which must survive the deletion of the earlier one.
     archive.add(entry(6, 0, "e6", 1_001));
     archive.settle();
     assert_eq!(ids(&archive), ["e6", "e3"]);
@@ -134,7 +135,8 @@ fn a_file_that_is_no_archive_is_refused_and_named() {
     let archive = Archive::new(path.clone(), LONG).unwrap();
     let refused = archive.open().err().unwrap().to_string();
     assert!(refused.contains("a.redb"), "{refused}");
-    // Nobody is held up; what could not be written is counted; once the file is good, it goes on.
+    // Callers are not blocked, dropped records are counted, and writing resumes once the file is
+    // usable.
     archive.add(entry(1, 0, "a", 100));
     archive.settle();
     assert_eq!((archive.status().written, archive.status().lost), (0, 1));
@@ -149,7 +151,7 @@ fn a_file_that_is_no_archive_is_refused_and_named() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
-    /// A log that is applied again from any place on leaves what applying it once leaves.
+    /// Replaying the log from any position produces the same archive as applying it once.
     #[test]
     fn applying_a_log_again_is_the_same(count in 1_usize..40, names in 1_u64..20, from in 0_usize..40) {
         let folder = tempfile::tempdir().unwrap();

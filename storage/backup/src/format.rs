@@ -1,5 +1,8 @@
-//! The stream: a line that names the format, then parts of `u8 kind, u32 length, content, u32 checksum`. A checksum is CRC-32C of everything
-//! from the first part on, so that none can be missing, moved or taken from another backup. Numbers are big-endian.
+//! The backup stream format: a line that names the format, then parts of
+//! `u8 kind, u32 length, content, u32 checksum`.
+//!
+//! Each checksum is the CRC-32C of all parts so far. This detects parts that are missing, reordered
+//! or taken from another backup. Integers are big-endian.
 
 use std::io::{self, Read, Write};
 
@@ -10,92 +13,94 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const NAME: &[u8] = b"DIWAN BACKUP ";
-/// Behind the name, with the end of the line.
+/// Format version and line break, written after the format name.
 const VERSION: &[u8; 2] = b"1\n";
-/// No part is longer. The longest command fits, with room for others before it.
+/// Maximum size of a part. The largest command fits together with other commands before it.
 const PART_BYTES_MAX: u32 = 256 << 20;
-/// About so long parts are.
+/// Target size of a part.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
-/// Why a backup is refused.
+/// Error from reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The stream itself.
-    #[error("the backup cannot be read: {0}")]
+    /// The stream could not be read.
+    #[error("cannot read the backup: {0}")]
     Io(#[from] io::Error),
-    /// Something else.
-    #[error("this is no backup of Diwan's")]
+    /// The stream does not start with the backup header.
+    #[error("the input is not a Diwan backup")]
     Foreign,
-    /// Of a later format.
-    #[error("a newer release wrote this backup (format {0}): restore it with that one")]
+    /// The backup has a newer format version.
+    #[error(
+        "this backup was written by a newer release (format {0}); restore it with that release"
+    )]
     Newer(String),
-    /// It ends before its end.
-    #[error("the backup ends at byte {at}, before its last part: it was cut short")]
+    /// The stream ends before the last part.
+    #[error("the backup is truncated: it ends at byte {at}, before its last part")]
     Cut {
-        /// Bytes read.
+        /// Number of bytes read.
         at: u64,
     },
-    /// A part was changed.
-    #[error("the backup is damaged between byte {from} and byte {to}")]
+    /// The checksum of a part does not match.
+    #[error("the backup is corrupt between byte {from} and byte {to}")]
     Damaged {
-        /// Where the part begins.
+        /// Start offset of the part.
         from: u64,
-        /// Where it ends.
+        /// End offset of the part.
         to: u64,
     },
-    /// Parts that do not belong together, or that say nothing this program knows.
-    #[error("the backup is damaged at byte {at}: {what}")]
+    /// A part is invalid, of an unknown kind or out of order.
+    #[error("the backup is corrupt at byte {at}: {what}")]
     Malformed {
-        /// Where.
+        /// Offset in the stream.
         at: u64,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
 }
 
-/// What a backup is of.
+/// Header that describes the origin of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Head {
-    /// The node that was asked.
+    /// Name of the node that was backed up.
     pub node: String,
-    /// Its program.
+    /// Name and version of the binary that wrote the backup.
     pub program: String,
-    /// When it began, in milliseconds since 1970.
+    /// Start time of the backup, in milliseconds since the Unix epoch.
     pub began_ms: u64,
 }
 
-/// A log that follows: its state, then its entries, then what has ended.
+/// Header of one log. Its snapshot, entries and archive records follow in that order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Log {
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) keeps_entries: bool,
     pub(crate) term: u64,
-    /// Index and term of the last entry in the state; zeros if there is none.
+    /// Index and term of the last entry in the snapshot. Both are 0 if there is no snapshot.
     pub(crate) after: (u64, u64),
-    /// Of the last entry.
+    /// Index and term of the last entry.
     pub(crate) last: (u64, u64),
     pub(crate) has_archive: bool,
 }
 
-/// What a backup holds.
+/// Summary of a backup's content.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Total {
-    /// Logs, by name, with the index of the last command.
+    /// Name and last index of each log.
     pub logs: Vec<(String, u64)>,
-    /// Entries behind the snapshots.
+    /// Number of log entries after the snapshots.
     pub entries: u64,
-    /// What has ended and is kept.
+    /// Number of archive records.
     pub ended: u64,
-    /// Files of traces.
+    /// Number of trace files.
     pub files: u64,
-    /// Bytes of all that, without what the format adds.
+    /// Total payload size, excluding framing.
     pub bytes: u64,
 }
 
-/// An entry of a log. One that is no command is empty.
+/// A log entry. `command` is `None` for entries other than commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) id: LogId,
@@ -110,7 +115,7 @@ pub(crate) enum Part {
     State(Bytes),
     Entries(Vec<Entry>),
     Ended(Vec<Record>),
-    /// A file follows, by its path below the data directory.
+    /// Start of a file, with its path relative to the data directory.
     File(String),
     Data(Bytes),
     End(Total),
@@ -186,7 +191,7 @@ impl Part {
             FILE => Self::File(path(content)?),
             DATA => Self::Data(content),
             END => Self::End(object(&content)?),
-            other => return Err(format!("{other} is no kind of part")),
+            other => return Err(format!("unknown part kind {other}")),
         })
     }
 }
@@ -204,7 +209,7 @@ fn take(rest: &mut Bytes) -> Option<Bytes> {
 fn all<T>(mut rest: Bytes, read: impl Fn(&mut Bytes) -> Option<T>) -> Result<Vec<T>, String> {
     let mut found = Vec::new();
     while !rest.is_empty() {
-        found.push(read(&mut rest).ok_or("a list that ends in the middle")?);
+        found.push(read(&mut rest).ok_or("truncated list")?);
     }
     Ok(found)
 }
@@ -213,18 +218,18 @@ fn object<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
     serde_json::from_slice(content).map_err(|error| error.to_string())
 }
 
-/// A path that leads nowhere but below the directory it is for.
+/// Decodes a relative path and checks that it cannot escape the data directory.
 fn path(content: Bytes) -> Result<String, String> {
-    let path = String::from_utf8(content.into()).map_err(|_| "a path that is no text")?;
+    let path = String::from_utf8(content.into()).map_err(|_| "file path is not valid UTF-8")?;
     let plain = |name: &str| !name.is_empty() && name != "." && name != "..";
     if path.split('/').all(plain) && !path.contains('\0') {
         Ok(path)
     } else {
-        Err(format!("{path:?} is no file's path"))
+        Err(format!("invalid file path {path:?}"))
     }
 }
 
-/// Writes parts.
+/// Writer of a backup stream.
 pub(crate) struct Writer<W> {
     out: W,
     sum: u32,
@@ -241,7 +246,9 @@ impl<W: Write> Writer<W> {
         let (kind, content) = part.encode();
         let length = u32::try_from(content.len()).ok();
         let length = length.filter(|length| *length <= PART_BYTES_MAX);
-        let length = length.ok_or_else(|| io::Error::other("a command too long for a backup"))?;
+        let length = length.ok_or_else(|| {
+            io::Error::other("a command exceeds the maximum size of a backup part")
+        })?;
         let mut head = [kind, 0, 0, 0, 0];
         head[1..].copy_from_slice(&length.to_be_bytes());
         self.sum = crc32c::crc32c_append(self.sum, &head);
@@ -256,7 +263,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads parts.
+/// Reader of a backup stream.
 pub(crate) struct Reader<R> {
     input: R,
     sum: u32,
@@ -277,7 +284,7 @@ impl<R: Read> Reader<R> {
         Ok(Self { input, sum: 0, at })
     }
 
-    /// The next part. After the last one there is none, which is what its reader knows.
+    /// Reads the next part. The caller must stop after the `End` part.
     pub(crate) fn part(&mut self) -> Result<Part, BackupError> {
         let from = self.at;
         let head = self.exactly(5)?;
@@ -285,7 +292,7 @@ impl<R: Read> Reader<R> {
         if length > PART_BYTES_MAX {
             return Err(BackupError::Malformed {
                 at: from,
-                what: format!("a part of {length} bytes"),
+                what: format!("part length of {length} bytes exceeds the maximum"),
             });
         }
         let content = self.exactly(length.into())?;
@@ -298,7 +305,8 @@ impl<R: Read> Reader<R> {
         part.map_err(|what| BackupError::Malformed { at: from, what })
     }
 
-    /// Memory is taken for what is there, whatever length was declared.
+    /// Reads exactly `length` bytes. Memory grows with the data actually read, not with the
+    /// declared length.
     fn exactly(&mut self, length: u64) -> Result<Bytes, BackupError> {
         let mut data = Vec::new();
         (&mut self.input).take(length).read_to_end(&mut data)?;
@@ -310,14 +318,14 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Nothing may follow.
+    /// Checks that the stream has no trailing data.
     pub(crate) fn end(&mut self) -> Result<(), BackupError> {
         let mut more = [0];
         match self.input.read(&mut more)? {
             0 => Ok(()),
             _ => Err(BackupError::Malformed {
                 at: self.at,
-                what: "something follows the end".to_owned(),
+                what: "unexpected data after the last part".to_owned(),
             }),
         }
     }

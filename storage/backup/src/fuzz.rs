@@ -1,4 +1,4 @@
-//! The fuzz target.
+//! Fuzz target for the backup format.
 
 use bytes::Bytes;
 use diwan_archive::{Position, Record};
@@ -6,7 +6,8 @@ use diwan_raft::LogId;
 
 use crate::format::{Entry, Head, Log, Part, Total, Writer};
 
-/// Any bytes are a backup or an error; and what a part holds whose checksum is right.
+/// Checks that arbitrary bytes never cause a panic, either as a whole backup or as the content of a
+/// part with a valid checksum.
 pub fn fuzz_backup(data: &[u8]) {
     let _ = crate::verify(data);
     if let Some((kind, content)) = data.split_first() {
@@ -14,7 +15,7 @@ pub fn fuzz_backup(data: &[u8]) {
     }
 }
 
-/// A backup with every kind of part, and the parts' contents.
+/// Returns the fuzz seeds: a backup with every kind of part, and the content of each part.
 pub fn seeds() -> Vec<Vec<u8>> {
     let parts = [
         Part::Head(Head::default()),
@@ -41,7 +42,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Part::End(Total::default()),
     ];
     let mut whole = Vec::new();
-    // A vector takes everything.
+    // Writing to a `Vec` cannot fail.
     if let Ok(mut writer) = Writer::begin(&mut whole) {
         for part in &parts {
             let _ = writer.part(part);

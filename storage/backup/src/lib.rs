@@ -1,10 +1,15 @@
-//! A backup: a node's logs and archives as one stream ([`write`]), and a data directory made of it ([`restore`]), with which a new cluster
-//! begins. [`verify`] reads one to its end.
+//! Backup and restore of a node's logs and archives.
 //!
-//! # Why it is so
-//! - A log is copied as what a node starts from after a crash: its newest snapshot and the entries behind it. So a backup writes nothing on the
-//!   node's disk, and needs no code that no restart needs.
-//! - Each log is copied behind a read barrier. Any member gives the same backup, and none lacks what was acknowledged before.
+//! [`write`] produces a backup as one stream. [`restore`] turns it into a data directory from which
+//! a new cluster starts. [`verify`] checks a backup without restoring it.
+//!
+//! # Design
+//!
+//! - A log is copied in the form from which a node recovers after a crash: the latest snapshot and
+//!   the entries after it. A backup therefore writes nothing to the node's disk, and a restore uses
+//!   the normal recovery code.
+//! - Each log is copied after a read barrier. Any member can serve the backup, and it contains
+//!   every write acknowledged before it started.
 
 mod format;
 pub mod fuzz;

@@ -1,10 +1,10 @@
-//! Reads a backup in its order: its head, each log with its parts, files, the end.
+//! Reads a backup in stream order: the header, each log with its parts, the files and the summary.
 
 use std::io::Read;
 
 use crate::format::{BackupError, Entry, Head, Log, Part, Reader, Total};
 
-/// Is given what a backup holds.
+/// Consumer of the content of a backup.
 pub(crate) trait Sink {
     type Error: From<BackupError>;
 
@@ -16,7 +16,8 @@ pub(crate) trait Sink {
     fn data(&mut self, data: &[u8]) -> Result<(), Self::Error>;
 }
 
-/// Reads a backup to its end: head and total. Of each log all entries must be there.
+/// Reads a whole backup into a sink and checks that no log entry is missing. Returns the sink, the
+/// header and the summary.
 pub(crate) fn read<S: Sink>(
     input: impl Read,
     begin: impl FnOnce(&Head) -> Result<S, S::Error>,
@@ -27,10 +28,10 @@ pub(crate) fn read<S: Sink>(
         what: what.to_owned(),
     };
     let Part::Head(head) = reader.part()? else {
-        return Err(wrong(reader.at, "it does not begin with its head").into());
+        return Err(wrong(reader.at, "the first part is not the header").into());
     };
     let mut sink = begin(&head)?;
-    // The last entry that was read of the current log, and the last one that there must be.
+    // Index of the last entry read from the current log, and the index at which that log must end.
     let mut entries = None::<(u64, u64)>;
     let mut in_file = false;
     loop {
@@ -38,12 +39,12 @@ pub(crate) fn read<S: Sink>(
         let part = reader.part()?;
         let ends_log = matches!(part, Part::Log(_) | Part::File(_) | Part::End(_));
         if ends_log && entries.take().is_some_and(|(read, last)| read != last) {
-            return Err(wrong(at, "entries of a log are missing").into());
+            return Err(wrong(at, "log entries are missing").into());
         }
         match part {
             Part::Log(log) => {
                 if log.after.0 > log.last.0 {
-                    return Err(wrong(at, "a log that ends before its snapshot").into());
+                    return Err(wrong(at, "a log ends before its snapshot").into());
                 }
                 in_file = false;
                 entries = Some((log.after.0, log.last.0));
@@ -52,11 +53,11 @@ pub(crate) fn read<S: Sink>(
             Part::State(data) if entries.is_some() => sink.state(&data)?,
             Part::Entries(all) => {
                 let Some((read, last)) = &mut entries else {
-                    return Err(wrong(at, "entries of no log").into());
+                    return Err(wrong(at, "log entries appear outside a log").into());
                 };
                 for entry in &all {
                     if entry.id.index != *read + 1 || entry.id.index > *last {
-                        return Err(wrong(at, "entries that do not follow each other").into());
+                        return Err(wrong(at, "log entries are not consecutive").into());
                     }
                     *read += 1;
                 }
@@ -72,7 +73,7 @@ pub(crate) fn read<S: Sink>(
                 reader.end()?;
                 return Ok((sink, head, total));
             }
-            _ => return Err(wrong(at, "a part that is not expected there").into()),
+            _ => return Err(wrong(at, "unexpected part").into()),
         }
     }
 }
@@ -102,9 +103,11 @@ impl Sink for Nowhere {
     }
 }
 
-/// Reads a backup to its end, and compares all checksums.
+/// Reads a whole backup and verifies all checksums.
+///
 /// # Errors
-/// It is none, or damaged; where, the error says.
+///
+/// Fails if the input is not a backup or is corrupt. The error gives the offset.
 pub fn verify(input: impl Read) -> Result<(Head, Total), BackupError> {
     let (_, head, total) = read(input, |_| Ok(Nowhere))?;
     Ok((head, total))

@@ -1,4 +1,4 @@
-//! Makes a data directory of a backup.
+//! Restores a backup into a new data directory.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
@@ -15,41 +15,44 @@ use diwan_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 use crate::format::{BackupError, Entry, Head, Log, Total};
 use crate::read::{Sink, read};
 
-/// What an archive is given at once.
+/// Maximum number of records queued in an archive between two syncs.
 const ENDED_MAX: usize = 4_096;
 
-/// Why nothing was restored. No node starts with a directory that is half restored; the next try begins anew.
+/// Error from a restore. A node does not start from a partially restored directory, and a new
+/// attempt starts from scratch.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The backup.
+    /// The backup is unreadable or corrupt.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// There is something already.
-    #[error(
-        "{0} is not empty: a backup is restored into an empty directory, and nothing was touched there"
-    )]
+    /// The target directory is not empty.
+    #[error("{0} is not empty and was left unchanged; restore the backup into an empty directory")]
     NotEmpty(PathBuf),
-    /// The directory.
+    /// The data directory could not be created or written.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// The disk.
+    /// A file operation failed.
     #[error("{path}: {error}")]
     Io {
-        /// Where.
+        /// Path of the data directory.
         path: PathBuf,
-        /// What the system says.
+        /// Underlying I/O error.
         error: io::Error,
     },
-    /// A node's name that is none.
-    #[error("the backup is of node {0:?}, which is no name: give the new one (--node IP:PORT)")]
+    /// The node name in the backup is not a valid address.
+    #[error("the backup has the invalid node name {0:?}; specify a name with --node IP:PORT")]
     Node(String),
 }
 
-/// Makes a node's data directory of a backup, in an empty directory. The node, which has the name of the one that was backed up if no
-/// other is given, is the only member of a new cluster. `last_command` says, by a log's name, what tells its state that it is an old copy:
-/// the world has seen what came after it.
+/// Restores a backup into the empty directory `path`.
+///
+/// The node becomes the only member of a new cluster. It keeps the name from the backup unless
+/// `node` is given. `last_command` returns, for a log name, a command to append. That command tells
+/// the state machine that its state is an old copy and that clients may have seen later changes.
+///
 /// # Errors
-/// The backup is damaged, the directory is not empty, or the disk fails.
+///
+/// Fails if the backup is corrupt, the directory is not empty or a write fails.
 pub fn restore(
     input: impl Read,
     path: &Path,
@@ -138,21 +141,22 @@ impl Restoring {
         Configuration::of(vec![self.node.clone()])
     }
 
-    /// The last entry says who the member is.
+    /// Finishes the current log by appending the last command and a configuration with this node as
+    /// the only member.
     fn end_log(&mut self) -> Result<(), RestoreError> {
         self.end_state()?;
         if let Some(archive) = self.archive.take() {
             archive.settle();
             if archive.status().lost > 0 {
                 return Err(self.io()(io::Error::other(
-                    "what has ended could not be written",
+                    "cannot write the archive records",
                 )));
             }
         }
         let Some(log) = self.log.take() else {
             return Ok(());
         };
-        // Without a time: the log's stays as it is.
+        // A timestamp of 0 leaves the log time unchanged.
         let stamped = |command: Bytes| Envelope::write(LogTime(0), Kind::Command, &command);
         let command = (self.last_command)(&log.name).map(stamped);
         let members = Payload::Configuration(Arc::new(self.members()));
@@ -240,7 +244,7 @@ impl Sink for Restoring {
                 ended_ms: record.ended_ms,
                 value: Box::new(move || record.value),
             });
-            // More than it can hold back would be lost.
+            // Wait regularly, because the archive drops records when its queue is full.
             if number % ENDED_MAX == ENDED_MAX - 1 {
                 archive.settle();
             }

@@ -1,4 +1,4 @@
-//! Makes a backup of a node that runs.
+//! Writes a backup of a running node.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -11,24 +11,24 @@ use diwan_runtime::{CopyError, LogCopy, NodeHandle};
 
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total, Writer};
 
-/// A group without a leader gets one within this, or has none.
+/// Maximum time to wait for a group to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a backup is made of.
+/// Data to include in a backup.
 pub struct Source {
-    /// What it is of.
+    /// Header of the backup.
     pub head: Head,
-    /// The node.
+    /// Node to back up.
     pub node: NodeHandle,
-    /// Its logs.
+    /// Names of the logs.
     pub logs: Vec<String>,
-    /// Where that is kept which has ended, by log.
+    /// Archive of each log that has one, by log name.
     pub archives: Vec<(String, Archive)>,
-    /// Other files that only grow, by their paths below the data directory.
+    /// Additional append-only files: the path relative to the data directory, and the path to read.
     pub files: Vec<(String, PathBuf)>,
 }
 
-/// Why a backup ended early.
+/// Error that aborts a backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     #[error(transparent)]
@@ -39,9 +39,13 @@ pub(crate) enum WriteError {
     Io(#[from] io::Error),
 }
 
-/// Writes a backup with all that was acknowledged before. It needs a thread that has nothing else to do.
+/// Writes a backup that contains every write acknowledged before the call. Blocks, so it needs a
+/// dedicated thread.
+///
 /// # Errors
-/// A log has no leader, or a disk or `out` fails: what was written has no end then, and is refused as a backup.
+///
+/// Fails if a log has no leader, or if the disk or `out` fails. The output then lacks its last part
+/// and is rejected as a backup.
 pub fn write(source: &Source, out: impl Write) -> io::Result<Total> {
     write_all(source, out).map_err(|error| match error {
         WriteError::Io(error) => error,
@@ -50,7 +54,8 @@ pub fn write(source: &Source, out: impl Write) -> io::Result<Total> {
 }
 
 fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
-    // All at first, so that they are of nearly one moment, however long it takes to write them.
+    // Capture all logs first, so that they reflect nearly the same moment however long the writing
+    // takes.
     let mut logs = Vec::new();
     for log in &source.logs {
         logs.extend(source.node.copy_log(log, LEADER_TIMEOUT)?);
@@ -67,7 +72,7 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     }
     for (name, path) in &source.files {
         let mut file = match File::open(path) {
-            // The oldest ones go.
+            // Retention may have deleted the file in the meantime.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
@@ -80,7 +85,7 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     Ok(total)
 }
 
-/// Reads to the end, piece by piece, and says how many bytes there were.
+/// Reads `input` to the end and passes it to `each` in chunks. Returns the total number of bytes.
 fn pieces(
     input: &mut dyn Read,
     mut each: impl FnMut(Vec<u8>) -> io::Result<()>,
@@ -121,7 +126,7 @@ fn write_log(
             id: entry.id,
             command: match entry.payload {
                 Payload::Data(command) => Some(command),
-                // Who the members are, the new cluster says itself.
+                // Membership is not copied, because the restored cluster has its own.
                 Payload::NoOp | Payload::Configuration(_) | Payload::ClusterId(_) => None,
             },
         });

@@ -1,62 +1,68 @@
-//! A block as it stands in the engine: commands that were appended together, and where in the log's history they belong.
+//! Block format of the external log store. A block holds commands that were appended together and
+//! their position in the log.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 const MAGIC: &[u8; 4] = b"DwBk";
 const VERSION: u8 = 1;
-/// Magic, version; number, term, nonce, first index; chain, count.
+/// Size of the block header: magic, version, number, term, nonce, first index, chain and count.
 const HEAD_BYTES: usize = 4 + 1 + 4 * 8 + 2 * 4;
 const CHECKSUM_BYTES: usize = 4;
 
-/// Bytes of a block without its commands.
+/// Size of a block without commands.
 pub const BLOCK_BYTES: usize = HEAD_BYTES + CHECKSUM_BYTES;
-/// Bytes of a block for each command beside the command's own.
+/// Size of the length prefix of each command.
 pub const COMMAND_BYTES: usize = 4;
 
-/// Commands that were appended together. In the engine: `"DwBk", u8 version, u64 number, u64 term, u64 nonce, u64 first, u32
-/// chain, u32 count`, for each command `u32 length` and its bytes, then CRC-32C of all this. Numbers are big-endian.
+/// Commands that were appended together.
+///
+/// The encoding is `"DwBk", u8 version, u64 number, u64 term, u64 nonce, u64 first, u32 chain, u32
+/// count`, then `u32 length` and the bytes of each command, then the CRC-32C of all preceding
+/// bytes. Integers are big-endian.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// Its number, from 0.
+    /// Zero-based block number.
     pub number: u64,
-    /// The term of the owner that wrote it.
+    /// Term of the owner that wrote the block.
     pub term: u64,
-    /// The owner's nonce.
+    /// Nonce of the owner that wrote the block.
     pub nonce: u64,
-    /// The index of its first command.
+    /// Index of the first command.
     pub first: u64,
-    /// The checksum of the block before it; of the first block, that of the log's name.
+    /// Checksum of the previous block. For the first block, the checksum of the log name.
     pub chain: u32,
-    /// The commands, at least one.
+    /// Commands of the block, at least one.
     pub commands: Vec<Bytes>,
 }
 
-/// Why bytes are no block.
+/// Error from decoding a block.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
-    /// They do not begin as blocks do.
-    #[error("it is not a block")]
+    /// The magic bytes are missing.
+    #[error("invalid magic bytes")]
     Magic,
-    /// Another version of Diwan wrote it.
+    /// The block has an unsupported format version.
     #[error(
-        "version {0} of the blocks' format, this program knows {VERSION}: run the version that wrote it"
+        "unsupported block format version {0} (this release supports {VERSION}); run the \
+         release that wrote it"
     )]
     Version(u8),
-    /// Its checksum is not that of its bytes.
-    #[error("its checksum is {found:08x}, its bytes' {computed:08x}: it was changed")]
+    /// The stored checksum does not match the content.
+    #[error("corrupt block: stored checksum {found:08x}, computed {computed:08x}")]
     Checksum {
-        /// The one in the block.
+        /// Checksum stored in the block.
         found: u32,
-        /// That of the bytes.
+        /// Checksum computed from the content.
         computed: u32,
     },
-    /// Its lengths are not those of its bytes.
-    #[error("its {0} bytes are not those that its lengths say")]
+    /// The length fields do not match the size of the block.
+    #[error("corrupt block: the length fields do not match its size of {0} bytes")]
     Length(usize),
 }
 
 impl Block {
-    /// The bytes for the engine, and their checksum, which is the next block's chain.
+    /// Encodes the block. Returns the bytes and the checksum, which becomes the next block's
+    /// `chain`.
     pub fn write(&self) -> (Bytes, u32) {
         let commands: usize = self
             .commands
@@ -80,9 +86,11 @@ impl Block {
         (out.freeze(), checksum)
     }
 
-    /// Reads a block and its checksum.
+    /// Decodes a block. Returns the block and its checksum.
+    ///
     /// # Errors
-    /// It is none, or was changed.
+    ///
+    /// Fails if the bytes are not a block or are corrupt.
     pub fn read(bytes: &Bytes) -> Result<(Self, u32), BlockError> {
         let length = || BlockError::Length(bytes.len());
         if !bytes.starts_with(MAGIC) {
@@ -127,13 +135,13 @@ impl Block {
         }
     }
 
-    /// The index of its last command.
+    /// Returns the index of the last command.
     pub fn last(&self) -> u64 {
         self.first + self.commands.len() as u64 - 1
     }
 }
 
-/// Blocks are smaller than 4 GiB.
+/// Converts a length to `u32`. Blocks are always smaller than 4 GiB.
 fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
@@ -180,7 +188,7 @@ mod tests {
             prop_assert!(Block::read(&bytes.slice(..end.index(bytes.len()))).is_err());
         }
 
-        /// A checksum is no proof: whatever follows it must be read or refused, too.
+        /// Arbitrary content with a valid checksum must be decoded correctly or rejected.
         #[test]
         fn any_bytes_are_read_or_refused(rest: Vec<u8>) {
             let mut bytes = [&MAGIC[..], &[VERSION], &rest].concat();

@@ -1,5 +1,7 @@
-//! What an engine must do, as a test of one: [`check`] runs every promise of the requests against it and panics, naming the
-//! promise, where it is broken. For real engines and for models of them.
+//! Conformance test for external log stores and their models.
+//!
+//! [`check`] tests every guarantee of the request types and panics with a description of the first
+//! one that is violated.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,10 +13,14 @@ use bytes::Bytes;
 
 use crate::{Failure, Head, Reply, Request, Seen, VALUE_BYTES_MAX};
 
-/// Checks the engine that `ask` asks. Each promise is checked on a log of its own, whose name begins with `prefix`; none of
-/// them may have been used before, and `ask` opens them.
+/// Runs the conformance test against the store that `ask` sends requests to.
+///
+/// Each guarantee is tested on a separate log whose name starts with `prefix`. These logs must not
+/// have been used before, and `ask` must open them.
+///
 /// # Panics
-/// If the engine breaks a promise, or cannot be reached.
+///
+/// Panics if the store violates a guarantee or is unreachable.
 pub async fn check<A, R>(prefix: &str, ask: A)
 where
     A: Fn(String, Request) -> R,
@@ -39,7 +45,7 @@ where
     extremes(&log("extremes")).await;
 }
 
-/// One log of the engine.
+/// One log in the store under test.
 struct Log<'a, A> {
     name: String,
     ask: &'a A,
@@ -62,7 +68,7 @@ where
     async fn look(&self) -> Head {
         match self.ask(Request::Look).await {
             Reply::Head(head) => head,
-            other => panic!("Look: {other:?}"),
+            other => panic!("unexpected response to Look: {other:?}"),
         }
     }
 
@@ -71,23 +77,23 @@ where
         match self.ask(Request::Take { seen, owner }).await {
             Reply::Taken { term } => Some(term),
             Reply::Refused => None,
-            other => panic!("Take: {other:?}"),
+            other => panic!("unexpected response to Take: {other:?}"),
         }
     }
 
-    /// Takes the log as it stands.
+    /// Takes ownership of the log in its current state. Returns the new term.
     async fn owned(&self, owner: &str) -> u64 {
         let seen = self.look().await.seen;
         let term = self.take(seen, owner).await;
-        term.unwrap_or_else(|| panic!("{}: nobody else takes it", self.name))
+        term.unwrap_or_else(|| panic!("{}: an uncontended Take must succeed", self.name))
     }
 
-    /// Whether it was carried out.
+    /// Sends a request and returns whether the store executed it.
     async fn done(&self, request: Request) -> bool {
         match self.ask(request).await {
             Reply::Done => true,
             Reply::Refused => false,
-            other => panic!("neither done nor refused: {other:?}"),
+            other => panic!("expected Done or Refused, got {other:?}"),
         }
     }
 
@@ -98,28 +104,29 @@ where
     async fn read(&self, from: u64, bytes_max: usize) -> Vec<Bytes> {
         match self.ask(Request::Read { from, bytes_max }).await {
             Reply::Blocks(blocks) => blocks,
-            other => panic!("Read: {other:?}"),
+            other => panic!("unexpected response to Read: {other:?}"),
         }
     }
 
     async fn piece(&self, snapshot: u64, piece: u32) -> Option<Bytes> {
         match self.ask(Request::GetPiece { snapshot, piece }).await {
             Reply::Piece(piece) => piece,
-            other => panic!("GetPiece: {other:?}"),
+            other => panic!("unexpected response to GetPiece: {other:?}"),
         }
     }
 
-    /// Cleans until nothing is left, and returns how many requests it took; None if one is refused.
+    /// Repeats `Clean` until nothing is left. Returns the number of requests, or `None` if one is
+    /// rejected.
     async fn clean(&self, term: u64, keep: u64, below: u64) -> Option<usize> {
         for requests in 1..1000 {
             match self.ask(Request::Clean { term, keep, below }).await {
                 Reply::Cleaned { more: false } => return Some(requests),
                 Reply::Cleaned { more: true } => {}
                 Reply::Refused => return None,
-                other => panic!("Clean: {other:?}"),
+                other => panic!("unexpected response to Clean: {other:?}"),
             }
         }
-        panic!("Clean says forever that there is more");
+        panic!("Clean never finished");
     }
 }
 
@@ -151,7 +158,7 @@ fn seal(term: u64, over: Option<&str>, snapshot: &str) -> Request {
     }
 }
 
-/// Both at the same time.
+/// Runs two futures concurrently and returns both outputs.
 async fn together<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> (T, T) {
     let (mut one, mut other) = (pin!(one), pin!(other));
     let (mut first, mut second) = (None, None);
@@ -185,17 +192,28 @@ where
     R: Future<Output = Attempt<Reply>>,
 {
     let head = log.look().await;
-    assert_eq!(head.owner, None, "nobody owns a new log");
+    assert_eq!(head.owner, None, "a new log has no owner");
     assert_eq!(head.snapshot, None, "a new log has no snapshot");
     assert_eq!(head.seen.next, 0, "a new log's first block is 0");
-    assert_eq!(head, log.look().await, "looking changes nothing");
-    assert!(log.read(0, 1 << 20).await.is_empty(), "nor has it blocks");
-    assert_eq!(log.piece(0, 0).await, None, "nor pieces");
+    assert_eq!(head, log.look().await, "Look must not change the log");
+    assert!(
+        log.read(0, 1 << 20).await.is_empty(),
+        "a new log has no blocks"
+    );
+    assert_eq!(
+        log.piece(0, 0).await,
+        None,
+        "a new log has no snapshot chunks"
+    );
     assert!(
         !log.append(head.seen.term, 0, b"x").await,
-        "who owns it not appends nothing"
+        "only the owner may append"
     );
-    assert_eq!(head, log.look().await, "what is refused changes nothing");
+    assert_eq!(
+        head,
+        log.look().await,
+        "a rejected request must not change the log"
+    );
 }
 
 async fn appends<A, R>(log: &Log<'_, A>, other: &Log<'_, A>)
@@ -207,32 +225,39 @@ where
     let before = log.look().await;
     assert!(
         !log.append(term, 1, b"one").await,
-        "not the next block's number"
+        "Append must reject a block number other than the next"
     );
     assert!(
         !log.append(term + 1, 0, b"zero").await,
-        "a term that is not yet"
+        "Append must reject a future term"
     );
     assert!(
         !log.append(term - 1, 0, b"zero").await,
-        "a term that is no more"
+        "Append must reject a past term"
     );
-    assert_eq!(before, log.look().await, "what is refused changes nothing");
+    assert_eq!(
+        before,
+        log.look().await,
+        "a rejected request must not change the log"
+    );
     assert!(log.append(term, 0, b"zero").await);
     assert_eq!(log.look().await.seen.next, 1);
     assert!(
         !log.append(term, 0, b"zero").await,
-        "a block is appended once"
+        "Append must reject a duplicate block"
     );
     assert!(
         !log.append(term, 0, b"another").await,
-        "nor is it written over"
+        "Append must not overwrite a block"
     );
-    assert!(!log.append(term, 2, b"two").await, "a number ahead");
+    assert!(
+        !log.append(term, 2, b"two").await,
+        "Append must not leave a gap"
+    );
     assert!(log.append(term, 1, b"").await, "a block may be empty");
     assert!(
         log.append(term, 2, &[0, 255, b'\'', b'\\']).await,
-        "any bytes"
+        "a block may contain arbitrary bytes"
     );
     assert_eq!(
         log.read(0, 1 << 20).await,
@@ -240,7 +265,7 @@ where
     );
     let head = log.look().await;
     assert_eq!((head.seen.next, head.owner.as_deref()), (3, Some("a")));
-    assert_eq!(head.seen.term, term, "Look tells the owner's term");
+    assert_eq!(head.seen.term, term, "Look must return the owner's term");
 
     let (first, second) = together(
         log.append(term, 3, b"first"),
@@ -249,7 +274,7 @@ where
     .await;
     assert!(
         first != second,
-        "of two blocks of one number one is appended"
+        "exactly one of two concurrent appends with the same number must succeed"
     );
     let block: &[u8] = if first { b"first" } else { b"second" };
     assert_eq!(log.read(3, 1 << 20).await, [block]);
@@ -257,11 +282,11 @@ where
     assert_eq!(
         other.look().await.seen.next,
         0,
-        "another log stands where it stood"
+        "Append must not affect another log"
     );
     assert!(
         !other.append(term, 0, b"zero").await,
-        "a term is of one log"
+        "a term is valid only for its own log"
     );
     assert!(other.read(0, 1 << 20).await.is_empty());
 }
@@ -301,40 +326,54 @@ where
         assert_eq!(
             log.take(wrong, "x").await,
             None,
-            "it was never seen as {wrong:?}"
+            "Take must reject the mismatching state {wrong:?}"
         );
     }
     assert_eq!(log.look().await.owner, None);
 
-    let first = log.take(new, "a").await.expect("it stands as it was seen");
+    let first = log
+        .take(new, "a")
+        .await
+        .expect("Take must succeed if the log is unchanged");
     let head = log.look().await;
     assert_eq!((head.seen.term, head.owner.as_deref()), (first, Some("a")));
-    assert_ne!(head.seen.beat, new.beat, "a take changes the beat");
-    assert_eq!(log.take(new, "b").await, None, "somebody took it meanwhile");
-    assert_eq!(log.take(new, "a").await, None, "be it the same owner");
+    assert_ne!(head.seen.beat, new.beat, "Take must change the beat");
+    assert_eq!(
+        log.take(new, "b").await,
+        None,
+        "Take must fail after another Take"
+    );
+    assert_eq!(
+        log.take(new, "a").await,
+        None,
+        "a stale Take must fail even for the same owner"
+    );
 
     assert!(log.append(first, 0, b"zero").await);
     assert_eq!(
         log.take(head.seen, "b").await,
         None,
-        "a block was appended meanwhile"
+        "Take must fail after an Append"
     );
     let seen = log.look().await.seen;
     let second = log
         .take(seen, "b")
         .await
-        .expect("an owner that stands still is replaced");
-    assert!(second > first, "terms grow");
+        .expect("Take must replace an inactive owner");
+    assert!(second > first, "terms must increase");
     assert!(
         !log.append(first, 1, b"one").await,
-        "the first owner appends nothing from then on"
+        "a former owner must not append"
     );
     assert!(log.append(second, 1, b"one").await);
     let seen = log.look().await.seen;
-    let third = log.take(seen, "b").await.expect("an owner may take again");
-    assert!(third > second, "and has another term then");
+    let third = log
+        .take(seen, "b")
+        .await
+        .expect("the owner may take the log again");
+    assert!(third > second, "a repeated Take must start a new term");
     assert!(!log.append(second, 2, b"two").await);
-    assert_eq!(log.look().await.seen.next, 2, "a take keeps the blocks");
+    assert_eq!(log.look().await.seen.next, 2, "Take must keep the blocks");
 }
 
 async fn takes_that_meet<A, R>(log: &Log<'_, A>)
@@ -348,12 +387,13 @@ where
         let (term, owner) = match terms {
             (Some(term), None) => (term, "a"),
             (None, Some(term)) => (term, "b"),
-            other => panic!("one of two takes succeeds: {other:?}"),
+            other => panic!("exactly one of two concurrent takes must succeed: {other:?}"),
         };
         let head = log.look().await;
         assert_eq!((head.seen.term, head.owner.as_deref()), (term, Some(owner)));
     }
-    // An append and a take that meet: whatever comes first, nothing is lost and nobody appends after the take.
+    // Race an append against a take. In either order, no block is lost and the old owner cannot
+    // append after the take.
     for _ in 0..10 {
         let head = log.look().await;
         let (term, next) = (head.seen.term, head.seen.next);
@@ -365,7 +405,11 @@ where
         let (appended, _) = together(log.append(term, next, b"x"), take).await;
         let now = log.look().await;
         assert_eq!(now.seen.next, next + u64::from(appended));
-        assert_eq!(appended, taken.borrow().is_none(), "one of them is refused");
+        assert_eq!(
+            appended,
+            taken.borrow().is_none(),
+            "exactly one of a concurrent Append and Take must succeed"
+        );
     }
 }
 
@@ -377,7 +421,7 @@ where
     let seen = log.look().await.seen;
     assert!(
         !log.done(Request::Beat { term: seen.term }).await,
-        "nobody beats"
+        "Beat must fail without an owner"
     );
     let term = log.owned("a").await;
     let mut beats = BTreeSet::new();
@@ -386,17 +430,27 @@ where
     for _ in 0..3 {
         assert!(log.done(Request::Beat { term }).await);
         let now = log.look().await.seen;
-        assert!(beats.insert(now.beat), "another beat each time");
+        assert!(
+            beats.insert(now.beat),
+            "each Beat must produce a new beat value"
+        );
         assert_eq!(
             (now.term, now.next),
             (seen.term, seen.next),
-            "and nothing else"
+            "Beat must not change the term or the next block number"
         );
     }
     assert!(!log.done(Request::Beat { term: term + 1 }).await);
     assert!(beats.contains(&log.look().await.seen.beat));
-    assert_eq!(log.take(seen, "b").await, None, "the owner beat meanwhile");
-    assert!(log.append(term, 0, b"zero").await, "and still owns it");
+    assert_eq!(
+        log.take(seen, "b").await,
+        None,
+        "Take must fail after a Beat"
+    );
+    assert!(
+        log.append(term, 0, b"zero").await,
+        "a failed Take must not change the owner"
+    );
 }
 
 async fn resigns<A, R>(log: &Log<'_, A>)
@@ -414,31 +468,47 @@ where
     assert_eq!(
         (head.owner, head.seen.next),
         (None, 1),
-        "nobody owns it, and the block is there"
+        "Resign must clear the owner and keep the blocks"
     );
     for term in [first, head.seen.term] {
-        assert!(!log.done(Request::Resign { term }).await, "nobody resigns");
-        assert!(!log.done(Request::Beat { term }).await, "nobody beats");
-        assert!(!log.append(term, 1, b"one").await, "nobody appends");
+        assert!(
+            !log.done(Request::Resign { term }).await,
+            "Resign must fail without an owner"
+        );
+        assert!(
+            !log.done(Request::Beat { term }).await,
+            "Beat must fail without an owner"
+        );
+        assert!(
+            !log.append(term, 1, b"one").await,
+            "Append must fail without an owner"
+        );
         assert!(
             !log.done(put(term, 1, 0, b"x")).await,
-            "nobody writes pieces"
+            "PutPiece must fail without an owner"
         );
-        assert!(!log.done(seal(term, None, "1")).await, "nobody seals");
-        assert_eq!(log.clean(term, 1, 1).await, None, "nobody cleans");
+        assert!(
+            !log.done(seal(term, None, "1")).await,
+            "Seal must fail without an owner"
+        );
+        assert_eq!(
+            log.clean(term, 1, 1).await,
+            None,
+            "Clean must fail without an owner"
+        );
     }
     assert_eq!(
         log.take(owned, "b").await,
         None,
-        "it was resigned meanwhile"
+        "Take must fail after a Resign"
     );
     let second = log
         .take(head.seen, "b")
         .await
-        .expect("it stands as it was seen");
+        .expect("Take must succeed if the log is unchanged");
     assert!(
         second > first && second > head.seen.term,
-        "terms grow over a resignation"
+        "terms must increase across a resignation"
     );
     assert!(!log.append(first, 1, b"one").await);
     assert!(log.append(second, 1, b"one").await);
@@ -463,7 +533,11 @@ where
     assert!(!log.done(put(stale, 1, 1, b"other")).await);
     assert!(!log.done(seal(stale, Some("one"), "two")).await);
     assert_eq!(log.clean(stale, 2, 1).await, None);
-    assert_eq!(head, log.look().await, "what is refused changes nothing");
+    assert_eq!(
+        head,
+        log.look().await,
+        "a rejected request must not change the log"
+    );
     assert_eq!(log.read(0, 1 << 20).await, [&b"zero"[..]]);
     assert_eq!(log.piece(1, 0).await.as_deref(), Some(&b"piece"[..]));
     assert_eq!(log.piece(1, 1).await, None);
@@ -490,22 +564,26 @@ where
         (39, 5),
     ] {
         let blocks = log.read(from, bytes_max).await;
-        assert!(!blocks.is_empty(), "at least one");
+        assert!(!blocks.is_empty(), "Read must return at least one block");
         for (number, read) in (from..).zip(&blocks) {
-            assert_eq!(read[..], block(number)[..], "in order, without a gap");
+            assert_eq!(
+                read[..],
+                block(number)[..],
+                "Read must return consecutive blocks"
+            );
         }
         let bytes: usize = blocks.iter().map(Bytes::len).sum();
         let last = blocks.last().map_or(0, Bytes::len);
         assert!(
             bytes <= bytes_max + last,
-            "{bytes} bytes, {bytes_max} were wanted"
+            "Read returned {bytes} bytes for a limit of {bytes_max}"
         );
     }
     let mut next = 0;
     while next < 40 {
         next += log.read(next, 1000).await.len() as u64;
     }
-    assert_eq!(next, 40, "by and by all are read");
+    assert_eq!(next, 40, "repeated reads must return all blocks");
     assert!(log.read(40, 1 << 20).await.is_empty());
     assert!(log.read(1000, 1 << 20).await.is_empty());
 }
@@ -523,9 +601,17 @@ where
         assert!(log.append(term, number, &large).await);
     }
     let blocks = log.read(0, 2 * VALUE_BYTES_MAX).await;
-    assert!((2..=3).contains(&blocks.len()), "{} blocks", blocks.len());
+    assert!(
+        (2..=3).contains(&blocks.len()),
+        "Read returned {} blocks, expected 2 or 3",
+        blocks.len()
+    );
     assert!(blocks.iter().all(|block| block[..] == large[..]));
-    assert_eq!(log.read(0, 1).await.len(), 1, "one, even if it is larger");
+    assert_eq!(
+        log.read(0, 1).await.len(),
+        1,
+        "Read must return one block even if it exceeds the limit"
+    );
     assert!(log.done(put(term, 1, 0, &large)).await);
     assert_eq!(log.piece(1, 0).await.as_deref(), Some(&large[..]));
 }
@@ -547,7 +633,7 @@ where
     }
     assert!(
         log.done(put(term, 1, 1, b"e")).await,
-        "over one of the same number"
+        "PutPiece must overwrite a chunk with the same number"
     );
     for (snapshot, piece, data) in [
         (1, 0, "a"),
@@ -567,12 +653,12 @@ where
     assert_eq!(
         log.look().await.snapshot,
         None,
-        "pieces are no snapshot until it is sealed"
+        "chunks must not form a snapshot before Seal"
     );
     assert_eq!(
         other.piece(1, 0).await,
         None,
-        "another log has none of them"
+        "PutPiece must not affect another log"
     );
 }
 
@@ -584,7 +670,7 @@ where
     let term = log.owned("a").await;
     assert!(
         !log.done(seal(term, Some("zero"), "one")).await,
-        "there is none yet"
+        "Seal must fail if the expected snapshot does not exist"
     );
     assert!(!log.done(seal(term + 1, None, "one")).await);
     assert_eq!(log.look().await.snapshot, None);
@@ -592,11 +678,11 @@ where
     assert_eq!(log.look().await.snapshot.as_deref(), Some("one"));
     assert!(
         !log.done(seal(term, None, "zero")).await,
-        "one that comes late"
+        "a delayed Seal must fail"
     );
     assert!(
         !log.done(seal(term, Some("zero"), "two")).await,
-        "over another"
+        "Seal must fail if another snapshot is current"
     );
     assert_eq!(log.look().await.snapshot.as_deref(), Some("one"));
     assert!(log.done(seal(term, Some("one"), "two")).await);
@@ -605,13 +691,13 @@ where
     assert_eq!(
         (head.seen.term, head.owner.as_deref()),
         (term, Some("a")),
-        "nothing else changes"
+        "Seal must not change the term or the owner"
     );
     log.owned("b").await;
     assert_eq!(
         log.look().await.snapshot.as_deref(),
         Some("two"),
-        "a take keeps it"
+        "Take must keep the snapshot"
     );
 }
 
@@ -635,20 +721,23 @@ where
     assert_eq!(
         log.clean(term + 1, 2, 20).await,
         None,
-        "the owner's term is another"
+        "Clean must reject a wrong term"
     );
     assert_eq!(
         log.read(0, 1 << 20).await.len(),
         30,
-        "nothing is deleted then"
+        "a rejected Clean must not delete anything"
     );
     assert!(log.piece(1, 149).await.is_some());
 
     let requests = log.clean(term, 2, 20).await;
-    assert!(requests > Some(1), "a bounded number at a time");
+    assert!(
+        requests > Some(1),
+        "each Clean must delete a bounded number of items"
+    );
     assert!(
         log.read(0, 1 << 20).await.is_empty(),
-        "a deleted block is not there, nor what follows it"
+        "Read from a deleted block must return nothing"
     );
     assert!(log.read(19, 1 << 20).await.is_empty());
     let left: Vec<u8> = log
@@ -660,7 +749,7 @@ where
     assert_eq!(
         left,
         (20..30).collect::<Vec<u8>>(),
-        "from `below` on they stay"
+        "Clean must keep the blocks from `below` on"
     );
     for piece in [0, 1, 63, 64, 149] {
         assert_eq!(log.piece(1, piece).await, None);
@@ -668,26 +757,30 @@ where
     for (snapshot, piece) in [(2, 0), (2, 1)] {
         assert!(
             log.piece(snapshot, piece).await.is_some(),
-            "the snapshot stays"
+            "Clean must keep the current snapshot"
         );
     }
     assert!(
         log.piece(3, 0).await.is_some(),
-        "and a later one, which is being written"
+        "Clean must keep a later snapshot that is being written"
     );
     assert_eq!(log.look().await.seen.next, 30);
     assert!(
         !log.append(term, 0, b"x").await,
-        "a deleted block is not appended again"
+        "Append must reject the number of a deleted block"
     );
     assert!(log.append(term, 30, b"x").await);
     assert_eq!(
         log.clean(term, 2, 20).await,
         Some(1),
-        "nothing more is to be deleted"
+        "a repeated Clean must finish in one request"
     );
     assert!(log.clean(term, 2, u64::MAX).await.is_some());
-    assert_eq!(log.look().await.seen.next, 31, "even if no block is left");
+    assert_eq!(
+        log.look().await.seen.next,
+        31,
+        "the next block number must survive the deletion of all blocks"
+    );
     assert!(log.append(term, 31, b"y").await);
     assert_eq!(log.read(31, 1 << 20).await, [&b"y"[..]]);
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::{Block, Owner, Position, Snapshot};
 
-/// Whatever is read of bytes, as a block or a record, is written in a form that is read again as the same. Also behind a
-/// checksum that is right, so that more than checksums is put to the test.
+/// Checks that bytes that decode as a block or a record survive a round trip. The input is also
+/// tried with a valid checksum appended, to reach the code after the checksum check.
 pub fn fuzz_blocks(data: &[u8]) {
     let checksum = crc32c::crc32c(data).to_be_bytes();
     for bytes in [data.to_vec(), [data, &checksum].concat()] {
@@ -25,7 +25,7 @@ pub fn fuzz_blocks(data: &[u8]) {
     }
 }
 
-/// One of each kind, to begin with.
+/// Returns one fuzz seed of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let block = Block {
         number: 7,

@@ -1,17 +1,23 @@
-//! A log on an engine that a company already operates: etcd, or a database that speaks PostgreSQL's wire. The protocol is pure:
-//! it asks the engine by [`Request`]s, whose replies may be lost or late, and knows no clock but the one it is given.
+//! Protocol for keeping a replicated log in an external log store: etcd or a PostgreSQL-compatible
+//! database.
 //!
-//! Commands stand in the engine in numbered blocks. One node owns the log, in a term; each transaction that changes the log
-//! checks the term, and an append the block's number, too: whoever was an owner can change nothing any more, however late
-//! what it sent arrives. An owner whose reply is lost looks at what stands in the block's place before anything else, and
-//! sends the same bytes again if nothing does. The lease only tells others when to take the log; nothing rests on it but
-//! lease reads, if they are opted in.
+//! The protocol performs no I/O and reads no clock. It emits [`Request`]s, whose responses may be
+//! lost or delayed. Start reading at `Log`.
 //!
-//! # Why it is so
-//! - An owner shows its life by beats in the engine, in etcd, too, and not by etcd's leases: one protocol for both engines, one
-//!   simulator, and a lease that nobody but the configuration extends.
-//! - Every read waits for the end of the log as the engine has it, on the owner, too: the owner may be the last to hear that its
-//!   block stands there.
+//! Commands are stored in numbered blocks. One node owns the log for a term. Every transaction that
+//! changes the log checks the term, and an append also checks the block number. A former owner
+//! therefore cannot change anything, however late its requests arrive. If the response to an append
+//! is lost, the owner first reads that block number and resends the same bytes if no block is
+//! there. The lease only determines when other nodes try to take over. Safety does not depend on
+//! it, except for the optional lease reads.
+//!
+//! # Design
+//!
+//! - An owner signals liveness by writing heartbeats ("beats") to the store. etcd's own leases are
+//!   not used. Both stores thus share one protocol and one simulator, and only the configuration
+//!   determines the lease duration.
+//! - Every read waits until the node has applied the log up to the store's current end. This
+//!   includes the owner, which may be the last node to learn that its own block was written.
 
 mod block;
 #[cfg(feature = "contract")]

@@ -1,4 +1,5 @@
-//! What stands in the engine as text, for those who look at it with the engine's own tools: who owns a log, and its snapshot.
+//! Owner and snapshot records of a log. They are stored as text so that operators can inspect them
+//! with the store's own tools.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,67 +7,70 @@ use std::time::Duration;
 
 use crate::block::Block;
 
-/// Who owns a log, as text: `v1 NONCE LEASE_MS NAME`.
+/// Owner record of a log, stored as `v1 NONCE LEASE_MS NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// Another one each time a log is taken.
+    /// Random value that differs for each takeover.
     pub nonce: u64,
-    /// Others leave it the log as long as it shows a sign of life this often.
+    /// Lease duration. Other nodes do not take over while the owner writes at least once per lease.
     pub lease: Duration,
-    /// The node.
+    /// Name of the owning node.
     pub name: String,
 }
 
 impl Owner {
-    /// The nonce of one who copies a log here: until it resigns, not all of the log is there, and no node takes it.
+    /// Nonce used while a log is being copied into the store. The log is incomplete until that
+    /// owner resigns, and no node takes it over.
     pub const COPYING: u64 = 0;
 }
 
-/// A snapshot of a log, as text: `v1 ID next=N index=N epoch=N chain=HEX pieces=N bytes=N crc=HEX`.
+/// Snapshot record of a log, stored as `v1 ID next=N index=N epoch=N chain=HEX pieces=N bytes=N
+/// crc=HEX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// A number that is higher than those of all earlier ones.
+    /// Snapshot ID, higher than those of all earlier snapshots.
     pub id: u64,
-    /// What it holds.
+    /// Log position that the snapshot covers.
     pub position: Position,
-    /// Its pieces.
+    /// Number of chunks.
     pub pieces: u32,
-    /// Bytes of all pieces.
+    /// Total size of the chunks.
     pub bytes: u64,
-    /// CRC-32C of all pieces.
+    /// CRC-32C of the concatenated chunks.
     pub checksum: u32,
 }
 
-/// How far a state has come in its log.
+/// Position up to which a log has been applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The number of the first block that is not in it.
+    /// Number of the first block not yet applied.
     pub next: u64,
-    /// The index of the last command in it; 0 if there is none.
+    /// Index of the last applied command, or 0 if there is none.
     pub index: u64,
-    /// The term of the last block in it.
+    /// Term of the last applied block.
     pub epoch: u64,
-    /// The checksum of the last block in it.
+    /// Checksum of the last applied block.
     pub chain: u32,
 }
 
 /// The reason why a block does not continue a log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
-    #[error("it calls itself block {0}")]
+    #[error("its header has block number {0}")]
     Number(u64),
     #[error(
-        "it follows a block with checksum {found:08x}, not {expected:08x}: it is of another log, or the one before it was changed"
+        "it expects a previous block with checksum {found:08x}, not {expected:08x} (it \
+         belongs to another log, or the previous block was modified)"
     )]
     Checksum { found: u32, expected: u32 },
-    #[error("it begins with command {found}, not {expected}")]
+    #[error("its first command has index {found}, expected {expected}")]
     FirstCommand { found: u64, expected: u64 },
-    #[error("it is of term {found}, the one before it of {previous}")]
+    #[error("its term {found} is lower than the previous block's term {previous}")]
     Term { found: u64, previous: u64 },
 }
 
 impl Position {
-    /// The beginning of a log.
+    /// Returns the position at the start of the named log.
     pub fn beginning(log: &str) -> Self {
         Self {
             next: 0,
@@ -98,7 +102,7 @@ impl Position {
         Ok(())
     }
 
-    /// The position behind a block with this checksum.
+    /// Returns the position after `block`, whose checksum is `checksum`.
     pub fn after(block: &Block, checksum: u32) -> Self {
         Self {
             next: block.number + 1,
@@ -109,9 +113,9 @@ impl Position {
     }
 }
 
-/// A text in the engine is not one that this version of Diwan writes.
+/// A record in the store is not in the format of this Diwan version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not {1} of this version of Diwan")]
+#[error("cannot parse `{0}` as {1} of this Diwan version")]
 pub struct RecordError(String, &'static str);
 
 impl fmt::Display for Owner {
@@ -133,7 +137,7 @@ impl FromStr for Owner {
                 name: parts.next()?.to_owned(),
             })
         };
-        read().ok_or_else(|| RecordError(text.to_owned(), "an owner"))
+        read().ok_or_else(|| RecordError(text.to_owned(), "an owner record"))
     }
 }
 
@@ -175,7 +179,7 @@ impl FromStr for Snapshot {
             };
             parts.next().is_none().then_some(snapshot)
         };
-        read().ok_or_else(|| RecordError(text.to_owned(), "a snapshot"))
+        read().ok_or_else(|| RecordError(text.to_owned(), "a snapshot record"))
     }
 }
 

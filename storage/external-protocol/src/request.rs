@@ -1,170 +1,187 @@
-//! What a log asks of its engine, and what the engine says. Each request is about one log and is carried out in one transaction
-//! of the engine, or not at all. A request may come late, even after its sender gave it up, and its reply may be lost.
+//! Requests to an external log store, and their responses.
+//!
+//! Each request concerns one log and is executed atomically in one transaction of the store. A
+//! request may arrive late, even after the sender has timed out, and its response may be lost.
 
 use bytes::Bytes;
 
-/// The most bytes of one block or piece of a snapshot, as the engine sees it: etcd refuses requests above 1.5 MiB
+/// Maximum size of a block or snapshot chunk in the store. etcd rejects requests above 1.5 MiB
 /// (`etcd-io/etcd:server/embed/config.go`, `DefaultMaxRequestBytes`).
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// A request to the engine about one log.
+/// A request to the external log store about one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Tells how the log stands, no older than this request: [`Reply::Head`].
+    /// Reads the log head linearizably. The response is [`Reply::Head`].
     Look,
-    /// Makes `owner` the log's owner if the log still stands as it was `seen`: [`Reply::Taken`] with a term above all earlier
-    /// ones of the log, or [`Reply::Refused`]. What an earlier owner asks for from then on is refused.
+    /// Makes `owner` the owner if the log is still in the state `seen`.
+    ///
+    /// The response is [`Reply::Taken`] with a term higher than all earlier terms of the log, or
+    /// [`Reply::Refused`]. After a takeover, the store rejects all requests of earlier owners.
     Take {
-        /// How the log stood.
+        /// State of the log when it was last polled.
         seen: Seen,
-        /// Who owns it then: [`crate::Owner`] as text, not empty.
+        /// New owner: a [`crate::Owner`] as a non-empty string.
         owner: String,
     },
-    /// Changes the owner's beat, so that others see it live: [`Reply::Done`], or [`Reply::Refused`] if the owner's term is another.
+    /// Changes the beat value to show that the owner is alive. The response is [`Reply::Done`], or
+    /// [`Reply::Refused`] if `term` is not the owner's term.
     Beat {
         /// The owner's term.
         term: u64,
     },
-    /// Leaves the log without an owner and changes the beat: [`Reply::Done`], or [`Reply::Refused`] if the owner's term is another.
+    /// Clears the owner and changes the beat value. The response is [`Reply::Done`], or
+    /// [`Reply::Refused`] if `term` is not the owner's term.
     Resign {
         /// The owner's term.
         term: u64,
     },
-    /// Appends a block: [`Reply::Done`], or [`Reply::Refused`] and nothing is written if the owner's term is another, or if
-    /// `number` is not the next block's, or if there is such a block.
+    /// Appends a block. The response is [`Reply::Done`] on success.
+    ///
+    /// The store responds with [`Reply::Refused`] and writes nothing if `term` is not the owner's
+    /// term, if `number` is not the next block number, or if the block exists.
     Append {
         /// The owner's term.
         term: u64,
-        /// The block's number, from 0.
+        /// Zero-based block number.
         number: u64,
-        /// Its bytes, at most [`VALUE_BYTES_MAX`].
+        /// Encoded block of at most [`VALUE_BYTES_MAX`] bytes.
         block: Bytes,
     },
-    /// Returns blocks as they stand, no older than this request, by growing number and without a gap, beginning with block
-    /// `from`: [`Reply::Blocks`], empty if there is no such block. At least one if there is one, even if it is larger than
-    /// `bytes_max`.
+    /// Reads consecutive blocks linearizably, starting at block `from`.
+    ///
+    /// The response is [`Reply::Blocks`], which is empty if block `from` does not exist. Otherwise
+    /// it has at least one block, even if that exceeds `bytes_max`.
     Read {
-        /// The first one's number.
+        /// Number of the first block.
         from: u64,
-        /// About how many bytes of blocks are wanted at most.
+        /// Approximate maximum total size of the blocks.
         bytes_max: usize,
     },
-    /// Writes one piece of a snapshot, over one of the same number: [`Reply::Done`], or [`Reply::Refused`] if the owner's term
-    /// is another.
+    /// Writes a snapshot chunk, replacing any chunk with the same number. The response is
+    /// [`Reply::Done`], or [`Reply::Refused`] if `term` is not the owner's term.
     PutPiece {
         /// The owner's term.
         term: u64,
-        /// The snapshot, by a number that is higher than those of all earlier ones.
+        /// Snapshot ID, higher than those of all earlier snapshots.
         snapshot: u64,
-        /// The piece's number, from 0.
+        /// Zero-based chunk number.
         piece: u32,
-        /// Its bytes, at most [`VALUE_BYTES_MAX`].
+        /// Chunk of at most [`VALUE_BYTES_MAX`] bytes.
         data: Bytes,
     },
-    /// Makes a snapshot whose pieces are all written the log's snapshot: [`Reply::Done`], or [`Reply::Refused`] if the owner's
-    /// term is another, or if the log's snapshot is not `over`: one that comes late must not bring an older snapshot back.
+    /// Makes a fully uploaded snapshot the current one. The response is [`Reply::Done`] on success.
+    ///
+    /// The store responds with [`Reply::Refused`] if `term` is not the owner's term or the current
+    /// snapshot is not `over`. The second check prevents a delayed request from reinstating an
+    /// older snapshot.
     Seal {
         /// The owner's term.
         term: u64,
-        /// The log's snapshot so far.
+        /// Snapshot record that is expected to be current.
         over: Option<String>,
-        /// What it is: [`crate::Snapshot`] as text.
+        /// New snapshot record: a [`crate::Snapshot`] as a string.
         snapshot: String,
     },
-    /// Reads one piece of a snapshot: [`Reply::Piece`].
+    /// Reads a snapshot chunk. The response is [`Reply::Piece`].
     GetPiece {
-        /// The snapshot.
+        /// Snapshot ID.
         snapshot: u64,
-        /// The piece's number.
+        /// Zero-based chunk number.
         piece: u32,
     },
-    /// Deletes blocks with numbers below `below` and the pieces of snapshots with numbers below `keep`, a bounded number of them
-    /// at a time: [`Reply::Cleaned`], or [`Reply::Refused`] if the owner's term is another.
+    /// Deletes a bounded number of blocks numbered below `below` and of chunks whose snapshot ID is
+    /// below `keep`. The response is [`Reply::Cleaned`], or [`Reply::Refused`] if `term` is not the
+    /// owner's term.
     Clean {
         /// The owner's term.
         term: u64,
-        /// The lowest number of a snapshot that stays.
+        /// Lowest snapshot ID to keep.
         keep: u64,
-        /// The first block that stays.
+        /// Lowest block number to keep.
         below: u64,
     },
 }
 
-/// What the engine says to a [`Request`].
+/// Response of the store to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// How the log stands.
+    /// Current head of the log.
     Head(Head),
-    /// It is owned by who asked, in this term.
+    /// The requesting node now owns the log.
     Taken {
-        /// The term.
+        /// Term of the new owner.
         term: u64,
     },
-    /// It was carried out.
+    /// The request was executed.
     Done,
-    /// Nothing was changed: the log stands otherwise than the request says.
+    /// A precondition of the request failed, and nothing was changed.
     Refused,
-    /// Blocks, each as it was appended.
+    /// Blocks, exactly as they were appended.
     Blocks(Vec<Bytes>),
-    /// A piece of a snapshot, if there is such a piece.
+    /// A snapshot chunk, or `None` if it does not exist.
     Piece(Option<Bytes>),
-    /// Blocks and pieces were deleted.
+    /// Blocks and chunks were deleted.
     Cleaned {
-        /// Whether more are to be deleted: the same request again does.
+        /// Whether items remain. Repeating the request deletes more of them.
         more: bool,
     },
 }
 
-/// How a log stands.
+/// Current ownership, end and snapshot of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Where it stands.
+    /// Term, beat and next block number.
     pub seen: Seen,
-    /// Who owns it: [`crate::Owner`] as text. None if nobody does, be it that the owner resigned.
+    /// Owner record: a [`crate::Owner`] as a string. `None` if the log never had an owner or the
+    /// owner resigned.
     pub owner: Option<String>,
-    /// The log's snapshot, [`crate::Snapshot`] as text.
+    /// Snapshot record: a [`crate::Snapshot`] as a string.
     pub snapshot: Option<String>,
 }
 
-/// What changes when anything happens to a log's ownership or its end.
+/// Version of a log's state. It changes with every ownership change, beat and append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Seen {
-    /// The owner's term. What it is while nobody owns the log is the engine's affair.
+    /// The owner's term. While the log has no owner, the value depends on the store.
     pub term: u64,
-    /// Another one after each [`Request::Beat`] and [`Request::Take`]; it means nothing else.
+    /// Opaque value that changes with each [`Request::Beat`] and [`Request::Take`].
     pub beat: u64,
     /// The number of the next block.
     pub next: u64,
 }
 
-/// Why a request has no reply.
+/// Error from a request to the external log store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// It may have been carried out, or may be later, or never: no answer came, the connection broke, or a PostgreSQL
-    /// transaction could not be serialized (40001).
-    #[error("unknown: {0}")]
+    /// The request may have been executed, or may be executed later. Causes are a timeout, a broken
+    /// connection or a PostgreSQL serialization failure (40001).
+    #[error("request to the external log store failed: {0}")]
     Unknown(String),
-    /// The engine has no space. It was not carried out and never will be, or was carried out already: the first transaction that
-    /// takes etcd over its quota is applied and then said to have no space
-    /// (`etcd-io/etcd:server/etcdserver/apply/quota.go`, `quotaApplierV3.Txn`). etcd: NOSPACE; PostgreSQL: 53100.
-    #[error("the engine has no space: {0}")]
+    /// The store is full (etcd: NOSPACE; PostgreSQL: 53100).
+    ///
+    /// The request will not be executed later, but it may have been executed already: etcd applies
+    /// the first transaction that exceeds its quota and then reports the error
+    /// (`etcd-io/etcd:server/etcdserver/apply/quota.go`, `quotaApplierV3.Txn`).
+    #[error("the external log store is full: {0}")]
     NoSpace(String),
-    /// It was not carried out and never will be: the engine is read-only (a standby, or so configured).
-    #[error("the engine is read-only: {0}")]
+    /// The store is a standby or is configured as read-only. The request was not executed and never
+    /// will be.
+    #[error("the external log store is read-only: {0}")]
     ReadOnly(String),
-    /// It was not carried out and never will be: who asks is not let in, or may not do that.
-    #[error("the engine does not allow it: {0}")]
+    /// Authentication or authorization failed. The request was not executed and never will be.
+    #[error("cannot access the external log store: {0}")]
     Denied(String),
-    /// It was not carried out and never will be: the engine takes no request so large.
-    #[error("too large for the engine: {0}")]
+    /// The request exceeds the store's size limit. It was not executed and never will be.
+    #[error("request or response too large for the external log store: {0}")]
     TooLarge(String),
-    /// What is stored under the log's name is not a log of this version of Diwan.
-    #[error("not a log of this version: {0}")]
+    /// The data under the log's name is not a log of this Diwan version.
+    #[error("the stored data is not a log of this Diwan version: {0}")]
     Foreign(String),
 }
 
 impl Failure {
-    /// Whether the request may have been carried out, or may be later.
+    /// Returns whether the request may have been executed or may be executed later.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown(_))
     }

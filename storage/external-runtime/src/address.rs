@@ -1,4 +1,4 @@
-//! Where a log's engine is: `etcd://...` or `postgres://...`.
+//! Address of an external log store: `etcd://...` or `postgres://...`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,46 +8,50 @@ use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
-/// The port that etcd's clients take if none is given.
+/// Default etcd client port.
 const ETCD_PORT: u16 = 2379;
-/// The prefix of an etcd address, and the schema of a PostgreSQL address, that name none.
+/// Default etcd key prefix and default PostgreSQL schema.
 const PLACE: &str = "diwan";
-/// The most bytes of a schema's name: the notification channel is named after it, and PostgreSQL's names have at most 63.
+/// Maximum length of a schema name. The notification channel is named after the schema, and
+/// PostgreSQL limits names to 63 bytes.
 const SCHEMA_BYTES_MAX: usize = 48;
 
-/// An engine, and the place in it that holds the logs. Shown without passwords.
+/// Address of an external log store and of the prefix or schema that holds the logs. Passwords are
+/// omitted when it is displayed.
 ///
-/// * `etcd://[user:password@]host[:port][,host[:port]...][/prefix]`, or `etcds://` for TLS, then with `?ca=FILE` and
-///   optionally `&cert=FILE&key=FILE`. The port is 2379 and the prefix `diwan` if they are left out.
-/// * `postgres://` or `postgresql://` as PostgreSQL's URLs are, with these parameters besides: `schema=` (`diwan` if left
-///   out), `sslmode=`, `sslrootcert=`, `sslcert=`, `sslkey=`. See [`SslCheck`] for what is verified.
+/// *
+///   `etcd://[user:password@]host[:port][,host[:port]...][/prefix]`. For TLS, use `etcds://` with `?ca=FILE` and optionally `&cert=FILE&key=FILE`.
+///   The default port is 2379 and the default prefix is `diwan`.
+/// * `postgres://` or `postgresql://`: a PostgreSQL connection URL with the additional parameters
+///   `schema=` (default `diwan`), `sslmode=`, `sslrootcert=`, `sslcert=` and `sslkey=`. See
+///   [`SslCheck`] for certificate verification.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Address {
-    /// etcd.
+    /// An etcd cluster.
     Etcd(EtcdAddress),
-    /// A server that speaks PostgreSQL's wire.
+    /// A server that implements the PostgreSQL wire protocol.
     Postgres(Box<PostgresAddress>),
 }
 
-/// Where an etcd cluster is.
+/// Address of an etcd cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdAddress {
-    /// Its members, host and port; not empty.
+    /// Host and port of each member. Never empty.
     pub endpoints: Vec<(String, u16)>,
-    /// What its keys begin with, without slashes around it.
+    /// Key prefix, without leading or trailing slashes.
     pub prefix: String,
-    /// Who logs in.
+    /// Credentials, if authentication is used.
     pub user: Option<User>,
-    /// TLS.
+    /// TLS files, if TLS is used.
     pub tls: Option<TlsFiles>,
 }
 
-/// Name and password.
+/// Credentials for etcd.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// The name.
+    /// User name.
     pub name: String,
-    /// The password.
+    /// Password in plain text.
     pub password: String,
 }
 
@@ -60,77 +64,79 @@ impl fmt::Debug for User {
 /// PEM files of a TLS client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The authority that signed the server's certificate.
+    /// Certificate of the CA that signed the server's certificate.
     pub ca: Option<PathBuf>,
-    /// The certificate chain and the key that the client shows.
+    /// Client certificate chain and private key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// Where a PostgreSQL database is.
+/// Address of a PostgreSQL database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PostgresAddress {
-    /// Hosts, user, database, and so on; without TLS's files.
+    /// Connection settings such as hosts, user and database, excluding the TLS files.
     pub config: tokio_postgres::Config,
     /// The schema that holds the tables.
     pub schema: String,
-    /// What of the server's certificate is verified.
+    /// Level of server certificate verification.
     pub check: SslCheck,
-    /// TLS's files.
+    /// CA certificate and client identity for TLS.
     pub tls: TlsFiles,
 }
 
-/// What of a PostgreSQL server's certificate is verified, by libpq's `sslmode`. `prefer` (which is also the default) and
-/// `require` encrypt without knowing the server, unless `sslrootcert` is given: then they verify as `verify-ca` does, but
-/// `prefer` still goes on in plain text with a server that has no TLS. Nothing is ever verified by the system's authorities.
+/// Level of verification of a PostgreSQL server's certificate, derived from libpq's `sslmode`.
+///
+/// `prefer` (the default) and `require` encrypt without verifying the server. If `sslrootcert` is
+/// given, they verify like `verify-ca`, but `prefer` still falls back to plain text if the server
+/// does not support TLS. The system's root certificates are never used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SslCheck {
-    /// Nothing.
+    /// The certificate is not verified.
     Nothing,
-    /// That the authority signed it (`verify-ca`).
+    /// The certificate must be signed by the CA (`verify-ca`).
     Authority,
-    /// That it also names the host that was dialed (`verify-full`).
+    /// The certificate must be signed by the CA and match the host name (`verify-full`).
     Host,
 }
 
-/// An address that says nothing, or too much.
+/// Error from parsing the address of an external log store.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AddressError {
-    /// It begins with none of the known schemes.
-    #[error("an engine's address begins with etcd://, etcds:// or postgres://, not with {0:?}")]
+    /// The scheme is not supported.
+    #[error(
+        "the address of an external log store must start with etcd://, etcds:// or postgres://, not with {0:?}"
+    )]
     Scheme(String),
-    /// It names no host.
-    #[error("no host in it: etcd://HOST:PORT,HOST:PORT/PREFIX")]
+    /// The address has no host.
+    #[error("the address has no host; expected, for example, etcd://HOST:PORT,HOST:PORT/PREFIX")]
     NoHost,
-    /// A host that cannot be.
+    /// A host or port is invalid.
     #[error("{0:?} is not HOST or HOST:PORT")]
     Endpoint(String),
-    /// A part before `@` that is not `user:password`.
-    #[error("what stands before @ is not USER:PASSWORD (percent-encode : / ? # @ in them)")]
+    /// The part before `@` is not `user:password`.
+    #[error("the part before @ must be USER:PASSWORD (percent-encode : / ? # @ in both)")]
     User,
-    /// A percent-encoding that is no text.
+    /// A percent-encoded value is not valid UTF-8.
     #[error("{0} is not percent-encoded UTF-8")]
     Encoding(&'static str),
-    /// A parameter that nobody knows.
-    #[error("unknown parameter {0:?}; there are {1}")]
+    /// A query parameter is not supported.
+    #[error("unknown parameter {0:?}; supported parameters are {1}")]
     Parameter(String, &'static str),
-    /// A parameter that may not have that value.
-    #[error("{0}={1:?}: it is {2}")]
+    /// A query parameter has an invalid value.
+    #[error("invalid {0}={1:?}: expected {2}")]
     Value(&'static str, String, &'static str),
-    /// Two parameters of which one is missing.
-    #[error("{0} and {1} go together: give both or none")]
+    /// Only one of two parameters that require each other was given.
+    #[error("{0} and {1} must be specified together")]
     Pair(&'static str, &'static str),
-    /// TLS without an authority.
-    #[error(
-        "{0} needs {1}=FILE, the PEM file of the authority that signed the server's certificate"
-    )]
+    /// Certificate verification was requested without a CA file.
+    #[error("{0} needs {1}=FILE, the PEM file of the CA that signed the server's certificate")]
     NoAuthority(&'static str, &'static str),
-    /// TLS files where there is no TLS.
-    #[error("{0} is for TLS: {1}")]
+    /// TLS files were given although TLS is disabled.
+    #[error("the parameters {0} require TLS: {1}")]
     NoTls(&'static str, &'static str),
-    /// A prefix that cannot be.
-    #[error("prefix {0:?}: letters, digits and -_./ without an empty part")]
+    /// The etcd key prefix is invalid.
+    #[error("invalid prefix {0:?}: expected letters, digits and -_./ with no empty path segment")]
     Prefix(String),
-    /// tokio-postgres does not understand the rest.
+    /// tokio-postgres rejected the URL.
     #[error("{0}")]
     Postgres(String),
 }
@@ -146,7 +152,7 @@ impl FromStr for Address {
             "postgres" | "postgresql" => {
                 PostgresAddress::parse(rest).map(|address| Self::Postgres(Box::new(address)))
             }
-            // Not the text itself: it may hold a password.
+            // Report only the scheme, because the address may contain a password.
             other => Err(AddressError::Scheme(other.to_owned())),
         }
     }
@@ -187,7 +193,7 @@ impl EtcdAddress {
             let identity = pair(cert, key, "cert", "key")?;
             Some(TlsFiles { ca, identity })
         } else if ca.is_some() || cert.is_some() || key.is_some() {
-            return Err(AddressError::NoTls("ca, cert, key", "write etcds://"));
+            return Err(AddressError::NoTls("ca, cert, key", "use etcds://"));
         } else {
             None
         };
@@ -247,7 +253,7 @@ impl PostgresAddress {
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             return Err(AddressError::NoHost);
         }
-        // Of several hosts it is the one that can be written to which is meant.
+        // With several hosts, connect to the one that accepts writes.
         let several = config.get_hosts().len().max(config.get_hostaddrs().len()) > 1;
         if several && config.get_target_session_attrs() == TargetSessionAttrs::Any {
             config.target_session_attrs(TargetSessionAttrs::ReadWrite);
@@ -282,7 +288,7 @@ impl PostgresAddress {
         if ssl_mode == SslMode::Disable && (ca.is_some() || identity.is_some()) {
             return Err(AddressError::NoTls(
                 "sslrootcert, sslcert, sslkey",
-                "sslmode is disable",
+                "remove sslmode=disable",
             ));
         }
         config.ssl_mode(ssl_mode);
@@ -294,7 +300,7 @@ impl PostgresAddress {
         })
     }
 
-    /// libpq's word for what is verified.
+    /// Returns the equivalent libpq `sslmode`.
     fn mode(&self) -> &'static str {
         match (self.config.get_ssl_mode(), self.check) {
             (SslMode::Disable, _) => "disable",
@@ -341,7 +347,7 @@ fn user(text: &str) -> Result<User, AddressError> {
     })
 }
 
-/// `host`, `host:port`, `[v6]` or `[v6]:port`.
+/// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.
 fn endpoint(text: &str) -> Result<(String, u16), AddressError> {
     if text.is_empty() {
         return Err(AddressError::NoHost);
@@ -365,7 +371,7 @@ fn endpoint(text: &str) -> Result<(String, u16), AddressError> {
     };
     let port = match port.strip_prefix(':') {
         None if port.is_empty() => ETCD_PORT,
-        // Not "+80", which a number may be.
+        // Accept only digits, because `parse` would also accept "+80".
         Some(digits) if digits.bytes().all(|byte| byte.is_ascii_digit()) => {
             digits.parse().map_err(|_| wrong())?
         }
@@ -390,7 +396,7 @@ fn prefix(text: &str) -> Result<String, AddressError> {
 
 fn schema(given: Option<String>) -> Result<String, AddressError> {
     const RULE: &str =
-        "a lower-case letter or _, then those and digits, 48 at most, and does not begin with pg_";
+        "at most 48 lower-case letters, digits and _, not starting with a digit or pg_";
     let name = given.unwrap_or_else(|| PLACE.to_owned());
     let begins = |c: char| c.is_ascii_lowercase() || c == '_';
     let known = name.starts_with(begins)
@@ -417,7 +423,7 @@ fn decoded(text: &str, what: &'static str) -> Result<String, AddressError> {
 }
 
 fn path(text: &str) -> Result<PathBuf, AddressError> {
-    decoded(text, "the file's name").map(PathBuf::from)
+    decoded(text, "the file name").map(PathBuf::from)
 }
 
 fn pair(
@@ -433,13 +439,13 @@ fn pair(
     }
 }
 
-/// An error with what caused it, in a line.
+/// Formats an error and its causes on one line.
 pub(crate) fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
         let cause_text = cause.to_string();
-        // Some errors repeat their cause in their own words.
+        // Some errors already include their cause in their message.
         if !text.contains(&cause_text) {
             text.push_str(": ");
             text.push_str(&cause_text);

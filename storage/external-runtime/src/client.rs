@@ -1,4 +1,4 @@
-//! A client of either engine.
+//! Client for etcd or PostgreSQL behind a common interface.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::address::Address;
 use crate::etcd::Etcd;
 use crate::postgres::Postgres;
 
-/// Carries requests out on an engine. Cheap to clone; within a tokio runtime only.
+/// Client that executes requests on an external log store. Cloning is cheap. Requires a Tokio
+/// runtime.
 #[derive(Clone)]
 pub struct Client(Engine);
 
@@ -19,20 +20,24 @@ enum Engine {
     Postgres(Postgres),
 }
 
-/// Where a log begins that was kept elsewhere before.
+/// Starting point of a log that is copied from elsewhere.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Origin {
-    /// Its terms are above this one.
+    /// All terms of the new log are higher than this.
     pub(crate) term: u64,
-    /// The number of its first block.
+    /// Number of the first block.
     pub(crate) next: u64,
 }
 
 impl Client {
-    /// A client of the engine at `address`; PostgreSQL is dialed at once, and its tables are made. A request that brings no reply
-    /// within `timeout` has failed, unknown whether it was carried out.
+    /// Creates a client for the store at `address`. For PostgreSQL, this connects immediately and
+    /// creates the tables.
+    ///
+    /// A request without a response within `timeout` fails with an unknown outcome.
+    ///
     /// # Errors
-    /// The engine cannot be reached or is not fit for logs.
+    ///
+    /// Fails if the store is unreachable or its configuration is unsuitable for logs.
     pub async fn connect(address: &Address, timeout: Duration) -> Result<Self, Failure> {
         Ok(Self(match address {
             Address::Etcd(address) => Engine::Etcd(Etcd::connect(address, timeout).await?),
@@ -42,7 +47,7 @@ impl Client {
         }))
     }
 
-    /// The same for one log, whose writes wait for no other's.
+    /// Returns a client for one log, whose writes do not wait for those of other logs.
     pub(crate) fn of_log(&self) -> Self {
         Self(match &self.0 {
             Engine::Etcd(etcd) => Engine::Etcd(etcd.clone()),
@@ -50,14 +55,18 @@ impl Client {
         })
     }
 
-    /// Makes sure that there is such a log, of a format that this program knows. Its name must not have slashes.
+    /// Creates the log if it does not exist and checks its format. The name must not contain
+    /// slashes.
+    ///
     /// # Errors
-    /// It cannot be made, or is of another format.
+    ///
+    /// Fails if the log cannot be created or has an unsupported format.
     pub async fn open(&self, log: &str) -> Result<(), Failure> {
         self.open_at(log, Origin::default()).await.map(drop)
     }
 
-    /// The same, and a log that is new goes on from one that was kept elsewhere. Whether it is new.
+    /// Opens a log like `open`, but starts a new log at `origin`. Returns whether the log was
+    /// created.
     pub(crate) async fn open_at(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
         match &self.0 {
             Engine::Etcd(etcd) => etcd.open(log, origin).await,
@@ -65,9 +74,11 @@ impl Client {
         }
     }
 
-    /// Whether there is such a log.
+    /// Returns whether the log exists.
+    ///
     /// # Errors
-    /// The engine does not say.
+    ///
+    /// Fails if the request to the store fails.
     pub async fn has(&self, log: &str) -> Result<bool, Failure> {
         match &self.0 {
             Engine::Etcd(etcd) => etcd.has(log).await,
@@ -75,8 +86,10 @@ impl Client {
         }
     }
 
-    /// Carries a request about an open log out.
+    /// Executes a request on an open log.
+    ///
     /// # Errors
+    ///
     /// See [`Failure`].
     pub async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
         match &self.0 {
@@ -85,7 +98,8 @@ impl Client {
         }
     }
 
-    /// Is told when the log changes, as long as it is held; sometimes for nothing, and not while the engine is not reached.
+    /// Returns a receiver that is notified when the log changes. Notifications may be spurious, and
+    /// none arrive while the store is unreachable.
     pub fn changes(&self, log: &str) -> watch::Receiver<()> {
         match &self.0 {
             Engine::Etcd(etcd) => etcd.changes(log),

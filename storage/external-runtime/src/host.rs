@@ -1,5 +1,5 @@
-//! What drives the protocol of logs on an engine: their state machines, who waits for them, timers, and the engine's client. All
-//! of it on one thread, beside whatever else runs there.
+//! Host that runs the external log protocol. It manages state machines, pending proposals and
+//! reads, timers and the store's client on one shared thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -27,80 +27,82 @@ const TAKEOVER_DELAY_PER_RANK: Duration = Duration::from_millis(100);
 
 /// A proposal that has no outcome after this long is reported as unknown.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node whose clock is wrong leaves a log to the others for this long.
+/// Time for which a node with a wrong clock does not take a log back after handing it over.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(60);
 
-/// How nodes take part in their logs.
+/// Settings of a node for all of its external logs.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This node's name.
+    /// Name of this node.
     pub node: String,
-    /// The names of all nodes; which of them takes a log first follows from its name.
+    /// Names of all nodes. They are hashed with a log's name to determine the takeover order.
     pub members: Vec<String>,
-    /// Other nodes leave a log to its owner as long as it shows a sign of life this often.
+    /// Lease duration. Other nodes do not take over while the owner writes at least once per lease.
     pub lease: Duration,
-    /// Whether an owner answers reads without asking the engine while nobody can have taken its log.
+    /// Whether the owner serves reads without contacting the store while its lease is valid.
     pub lease_reads: bool,
-    /// A snapshot is taken when so many bytes were appended since the last one, or as many as that has.
+    /// Number of appended bytes that triggers a snapshot. The size of the last snapshot applies
+    /// instead if it is larger.
     pub snapshot_log_bytes: u64,
-    /// Larger snapshots are neither written nor read; the log then grows.
+    /// Maximum size of a snapshot to write or read. If the state is larger, the log is not
+    /// compacted and keeps growing.
     pub snapshot_bytes_max: u64,
-    /// Another one for each start of each node.
+    /// Random seed. It must differ between nodes and between restarts.
     pub seed: u64,
 }
 
-/// A log that a node takes part in.
+/// Settings of one external log.
 pub struct LogOptions {
-    /// Its name, the same on all nodes, without slashes.
+    /// Name of the log. It must be the same on all nodes and must not contain slashes.
     pub name: String,
-    /// Whether entries are commands as they are, without time and sessions.
+    /// Whether entries are raw commands, without timestamps and sessions.
     pub plain: bool,
-    /// Makes the state machine.
+    /// Factory for the state machine.
     pub machine: Box<dyn FnOnce() -> Box<dyn StateMachine> + Send>,
 }
 
-/// One log as its operators see it.
+/// Status of one log, for operators.
 #[derive(Clone, Debug)]
 pub struct LogStatus {
-    /// Its name.
+    /// Name of the log.
     pub name: String,
-    /// How it stands.
+    /// Status of the log protocol.
     pub status: Status,
-    /// Whether the state machine was told that this replica leads.
+    /// Whether the state machine has been notified that this replica is the leader.
     pub leading: bool,
-    /// The time of the state.
+    /// Log time of the applied state.
     pub time: LogTime,
-    /// The versions of its commands.
+    /// Active and supported command versions.
     pub versions: Versions,
-    /// What happened since the start.
+    /// Counters since the node started.
     pub counts: Counts,
 }
 
-/// What a log counts.
+/// Counters of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Blocks, commands and bytes of commands that were applied.
+    /// Applied blocks, commands and command bytes.
     pub applied: (u64, u64, u64),
-    /// Blocks that this node appended.
+    /// Number of blocks that this node appended.
     pub appended: u64,
-    /// Bytes of the largest block's commands.
+    /// Total command size of the largest applied block, in bytes.
     pub largest: u64,
-    /// Requests to the engine, and those without a reply.
+    /// Number of requests to the store, and number of failed requests.
     pub requests: (u64, u64),
-    /// Proposals that were not taken.
+    /// Number of rejected proposals.
     pub refused: u64,
-    /// Times this node began to lead.
+    /// Number of times that this node became the leader.
     pub leaderships: u64,
-    /// Snapshots frozen here, and restored.
+    /// Number of snapshots taken, and number restored, on this node.
     pub snapshots: (u64, u64),
 }
 
-/// The logs of one node on one engine.
+/// All logs of one node in one external log store.
 pub struct Host {
     logs: Vec<Rc<Hosted>>,
 }
 
-/// One log.
+/// One log with its state machine and client.
 struct Hosted {
     name: String,
     client: Client,
@@ -114,24 +116,28 @@ struct Hosted {
 
 struct Inner {
     log: Log,
-    /// What the log wants done, in this order.
+    /// Steps still to be performed, in order.
     steps: VecDeque<Step>,
     machine: Applier,
-    /// The state machine is away, to load a snapshot. The log stands still until it is back.
+    /// Whether another thread is loading a snapshot into the state machine. No steps run until it
+    /// finishes.
     loading: bool,
     scribe: EnvelopeWriter,
     clock: NodeClock,
     next_ticket: u64,
-    /// By ticket, with their deadlines.
+    /// Deadline and callback of each pending proposal, by ticket.
     proposals: BTreeMap<u64, (Duration, Proposed)>,
     reads: HashMap<u64, Read>,
     counts: Counts,
 }
 
 impl Host {
-    /// Takes part in logs from now on, on the thread that runs the current local set. `failed` is told why this node must stop.
+    /// Opens the logs and starts running them on the current `LocalSet`. `failed` is called with
+    /// the reason if the node must stop.
+    ///
     /// # Errors
-    /// A log cannot be opened.
+    ///
+    /// Fails if a log cannot be opened.
     pub async fn start(
         client: Client,
         options: Options,
@@ -186,18 +192,19 @@ impl Host {
         }
     }
 
-    /// The names of the logs, and the ways into them for those who serve their clients.
+    /// Returns the name of each log and its interface for proposals and reads.
     pub fn logs(&self) -> impl Iterator<Item = (&str, Rc<dyn ExternalLog>)> {
         let logs = self.logs.iter();
         logs.map(|log| (log.name.as_str(), log.clone() as Rc<dyn ExternalLog>))
     }
 
-    /// How the logs stand, in the order in which they were given.
+    /// Returns the status of each log, in the order passed to `start`.
     pub fn status(&self) -> Vec<LogStatus> {
         self.logs.iter().map(|log| log.status()).collect()
     }
 
-    /// Takes a snapshot of a log as soon as it can, if this node owns it. False if there is no such log.
+    /// Requests a snapshot of a log, which is taken only if this node owns it. Returns false if the
+    /// log does not exist.
     pub fn snapshot(&self, name: &str) -> bool {
         let found = self.logs.iter().find(|log| log.name == name);
         if let Some(log) = found {
@@ -207,7 +214,7 @@ impl Host {
         found.is_some()
     }
 
-    /// Leaves a log to others for a while, if it is this node's.
+    /// Gives up a log if this node owns it, and does not take it again for `pause`.
     pub fn rest(&self, name: &str, pause: Duration) {
         if let Some(log) = self.logs.iter().find(|log| log.name == name) {
             log.inner.borrow_mut().log.rest(pause, now());
@@ -215,7 +222,7 @@ impl Host {
         }
     }
 
-    /// Leaves the logs to others and takes none any more; waits until that is done, `within` at most.
+    /// Gives up all logs permanently. Waits at most `within` for the resignations to complete.
     pub async fn stop(&self, within: Duration) {
         for log in &self.logs {
             log.inner.borrow_mut().log.retire(now());
@@ -316,7 +323,7 @@ impl Inner {
             tracing::warn!(
                 log = name,
                 ahead_s,
-                "this machine's wall clock is off the log's time"
+                "this node's wall clock differs from the log time"
             );
         }
         let proposed = self.log.propose(ticket, entry);
@@ -365,7 +372,7 @@ impl Hosted {
                 () = tokio::time::sleep(wait) => {}
             }
         }
-        // Nobody is told anything any more but that.
+        // The log has stopped, so fail all pending reads and proposals.
         let mut inner = self.inner.borrow_mut();
         let reads: Vec<Read> = inner.reads.drain().map(|it| it.1).collect();
         drop(inner);
@@ -391,7 +398,7 @@ impl Hosted {
         }
     }
 
-    /// Does what the log wants, until it wants nothing.
+    /// Processes the log's requests and steps until none are left.
     fn turn(self: &Rc<Self>) {
         loop {
             let mut done: Vec<Box<dyn FnOnce()>> = Vec::new();
@@ -417,7 +424,7 @@ impl Hosted {
                 }
             }
             drop(inner);
-            // Whoever waited may ask for more at once.
+            // Run the callbacks after releasing the borrow, because they may submit new requests.
             done.into_iter().for_each(|done| done());
             if self.stopped.get() {
                 return;
@@ -426,7 +433,11 @@ impl Hosted {
     }
 
     fn fail(&self, inner: &mut Inner, why: String) {
-        tracing::error!(log = self.name, why, "this log has failed");
+        tracing::error!(
+            log = self.name,
+            why,
+            "external log stopped after an unrecoverable error"
+        );
         self.stopped.set(true);
         (self.failed)(format!("log {}: {why}", self.name));
         inner.machine.event(&Event::Failed { why });
@@ -441,7 +452,7 @@ impl Hosted {
             match &reply {
                 Err(failure) => {
                     inner.counts.requests.1 += 1;
-                    tracing::debug!(log = self.name, %failure, "the engine gave no reply");
+                    tracing::debug!(log = self.name, %failure, "request to the external log store failed");
                 }
                 Ok(Reply::Done) if appends => inner.counts.appended += 1,
                 Ok(_) => {}
@@ -507,7 +518,8 @@ impl Hosted {
                     } else {
                         Err(ReadError::NotConfirmed)
                     };
-                    // Others must not change the state before it is read: it is told before anything else happens.
+                    // The callback runs at the end of this round of steps, before any other task
+                    // can change the state.
                     done.push(Box::new(move || read(result)));
                 }
             }
@@ -518,7 +530,7 @@ impl Hosted {
         Ok(())
     }
 
-    /// Loads a snapshot while this thread does other things.
+    /// Loads a snapshot on a blocking thread, so that this thread stays responsive.
     async fn load(self: Rc<Self>, mut machine: Lent, snapshot: Snapshot, pieces: Vec<Bytes>) {
         let load = move || {
             let loaded = machine.restore(&mut Pieces(pieces.into()));
@@ -533,7 +545,7 @@ impl Hosted {
                 loaded
             });
         if let Err(error) = loaded {
-            let why = format!("snapshot {:016x}: {error}", snapshot.id);
+            let why = format!("cannot load snapshot {:016x}: {error}", snapshot.id);
             return self.fail(&mut inner, why);
         }
         let index = snapshot.position.index;
@@ -582,7 +594,7 @@ impl Hosted {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(why) = &pieces {
-                tracing::error!(log = hosted.name, why, "a snapshot could not be written");
+                tracing::error!(log = hosted.name, why, "failed to write a snapshot");
             }
             hosted
                 .inner
@@ -594,7 +606,8 @@ impl Hosted {
     }
 }
 
-/// The nodes before this one in the order in which they take a log: by rendezvous hashing, so that logs are spread.
+/// Returns the nodes that precede `node` in a log's takeover order. Rendezvous hashing spreads the
+/// logs across nodes.
 pub(crate) fn before<'a>(
     log: &str,
     node: &str,
@@ -602,7 +615,8 @@ pub(crate) fn before<'a>(
 ) -> impl Iterator<Item = &'a String> {
     let weight = |member: &str| {
         let bytes = log.bytes().chain([0]).chain(member.bytes());
-        // FNV-1a, with its bits mixed once more: names differ in their last bytes.
+        // FNV-1a with an extra mixing step, because node names often differ only in their last
+        // bytes.
         let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
@@ -612,7 +626,7 @@ pub(crate) fn before<'a>(
     members.iter().filter(move |member| weight(member) > own)
 }
 
-/// Cuts what is written into pieces.
+/// Writer that splits a snapshot into chunks.
 struct PieceWriter {
     pieces: Vec<Bytes>,
     last: BytesMut,
@@ -633,8 +647,7 @@ impl Write for PieceWriter {
         let room = VALUE_BYTES_MAX - self.last.len();
         let taken = &bytes[..bytes.len().min(room)];
         self.left = self.left.checked_sub(taken.len() as u64).ok_or_else(|| {
-            let what =
-                "the state has more bytes than a snapshot may have (engine.snapshot_bytes_max)";
+            let what = "the state exceeds the maximum snapshot size (engine.snapshot_bytes_max)";
             io::Error::new(io::ErrorKind::FileTooLarge, what)
         })?;
         self.last.extend_from_slice(taken);
@@ -649,7 +662,7 @@ impl Write for PieceWriter {
     }
 }
 
-/// Reads pieces one after the other.
+/// Reader over a sequence of snapshot chunks.
 struct Pieces(VecDeque<Bytes>);
 
 impl io::Read for Pieces {
@@ -665,7 +678,8 @@ impl io::Read for Pieces {
     }
 }
 
-/// CLOCK_BOOTTIME: no lease outlives a suspended machine.
+/// Returns the time of `CLOCK_BOOTTIME`, which includes suspension, so that leases expire while the
+/// host is suspended.
 fn now() -> Duration {
     Duration::from_micros(clock::now().0)
 }

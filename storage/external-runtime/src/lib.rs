@@ -1,12 +1,17 @@
-//! Logs on etcd and PostgreSQL in the real world: clients that carry the protocol's requests out on an engine, and what drives
-//! the protocol over them.
+//! Runtime for logs in an external log store: clients for etcd and PostgreSQL, and the host that
+//! runs the log protocol over them.
 //!
-//! # Why it is so
-//! - A log is a Raft group of ours, or stands in an engine: services see no difference. The node's thread drives each log as a
-//!   `ExternalLog`, so that proposals and reads find it as they find a group.
-//! - A log keeps its indexes when it moves: what a group's log holds beside commands is an empty command in an engine, so that
-//!   sessions, archives and answers mean the same there. What is copied counts when the copy says so (the owner's nonce, a line in
-//!   the `node` file), not before.
+//! Start reading at `Logs`, which attaches external logs to a node.
+//!
+//! # Design
+//!
+//! - Services cannot tell whether a log is a Raft group or is kept in an external store. The node's
+//!   thread runs each log as an `ExternalLog`, and proposals and reads are routed to it as they are
+//!   to a group.
+//! - A log keeps its indexes when it is copied. Raft entries other than commands become empty
+//!   commands in the store, so sessions, archives and responses remain valid.
+//! - A copy cannot be used until it is marked as complete. The marker is the owner's nonce in a
+//!   store, and a line in the `node` file on disk.
 
 #![warn(missing_docs)]
 

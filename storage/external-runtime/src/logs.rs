@@ -1,4 +1,4 @@
-//! Logs of a node in an engine, in place of groups of its own.
+//! Attaches logs in an external log store to a node, in place of Raft groups.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,19 +13,23 @@ use crate::host::{Host, LogOptions, LogStatus, Options};
 
 type Task = Box<dyn FnOnce(&Rc<Host>) + Send>;
 
-/// The logs in an engine, as other threads see them.
+/// Thread-safe handle to a node's external logs.
 #[derive(Clone)]
 pub struct Logs {
-    /// Where they are, without passwords.
+    /// Address of the store, without passwords.
     pub engine: String,
     tasks: mpsc::UnboundedSender<Task>,
 }
 
 impl Logs {
-    /// Keeps the logs of `groups` in the engine from now on, on the node's thread; of their options only name, state machine and
-    /// whether they are plain count. A request to the engine that brings no reply within `timeout` has failed, unknown whether it was carried out.
+    /// Starts running the logs of `groups` in the store, on the node's thread.
+    ///
+    /// Only the name, the state machine and the `plain` flag of each group's options apply. A
+    /// request without a response within `timeout` fails with an unknown outcome.
+    ///
     /// # Errors
-    /// The engine is not to be had, or not fit for logs.
+    ///
+    /// Fails if the store is unreachable or its configuration is unsuitable for logs.
     pub async fn start(
         node: &NodeHandle,
         address: Address,
@@ -34,11 +38,11 @@ impl Logs {
         groups: Vec<GroupOptions>,
     ) -> Result<Self, Failure> {
         let engine = address.to_string();
-        tracing::info!(engine, "logs are kept in an engine");
+        tracing::info!(engine, "using an external log store");
         let (tasks, mut todo) = mpsc::unbounded_channel::<Task>();
         let (tell, told) = oneshot::channel();
         node.run(move |node| {
-            // Not to hold the node: it ends with the last one who does.
+            // Use weak references so that this task does not keep the node alive.
             let (node, failing) = (Rc::downgrade(node), Rc::downgrade(node));
             tokio::task::spawn_local(async move {
                 let logs = groups.into_iter().map(|group| LogOptions {
@@ -77,17 +81,18 @@ impl Logs {
         Ok(Self { engine, tasks })
     }
 
-    /// How the logs stand. None if the node is gone.
+    /// Returns the status of each log, or `None` if the node has stopped.
     pub async fn status(&self) -> Option<Vec<LogStatus>> {
         let (tell, told) = oneshot::channel();
         self.run(move |host| drop(tell.send(host.status())));
         told.await.ok()
     }
 
-    /// Waits until this node has read what stood in the logs, so that nobody is served from an empty state.
+    /// Waits until this node has caught up with all logs, so that no client is served from an empty
+    /// state.
     pub async fn until_read(&self) {
         while !self.read().await {
-            tracing::info!("the logs cannot be read to their end yet");
+            tracing::info!("waiting to catch up with the external logs");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -109,7 +114,8 @@ impl Logs {
         all
     }
 
-    /// Takes a snapshot of a log soon, where its owner is asked. Whether there is such a log.
+    /// Requests a snapshot of a log, which is taken only if this node owns it. Returns whether the
+    /// log exists.
     pub async fn snapshot(&self, name: String) -> bool {
         let (tell, told) = oneshot::channel();
         self.run(move |host| {
@@ -118,7 +124,7 @@ impl Logs {
         told.await.unwrap_or(false)
     }
 
-    /// Leaves the logs to others.
+    /// Gives up all logs so that other nodes can take over. Waits at most `within`.
     pub async fn stop(&self, within: Duration) {
         let (tell, told) = oneshot::channel();
         self.run(move |host| {
@@ -132,7 +138,7 @@ impl Logs {
     }
 
     pub(crate) fn run(&self, task: impl FnOnce(&Rc<Host>) + Send + 'static) {
-        // The node's thread is gone only when the process ends.
+        // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(task));
     }
 }

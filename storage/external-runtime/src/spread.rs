@@ -1,5 +1,7 @@
-//! Whoever took a log first may not be the node that it should be at: after nodes have started again, one would have them all. The
-//! owner of a log leaves it to a node that comes before it in the log's order, once that one follows closely.
+//! Rebalancing of log ownership.
+//!
+//! After restarts, one node could end up owning all logs. An owner therefore hands a log to a node
+//! that precedes it in the log's takeover order, once that node has nearly caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +12,20 @@ use diwan_runtime::NodeHandle;
 use crate::host::{LogStatus, before};
 use crate::logs::Logs;
 
-/// What nodes ask each other: the name of a log; the answer is the number of the block that the node applies next.
+/// Message class of the progress query between nodes. The request is a log name, and the response
+/// is the number of the next block that the node will apply.
 const CLASS: &str = "diwan.log.next";
-/// So often an owner looks whether a log is better at another node.
+/// Interval at which an owner checks whether a log should move to another node.
 const LOOK: Duration = Duration::from_secs(5);
-/// An answer that takes longer is none.
+/// Timeout of a progress query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The other one takes it meanwhile, or this one goes on.
+/// Time for which an owner leaves a log to the preferred node before it may take the log back.
 const ASIDE: Duration = Duration::from_secs(2);
-/// A node that lacks more blocks is not asked to lead.
+/// Maximum lag, in blocks, of a node that a log is handed to.
 const NEAR_BLOCKS: u64 = 16;
 
 impl Logs {
-    /// Answers other nodes, and from now on leaves logs to those that they belong to.
+    /// Starts serving progress queries and handing logs over to their preferred nodes.
     pub fn spread(&self, node: &NodeHandle, own: String, members: Vec<String>) {
         let logs = self.clone();
         node.serve(
@@ -44,14 +47,19 @@ impl Logs {
                 let Some(all) = logs.status().await else {
                     return;
                 };
-                // Nobody could take a log of an engine that refuses what is written, as one without space does.
+                // If the store rejects writes, for example because it is full, no other node could
+                // take over.
                 let is_free = |log: &LogStatus| log.leading && !log.status.is_refused;
                 for log in all.into_iter().filter(is_free) {
                     let Some(better) = better(&node, &own, &members, &log).await else {
                         continue;
                     };
                     let log = log.name;
-                    tracing::info!(log, node = better, "left to the node that it belongs to");
+                    tracing::info!(
+                        log,
+                        node = better,
+                        "handing the log over to its preferred node"
+                    );
                     logs.run(move |host| host.rest(&log, ASIDE));
                 }
             }
@@ -59,7 +67,8 @@ impl Logs {
     }
 }
 
-/// The first node in the order of a log, if it comes before this one, is there, and knows the log nearly to its end; or the second.
+/// Returns the first node in the log's takeover order that precedes this node, responds and has
+/// nearly caught up.
 async fn better<'a>(
     node: &NodeHandle,
     own: &str,

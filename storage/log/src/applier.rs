@@ -1,4 +1,5 @@
-//! Between a log and a state machine: opens envelopes, keeps time and sessions.
+//! Applies log entries to a state machine. Decodes envelopes and maintains the log time and the
+//! sessions.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{self, Receiver};
@@ -12,79 +13,82 @@ use crate::session::{CommandStatus, Once, Sessions, read_u32, read_u64};
 use crate::wall::{WallClock, WallTime, WallTimeline};
 use crate::{Command, Event, ProposalError, SnapshotWriter, StateMachine};
 
-/// The first bytes of a snapshot of a log that is not plain.
+/// Magic number of a snapshot of a log with envelopes.
 const SNAPSHOT: u64 = u64::from_be_bytes(*b"DiwanLg2");
-/// The first bytes of a snapshot of a log that has entries with a wall time.
+/// Magic number of a snapshot of a log whose entries carry a wall time.
 const DATED: u64 = u64::from_be_bytes(*b"DiwanLg3");
-/// Those of one from before logs had versions.
+/// Magic number of a snapshot written before logs had command versions.
 const UNVERSIONED: u64 = u64::from_be_bytes(*b"DiwanLg1");
 
-/// A committed entry with a command in it.
+/// A committed entry that contains a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its place in the log.
+    /// Index of the entry in the log.
     pub index: u64,
-    /// The leadership in which it was proposed.
+    /// Leader epoch in which the entry was proposed.
     pub epoch: u64,
-    /// What stands there.
+    /// Content of the entry.
     pub data: &'a Bytes,
 }
 
-/// Why the replica must stop: going on would make it another one than the others are.
+/// Error that stops a replica, because continuing would make it diverge from the others.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// An entry cannot be read.
-    #[error("entry {index} cannot be read: {error}")]
+    /// The envelope of an entry cannot be decoded.
+    #[error("cannot decode log entry {index}: {error}")]
     Envelope {
-        /// The entry.
+        /// Index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// Decoding error.
         error: EnvelopeError,
     },
-    /// The log's commands are of a version that is too new.
+    /// The log uses a command version that this binary does not support.
     #[error(
-        "the log's commands are of version {log}, this program carries out version {program} at most: start one that knows version {log}"
+        "the log uses command version {log}, but this binary supports at most version \
+         {program}; start a release that supports version {log}"
     )]
     Version {
-        /// The log's version.
+        /// Command version of the log.
         log: u32,
-        /// The program's.
+        /// Highest command version that this binary supports.
         program: u32,
     },
-    /// The state machine did not answer each command.
-    #[error("the state machine gave {answers} answers to {commands} commands up to entry {index}")]
+    /// The state machine did not return exactly one response per command.
+    #[error(
+        "the state machine returned {answers} responses for {commands} commands up to entry {index}"
+    )]
     Answers {
-        /// The last entry.
+        /// Index of the last entry in the batch.
         index: u64,
-        /// How many commands it was given.
+        /// Number of commands in the batch.
         commands: usize,
-        /// How many answers it gave.
+        /// Number of responses returned.
         answers: usize,
     },
 }
 
-/// How an entry ended for the one who proposed it.
+/// Result of an entry for its proposer.
 pub type Ended = Result<Bytes, ProposalError>;
 
-/// A state machine on its log.
+/// A state machine together with the log time, sessions and command version of its log.
 pub struct Applier {
     machine: Box<dyn StateMachine>,
-    /// None: the log is plain.
+    /// State derived from envelopes. `None` for a plain log.
     stamped: Option<Stamped>,
 }
 
-/// A state machine that is away from its log, and what happened there meanwhile.
+/// A state machine that is temporarily detached from its log, with the events that it has missed.
 pub struct Lent {
     applier: Applier,
     missed: Receiver<Event>,
 }
 
-/// The versions of a log's commands.
+/// Active and supported command versions of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// What they mean now, on all replicas.
+    /// Version currently in effect on all replicas.
     pub log: u32,
-    /// The newest that this program carries out.
+    /// Highest version that this binary supports.
     pub program: u32,
 }
 
@@ -97,18 +101,18 @@ struct Stamped {
     sessions: Sessions,
 }
 
-/// Commands that go to the state machine together.
+/// Commands that are passed to the state machine in one batch.
 #[derive(Default)]
 struct Run {
-    /// Index, epoch, time, command.
+    /// Index, epoch, log time and data of each command.
     commands: Vec<(u64, u64, LogTime, Bytes)>,
     wall_times: Vec<Option<WallTime>>,
-    /// The places of their entries in the batch, and their sessions.
+    /// Position in the input batch and session of each command.
     places: Vec<(usize, Option<Once>)>,
 }
 
 impl Applier {
-    /// A state machine on a log whose entries are envelopes, or are commands as they are if it is `plain`.
+    /// Creates an applier. If `plain` is set, entries are raw commands rather than envelopes.
     pub fn new(machine: Box<dyn StateMachine>, plain: bool) -> Self {
         Self {
             machine,
@@ -121,7 +125,7 @@ impl Applier {
         }
     }
 
-    /// The versions of the commands; a plain log's are always of the first.
+    /// Returns the command versions. A plain log always has version 1.
     pub fn versions(&self) -> Versions {
         let (log, program) = match &self.stamped {
             Some(stamped) => (stamped.version, self.machine.version()),
@@ -130,7 +134,7 @@ impl Applier {
         Versions { log, program }
     }
 
-    /// From here on commands are of version `log`, if it is a newer one.
+    /// Raises the command version to `log`. A lower value has no effect.
     fn raise(&mut self, log: u32) -> Result<(), ApplyError> {
         let program = self.machine.version();
         if log > program {
@@ -142,19 +146,19 @@ impl Applier {
         Ok(())
     }
 
-    /// The time of the state.
+    /// Returns the log time of the last applied entry.
     pub fn time(&self) -> LogTime {
         self.stamped
             .as_ref()
             .map_or(LogTime(0), |stamped| stamped.time)
     }
 
-    /// Whether the state machine needs wall times, now or from a later log version on.
+    /// Returns whether the state machine needs wall times, now or from a later log version on.
     pub fn uses_wall_time(&self) -> bool {
         self.machine.wall_time_version().is_some()
     }
 
-    /// Whether new entries must carry a wall time.
+    /// Returns whether new entries must carry a wall time.
     pub fn is_dated(&self) -> bool {
         let since = self.machine.wall_time_version();
         since.is_some_and(|since| self.versions().log >= since)
@@ -172,19 +176,21 @@ impl Applier {
         self.machine.set_wall_clock(clock);
     }
 
-    /// Open sessions.
+    /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
         self.stamped
             .as_ref()
             .map_or(0, |stamped| stamped.sessions.len())
     }
 
-    /// Applies entries that were committed together; one outcome for each, in order.
+    /// Applies a batch of committed entries and returns one result per entry, in order.
+    ///
     /// # Errors
-    /// The replica must stop.
+    ///
+    /// After any error, the replica must stop.
     pub fn apply(&mut self, entries: &[Entry<'_>]) -> Result<Vec<Ended>, ApplyError> {
         let mut ended = Vec::new();
-        // A place for each; all are filled in the end.
+        // Reserve one result per entry. They are filled in out of order.
         ended.resize(entries.len(), Ok(Bytes::new()));
         let mut run = Run::default();
         for (place, entry) in entries.iter().enumerate() {
@@ -194,7 +200,8 @@ impl Applier {
                 continue;
             };
             if data.is_empty() {
-                // Of a log that moved here: an entry that its provider kept for itself.
+                // In a copied log, an empty entry stands for an internal entry of the previous
+                // provider.
                 continue;
             }
             let envelope =
@@ -210,7 +217,7 @@ impl Applier {
                 Kind::Open => stamped.sessions.open(index),
                 Kind::Close(session) => stamped.sessions.close(session),
                 Kind::Version(version) => {
-                    // What stands before it is of the version before.
+                    // Earlier commands must be applied with the previous version.
                     self.carry_out(&mut run, &mut ended)?;
                     self.raise(version)?;
                 }
@@ -229,13 +236,14 @@ impl Applier {
         Ok(ended)
     }
 
-    /// The answer of a command that was carried out in the same batch.
+    /// Returns the stored response of a duplicate command whose first attempt was in the same
+    /// batch.
     fn answered(&mut self, once: &Once, index: u64) -> Ended {
         let sessions = self.stamped.as_mut().map(|stamped| &mut stamped.sessions);
         match sessions.map(|sessions| sessions.begin(once, index)) {
             Some(Ok(CommandStatus::Answered(answer))) => Ok(answer),
             Some(Err(error)) => Err(error),
-            // Its session was given up by what came between.
+            // A command in between caused the session to be evicted.
             _ => Err(ProposalError::NoSession(once.session)),
         }
     }
@@ -279,7 +287,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Freezes the state as it is.
+    /// Captures the current state and returns a function that serializes it.
     pub fn snapshot(&mut self) -> SnapshotWriter {
         let stamped = self.stamped.clone();
         let machine = self.machine.snapshot();
@@ -309,10 +317,13 @@ impl Applier {
             .first_command(epoch, self.versions().log, wall_us)
     }
 
-    /// Replaces the state by what a snapshot holds.
+    /// Replaces the state with a snapshot.
+    ///
     /// # Errors
-    /// The snapshot is not one of this kind of log, or cannot be read; it is [`io::ErrorKind::Unsupported`] if its commands are
-    /// of a version that is too new. The state may be half replaced.
+    ///
+    /// Fails if the snapshot is unreadable or belongs to another kind of log. The error kind is
+    /// [`io::ErrorKind::Unsupported`] if its command version is too new. After an error, the state
+    /// may be partially replaced.
     pub fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         if let Some(stamped) = &mut self.stamped {
             let format = read_u64(snapshot)?;
@@ -320,7 +331,7 @@ impl Applier {
                 SNAPSHOT | DATED => read_u32(snapshot)?,
                 UNVERSIONED => 1,
                 _ => {
-                    let what = "this snapshot has no time and no sessions: it is of a plain log";
+                    let what = "the snapshot has no log time or sessions; it appears to belong to a plain log";
                     return Err(io::Error::new(io::ErrorKind::InvalidData, what));
                 }
             };
@@ -335,8 +346,8 @@ impl Applier {
         self.machine.restore(snapshot)
     }
 
-    /// Lets the state machine go, to restore a snapshot on another thread. Nothing may be applied until it is back, and no
-    /// snapshot be taken.
+    /// Detaches the state machine so that another thread can restore a snapshot. The caller must
+    /// not apply entries or take a snapshot until it is returned.
     pub fn lend(&mut self) -> Lent {
         let (tell, missed) = mpsc::channel();
         let stand_in = Placeholder {
@@ -351,22 +362,24 @@ impl Applier {
         Lent { applier, missed }
     }
 
-    /// The state machine is back, and told what happened.
+    /// Reattaches the state machine and delivers the events that it missed.
     pub fn give_back(&mut self, lent: Lent) {
         *self = lent.applier;
         lent.missed.try_iter().for_each(|event| self.event(&event));
     }
 
-    /// Tells the state machine what happened.
+    /// Delivers an event to the state machine.
     pub fn event(&mut self, event: &Event) {
         self.machine.event(event);
     }
 }
 
 impl Lent {
-    /// See [`Applier::restore`].
+    /// Replaces the state with a snapshot, like [`Applier::restore`].
+    ///
     /// # Errors
-    /// Those of that.
+    ///
+    /// Fails if the snapshot is unreadable or unsupported.
     pub fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         self.applier.restore(snapshot)
     }

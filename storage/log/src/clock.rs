@@ -1,33 +1,38 @@
-//! The time that state machines see: given by whoever leads, never by their own clocks.
+//! Log time: the clock that state machines use. The leader assigns it, and replicas never read
+//! their own clocks.
 
-/// Microseconds since 1970, as far as leaders' clocks could be trusted: it never goes back and never jumps, so that it is
-/// made for timeouts. Zero: nothing was ever stamped.
+/// Log time in microseconds since the Unix epoch, as approximated by the leaders' clocks.
+///
+/// Log time never goes backwards or jumps, so it is suitable for timeouts. Zero means that no entry
+/// has been timestamped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogTime(pub u64);
 
-/// Stamps the commands of one leadership after the other. From one stamp to the next, time advances by what passed on the
-/// leader's monotonic clock, give or take 1 %, whatever its wall clock does; the 1 % brings it towards the wall clock. What
-/// passed without a leader does not count at once: nothing may time out because nobody was there to serve it.
+/// Assigns timestamps to the commands of one leader epoch.
+///
+/// Between two timestamps, log time advances by the time elapsed on the leader's monotonic clock. A
+/// correction of up to 1 % moves it towards the wall clock. Time without a leader is caught up only
+/// through this correction, so that nothing times out merely because the service was unavailable.
 #[derive(Clone, Debug)]
 pub struct LeaderClock {
-    /// The last stamp, and the monotonic clock then.
+    /// Last timestamp and the monotonic time at which it was assigned.
     last: Option<(LogTime, u64)>,
-    /// Hundredths of a microsecond that the correction may still use.
+    /// Unused correction budget, in hundredths of a microsecond.
     carry: u64,
 }
 
-/// A stamp, and what the wall clock says against it.
+/// A timestamp and its difference from the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// The time for the command.
+    /// Log time of the command.
     pub time: LogTime,
-    /// Microseconds by which the wall clock is ahead of it; negative if it is behind.
+    /// Microseconds by which the wall clock is ahead of `time`. Negative if it is behind.
     pub ahead: i64,
 }
 
 impl LeaderClock {
-    /// A leadership begins: everything earlier is applied, and `applied` is the state's time. `monotonic` is now, in
-    /// microseconds.
+    /// Creates the clock for a new leader that has applied all earlier entries. `applied` is the
+    /// log time of its state, and `monotonic` is the current monotonic time in microseconds.
     pub fn begin(applied: LogTime, monotonic: u64) -> Self {
         Self {
             last: (applied.0 != 0).then_some((applied, monotonic)),
@@ -35,8 +40,8 @@ impl LeaderClock {
         }
     }
 
-    /// Stamps a command at `monotonic` microseconds of a clock that never goes back, `wall` microseconds since 1970 by the
-    /// wall clock. The very first command of a log takes the wall clock's word.
+    /// Returns the timestamp for a command, given the monotonic time and the Unix wall time in
+    /// microseconds. The first command of a log gets the wall time.
     pub fn stamp(&mut self, monotonic: u64, wall: u64) -> Stamp {
         let time = match self.last {
             None => wall.max(1),

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use crate::envelope_writer::Clocks;
 
-/// Another node's reading counts for this long, so a node that has just failed still breaks a tie.
+/// Time for which another node's clock reading stays valid. A node that has just failed can
+/// therefore still break a tie.
 const SAMPLE_LIFETIME_US: u64 = 600_000_000;
 /// A leader waits this long for the first readings of a majority before it continues without them.
 const FIRST_CHECK_TIMEOUT_US: u64 = 1_000_000;
 
-/// The bounds within which a wall clock is trusted.
+/// Bounds within which a wall clock is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockLimits {
     /// Two clocks agree if they differ by at most this much.

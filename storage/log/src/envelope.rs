@@ -1,4 +1,4 @@
-//! What stands around a command in a log that is not plain: when it was proposed, and of which session it is.
+//! Envelope around each command in a non-plain log. It records the command's timestamp and session.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
@@ -16,55 +16,57 @@ const CLOSE: u8 = 3;
 const RAISE: u8 = 4;
 const REPAIR_CLOCK: u8 = 5;
 
-/// The format of a command in the log: `u8 version, u8 kind, u64 time`, in version 2 `u64 wall time`,
-/// for [`Kind::Once`] `u64 session, u64 sequence,
-/// u64 settled`, for [`Kind::Close`] `u64 session`, for [`Kind::Version`] `u32 version`, then the command's bytes. Numbers are
-/// big-endian.
+/// A command in the log, with its timestamp and kind.
+///
+/// The encoding is `u8 version, u8 kind, u64 time`, followed in version 2 by `u64 wall time`. Then
+/// [`Kind::Once`] has `u64 session, u64 sequence, u64 settled`, [`Kind::Close`] has `u64 session`,
+/// and [`Kind::Version`] has `u32 version`. The command's bytes come last. Integers are big-endian.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The leader's stamp.
+    /// Log time assigned by the leader.
     pub time: LogTime,
     /// The leader's wall clock in milliseconds since 1970.
     pub wall_ms: Option<u64>,
-    /// What it is.
+    /// Kind of the entry.
     pub kind: Kind,
-    /// The command; empty if it is none.
+    /// Command bytes. Empty if the entry is not a command.
     pub data: Bytes,
 }
 
-/// What an entry of the log is.
+/// Kind of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A command.
+    /// A command without a session.
     Command,
-    /// A command of a session.
+    /// A command in a session, which is applied at most once.
     Once(Once),
-    /// The beginning of a session, whose id is the entry's index.
+    /// Opens a session. The session ID is the entry's index.
     Open,
-    /// The end of a session.
+    /// Closes a session.
     Close(SessionId),
-    /// From here on commands are of this version, if it is newer than the log's.
+    /// Raises the command version for all later entries. A lower value has no effect.
     Version(u32),
     /// An operator declares that the entry's wall time is correct and that later times are wrong.
     RepairClock,
 }
 
-/// Why an entry cannot be read: another version of Diwan wrote it, or none.
+/// Error from decoding an envelope. The entry was written by another Diwan version or is not an
+/// envelope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// The version is another one.
-    #[error("version {0} of the log's format, this program knows {VERSION}: another one wrote it")]
+    /// The envelope format version is not supported.
+    #[error("unsupported entry format version {0} (this release supports up to {VERSION})")]
     Version(u8),
-    /// The kind is unknown.
-    #[error("this program does not know kind {0}: a newer one does")]
+    /// The entry kind is unknown.
+    #[error("unknown entry kind {0}; a newer release is required")]
     Kind(u8),
-    /// It ends too early.
-    #[error("only {0} bytes")]
+    /// The entry is truncated.
+    #[error("truncated entry of {0} bytes")]
     Short(usize),
 }
 
 impl Envelope {
-    /// The bytes for the log.
+    /// Encodes an entry without a wall time.
     pub fn write(time: LogTime, kind: Kind, data: &[u8]) -> Bytes {
         Self::write_dated(time, None, kind, data)
     }
@@ -99,9 +101,11 @@ impl Envelope {
         out.freeze()
     }
 
-    /// Reads an entry of the log.
+    /// Decodes a log entry.
+    ///
     /// # Errors
-    /// Another version wrote it, or none.
+    ///
+    /// Fails if the entry is truncated or has an unknown version or kind.
     pub fn read(entry: &Bytes) -> Result<Self, EnvelopeError> {
         let short = || EnvelopeError::Short(entry.len());
         let mut rest = entry.clone();
@@ -164,7 +168,7 @@ mod tests {
             prop_assert_eq!(Envelope::read(&entry), Ok(envelope));
         }
 
-        /// Whatever can be read is what is written again.
+        /// Any entry that decodes is encoded back to the same bytes.
         #[test]
         fn any_bytes_are_read_or_refused(head in 0..4u8, kind in 0..8u8, rest: Vec<u8>) {
             let entry: Bytes = [&[head, kind][..], &rest].concat().into();

@@ -1,4 +1,4 @@
-//! What a leader makes of commands before they go into the log.
+//! Wraps commands in envelopes on the leader before they are appended to the log.
 
 use bytes::Bytes;
 
@@ -6,31 +6,31 @@ use crate::ProposalError;
 use crate::clock::{LeaderClock, LogTime};
 use crate::envelope::{Envelope, Kind};
 
-/// A wall clock that is further off, in microseconds, is worth a line in the log.
+/// Difference between wall clock and log time, in microseconds, above which a warning is logged.
 const AHEAD_REPORTED: u64 = 1_000_000;
 
-/// Puts commands into envelopes, as long as its replica leads.
+/// Wraps commands in envelopes while this replica is the leader.
 #[derive(Debug)]
 pub struct EnvelopeWriter {
     plain: bool,
-    /// Of the leadership that the state machine was told of.
+    /// Epoch and clock of the leadership that was reported to the state machine.
     leadership: Option<(u64, LeaderClock)>,
     ahead: i64,
-    /// Nothing was written in this leadership yet.
+    /// Whether no entry has been written in this epoch yet.
     is_first: bool,
 }
 
-/// Now, by the clocks of a machine.
+/// Current readings of a host's monotonic clock and wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
-    /// Microseconds of a clock that never goes back.
+    /// Monotonic time in microseconds.
     pub monotonic: u64,
-    /// Microseconds since 1970.
+    /// Wall time in microseconds since the Unix epoch.
     pub wall: u64,
 }
 
 impl EnvelopeWriter {
-    /// One of a log whose entries are envelopes, or are commands as they are if it is `plain`.
+    /// Creates a writer. If `plain` is set, commands are passed through without envelopes.
     pub fn new(plain: bool) -> Self {
         Self {
             plain,
@@ -40,28 +40,30 @@ impl EnvelopeWriter {
         }
     }
 
-    /// A leadership begins: everything earlier is applied, and `applied` is the state's time.
+    /// Starts a leader epoch. All earlier entries must have been applied, and `applied` is the log
+    /// time of the state.
     pub fn begin(&mut self, epoch: u64, applied: LogTime, monotonic: u64) {
         self.leadership = Some((epoch, LeaderClock::begin(applied, monotonic)));
         self.is_first = true;
     }
 
-    /// The leadership ended; returns which one, if there was one.
+    /// Ends the current leader epoch, if any, and returns it.
     pub fn end(&mut self) -> Option<u64> {
         self.leadership.take().map(|(epoch, _)| epoch)
     }
 
-    /// The leadership that the state machine was told of.
+    /// Returns the current leader epoch, or `None` if this replica is not the leader.
     pub fn epoch(&self) -> Option<u64> {
         self.leadership.as_ref().map(|(epoch, _)| *epoch)
     }
 
-    /// Microseconds by which the wall clock was ahead of the log's time when that was last reported.
+    /// Returns the last recorded lead of the wall clock over the log time, in microseconds.
     pub fn ahead(&self) -> i64 {
         self.ahead
     }
 
-    /// The same as of `now`, if this replica leads.
+    /// Returns the lead of the wall clock over the log time at `now`, in microseconds. On a
+    /// follower, returns the last recorded value.
     pub fn ahead_at(&self, now: Clocks) -> i64 {
         match &self.leadership {
             Some((_, clock)) => clock.clone().stamp(now.monotonic, now.wall).ahead,
@@ -70,11 +72,14 @@ impl EnvelopeWriter {
     }
 
     /// Encodes a command as a log entry. Also returns by how many microseconds the wall clock is
-    /// ahead, if that has not been reported yet. The entry carries the wall time if `is_dated`,
-    /// see [`crate::provider::Applier::is_dated`].
+    /// ahead, if that should be reported. The entry carries the wall time if `is_dated` is set; see
+    /// [`crate::provider::Applier::is_dated`].
+    ///
     /// # Errors
-    /// The log is plain and this is no command, or the replica does not lead: one that was elected and has not applied
-    /// everything earlier does not know the time yet.
+    ///
+    /// Fails if the log is plain and `kind` is not a command, or if this replica is not the leader.
+    /// A newly elected leader also fails until it has applied all earlier entries, because it does
+    /// not know the log time yet.
     pub fn write(
         &mut self,
         kind: Kind,
@@ -92,8 +97,8 @@ impl EnvelopeWriter {
             return Err(ProposalError::NotLeader { leader: None });
         };
         let stamp = clock.stamp(now.monotonic, now.wall);
-        // The log's time stands still while nobody leads: that it is late at first is how it should be. A wall clock that is behind, or that
-        // jumps while this replica leads, is not.
+        // Log time stops while there is no leader, so it is expected to lag at the start of an
+        // epoch. Report only a wall clock that is behind, or one that jumps during the epoch.
         let is_first = std::mem::take(&mut self.is_first);
         let news = if is_first {
             stamp.ahead < -(AHEAD_REPORTED as i64)
@@ -119,7 +124,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    /// What is reported of a wall clock that shows these seconds when the log's time is at 1,000.
+    /// Returns the reports for a series of wall clock readings, in seconds, while the log time is
+    /// 1,000 s.
     fn reported(wall: &[u64]) -> Vec<Option<i64>> {
         let mut scribe = EnvelopeWriter::new(false);
         scribe.begin(1, LogTime(1_000 * SECOND), 0);

@@ -1,4 +1,4 @@
-//! A log as those see it who serve its clients, whoever keeps it.
+//! Interface through which a node uses a log in an external log store.
 
 use bytes::Bytes;
 
@@ -6,29 +6,31 @@ use crate::applier::Versions;
 use crate::envelope::Kind;
 use crate::{Committed, ProposalError, ReadError};
 
-/// Is told how a proposal ended.
+/// Callback for the result of a proposal.
 pub type Proposed = Box<dyn FnOnce(Result<Committed, ProposalError>)>;
-/// Is told how a read ended.
+/// Callback for the result of a read barrier.
 pub type Read = Box<dyn FnOnce(Result<(), ReadError>)>;
 
-/// A log that is kept elsewhere than in a node's own write-ahead log. It is used on the node's thread only.
+/// A log that is stored outside the node's own write-ahead log. It is used only on the node's
+/// thread.
 pub trait ExternalLog {
-    /// Proposes what an entry may hold; `done` is told the outcome, exactly once.
+    /// Proposes an entry. Calls `done` exactly once with the result.
     fn propose(&self, kind: Kind, data: Bytes, done: Proposed);
 
-    /// Waits until a read of this node's state machine is linearizable; `done` is told, exactly once.
+    /// Calls `done` exactly once, when a read of this node's state machine is linearizable or has
+    /// failed.
     fn read(&self, done: Read);
 
-    /// The names of the nodes that take part.
+    /// Returns the names of the participating nodes.
     fn members(&self) -> Vec<String>;
 
-    /// Whether this node leads, and has applied everything that was proposed before.
+    /// Returns whether this node is the leader and has applied all entries of earlier epochs.
     fn leads(&self) -> bool;
 
-    /// The versions of the log's commands.
+    /// Returns the active and supported command versions.
     fn versions(&self) -> Versions;
 
-    /// Whether the log's entries carry a wall time.
+    /// Returns whether the log's entries carry a wall time.
     fn is_dated(&self) -> bool {
         false
     }
@@ -39,6 +41,6 @@ pub trait ExternalLog {
         None
     }
 
-    /// Lets another node lead the log, if this node does.
+    /// Hands leadership to another node if this node is the leader.
     fn hand_over(&self) {}
 }

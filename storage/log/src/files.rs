@@ -1,14 +1,16 @@
-//! Snapshots of several files, as applications on JRaft have them: a state machine writes and reads them as one stream, each file behind its
-//! name and its length.
+//! Snapshots that consist of several files, as in JRaft applications. A state machine reads and
+//! writes them as one stream in which each file is preceded by its name and length.
 
 use std::io::{self, Read, Write};
 
-/// A longer name is none.
+/// Maximum length of a file name.
 const NAME_BYTES_MAX: u32 = 4096;
 
-/// Writes a file into a snapshot; `content` has at least so many `bytes`.
+/// Writes a file to a snapshot stream, copying exactly `bytes` bytes from `content`.
+///
 /// # Errors
-/// Writing or reading fails, or `content` ends before.
+///
+/// Fails if reading or writing fails, or if `content` is too short.
 pub fn write_file(
     out: &mut dyn Write,
     name: &str,
@@ -22,7 +24,7 @@ pub fn write_file(
     }
 }
 
-/// What stands before a file in the stream.
+/// Encodes the header that precedes a file in the stream.
 pub fn file_head(name: &str, bytes: u64) -> Vec<u8> {
     let mut head = (name.len() as u32).to_be_bytes().to_vec();
     head.extend(name.bytes());
@@ -30,9 +32,12 @@ pub fn file_head(name: &str, bytes: u64) -> Vec<u8> {
     head
 }
 
-/// The name and the length of the next file of a snapshot; its content follows and is to be read to its end. None after the last one.
+/// Reads the name and length of the next file, or returns `None` at the end of the snapshot. The
+/// caller must then read the file's entire content.
+///
 /// # Errors
-/// Reading fails, or there is no file.
+///
+/// Fails if reading fails or the header is invalid.
 pub fn next_file(snapshot: &mut dyn Read) -> io::Result<Option<(String, u64)>> {
     let mut length = [0; 4];
     if snapshot.read(&mut length[..1])? == 0 {
@@ -40,7 +45,12 @@ pub fn next_file(snapshot: &mut dyn Read) -> io::Result<Option<(String, u64)>> {
     }
     snapshot.read_exact(&mut length[1..])?;
     let length = u32::from_be_bytes(length);
-    let wrong = || io::Error::new(io::ErrorKind::InvalidData, "no name of a snapshot's file");
+    let wrong = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "invalid file name in the snapshot",
+        )
+    };
     if length > NAME_BYTES_MAX {
         return Err(wrong());
     }

@@ -1,5 +1,8 @@
-//! What a service sees of replication, and all it sees. A service is a [`StateMachine`]; whoever serves its clients
-//! proposes commands and waits for read barriers. Nothing here says Raft: another provider keeps the same promises.
+//! The interface between a service and log replication.
+//!
+//! A service implements [`StateMachine`], which is the place to start reading. Its request handlers
+//! propose commands and wait for read barriers. The interface is independent of Raft, and every log
+//! provider gives the same guarantees.
 
 #![warn(missing_docs)]
 
@@ -15,7 +18,7 @@ mod session;
 mod table;
 mod wall;
 
-/// What the providers of a log share; services need nothing of it.
+/// Building blocks for log providers. Services do not need this module.
 pub mod provider {
     pub use crate::applier::{Applier, ApplyError, Entry, Lent, Versions};
     pub use crate::clock::{LeaderClock, Stamp};
@@ -25,10 +28,10 @@ pub mod provider {
     pub use crate::external_log::{ExternalLog, Proposed, Read};
     pub use crate::wall::WallTimeline;
 
-    /// The released name of [`ExternalLog`].
+    /// Former name of [`ExternalLog`].
     #[deprecated = "renamed to `ExternalLog`"]
     pub use ExternalLog as Guest;
-    /// The released name of [`EnvelopeWriter`].
+    /// Former name of [`EnvelopeWriter`].
     #[deprecated = "renamed to `EnvelopeWriter`"]
     pub type Scribe = EnvelopeWriter;
 }
@@ -43,51 +46,58 @@ pub use session::{Once, Sequences, SessionId};
 pub use table::Table;
 pub use wall::{WallClock, WallTime};
 
-/// A committed command, in the order that every replica sees.
+/// A committed command. All replicas receive the same commands in the same order.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
-    /// Its place in the log; grows, with gaps where the log keeps entries of its own.
+    /// Index in the log. Indexes increase, with gaps where the log has internal entries.
     pub index: u64,
-    /// The leadership in which it was proposed; grows.
+    /// Leader epoch in which the command was proposed. It never decreases.
     pub epoch: u64,
-    /// When it was proposed, as far as timeouts are concerned: it grows, and never jumps. Zero in a plain log, whose
-    /// entries carry nothing but commands.
+    /// Log time at which the command was proposed, for use in timeouts. It never decreases or
+    /// jumps. Always zero in a plain log, whose entries contain only commands.
     pub time: LogTime,
-    /// The log's version here, the same on every replica: what came with a newer one does not count yet. See
-    /// [`StateMachine::version`].
+    /// Command version of the log at this entry, the same on every replica. Behavior introduced in
+    /// later versions must not apply yet. See [`StateMachine::version`].
     pub version: u32,
-    /// What was proposed. It shares its memory with all that arrived with it, up to half a megabyte: a state machine that
-    /// keeps a part of it copies that part.
+    /// The proposed bytes. They share a buffer of up to 512 KiB with other entries, so a state
+    /// machine must copy any part that it keeps.
     pub data: &'a Bytes,
 }
 
-/// A proposal that was carried out.
+/// Result of a proposal that was committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its command's place in the log; of a command that was carried out by an earlier try, the place of the later one.
+    /// Log index of the command. If an earlier attempt already applied it, this is the index of the
+    /// retry.
     pub index: u64,
-    /// What the state machine answered.
+    /// Response returned by the state machine.
     pub answer: Bytes,
 }
 
-/// Writes a frozen view of a state, on a thread of its own, while the state machine goes on.
+/// Function that serializes a captured state. It runs on a separate thread while the state machine
+/// continues.
 pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send>;
 
-/// The deterministic heart of a service: the same commands give the same state and the same answers everywhere. It reads no
-/// clock, draws nothing at random and depends on no hash order.
+/// The deterministic core of a service. The same commands must produce the same state and responses
+/// on every replica.
+///
+/// An implementation must not read a clock, use randomness or depend on hash iteration order.
 pub trait StateMachine: Send {
-    /// The newest version of its commands that this program carries out. A release that adds a command, or changes what one
-    /// comes to, raises it, and does as before while [`Command::version`] is lower, in snapshots, too: the log's version follows
-    /// once the programs of all members know the new one.
+    /// Returns the highest command version that this binary supports.
+    ///
+    /// A release that adds a command or changes a command's effect must increase it. While
+    /// [`Command::version`] is lower, that release must behave as before, including in snapshots.
+    /// The log's version is raised once all members support the new version.
     fn version(&self) -> u32 {
         1
     }
 
-    /// Carries a command out and returns the answer for its proposer. It never fails: what a command may not do is an answer.
+    /// Applies a command and returns the response for its proposer. This cannot fail: an invalid
+    /// command is reported in the response.
     fn apply(&mut self, command: Command<'_>) -> Bytes;
 
-    /// Carries out commands that were committed together, and pushes one answer for each. Worth writing where a batch has
-    /// costs of its own: a lock, a transaction, a message to others.
+    /// Applies commands that were committed together and pushes one response for each. Override
+    /// this to share a cost such as a lock, a transaction or a notification across the batch.
     fn apply_batch(&mut self, commands: &[Command<'_>], answers: &mut Vec<Bytes>) {
         answers.extend(commands.iter().map(|command| self.apply(*command)));
     }
@@ -114,138 +124,159 @@ pub trait StateMachine: Send {
         let _ = clock;
     }
 
-    /// Freezes the state as it is, within 10 ms: commands wait meanwhile. Much state wants to be in [`Table`]s, whose
-    /// clones cost next to nothing.
+    /// Captures the current state and returns a function that serializes it.
+    ///
+    /// Commands wait during this call, so it should return within 10 ms. Keep large state in
+    /// [`Table`]s, which are very cheap to clone.
     fn snapshot(&mut self) -> SnapshotWriter;
 
-    /// Replaces the state by what a snapshot holds. It may take its time: where others wait for the node, it happens on a thread
-    /// of its own. Whoever reads the state beside the log should wait only for the exchange of the old for the new.
+    /// Replaces the state with a snapshot.
+    ///
+    /// This may be slow. If the node is already serving, it runs on a separate thread. Concurrent
+    /// readers should be blocked only while the new state is swapped in.
+    ///
     /// # Errors
-    /// The snapshot is not one, or cannot be read; the node stops.
+    ///
+    /// Fails if the snapshot is invalid or unreadable. The node then stops.
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()>;
 
-    /// The oldest entry that the state refers to instead of holding what is in it; None if there is none. The log keeps it and all that
-    /// follow, where its group keeps its entries.
+    /// Returns the index of the oldest entry that the state references instead of copying, or
+    /// `None`. If the group is configured to keep entries, the log retains that entry and all later
+    /// ones.
     fn oldest_needed(&self) -> Option<u64> {
         None
     }
 
-    /// A command that is to stand before all others of a leadership that begins here now; `version` is the log's, `wall_us` this machine's
-    /// clock. It is not proposed again if it is refused or lost. Not for logs in an engine.
+    /// Returns a command to propose before all others when this replica becomes the leader.
+    ///
+    /// `version` is the log's command version and `wall_us` is the local wall time. The command is
+    /// not retried if it is rejected or lost. Not called for logs in an external log store.
     fn first_command(&self, epoch: u64, version: u32, wall_us: u64) -> Option<Bytes> {
         let _ = (epoch, version, wall_us);
         None
     }
 
-    /// Something happened to this replica.
+    /// Handles a change of leadership, membership or replica status.
     fn event(&mut self, event: &Event) {
         let _ = event;
     }
 }
 
-/// What happens to a replica beside commands.
+/// A change of leadership, membership or replica status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// This replica leads: everything proposed before `epoch` is applied, its answers are this replica's to give.
+    /// This replica became the leader and has applied all entries from before `epoch`. It now sends
+    /// the responses.
     StartLeading {
-        /// The leadership.
+        /// The new leader epoch.
         epoch: u64,
     },
-    /// This replica leads no more.
+    /// This replica is no longer the leader.
     StopLeading {
-        /// The leadership that ended.
+        /// The leader epoch that ended.
         epoch: u64,
     },
-    /// This replica follows another.
+    /// Another replica is the leader.
     Following {
-        /// Its name.
+        /// Name of the leader.
         leader: String,
-        /// Its leadership.
+        /// Epoch of the leader.
         epoch: u64,
     },
-    /// Nobody leads, as far as this replica knows.
+    /// This replica knows of no leader.
     NoLeader,
-    /// The members changed.
+    /// The membership changed.
     Members {
-        /// Those who vote.
+        /// Names of the voting members.
         voters: Vec<String>,
-        /// Those who only listen.
+        /// Names of the members that receive the log but do not vote.
         learners: Vec<String>,
     },
     /// A snapshot was loaded.
     Restored {
-        /// The last entry in it.
+        /// Index of the last entry in the snapshot.
         index: u64,
     },
-    /// This replica can keep its promises no longer and stops: nothing more is applied, nobody is answered.
+    /// This replica stopped after an unrecoverable error. It applies no more commands and sends no
+    /// more responses.
     Failed {
-        /// What happened.
+        /// Description of the error.
         why: String,
     },
 }
 
-/// Why a proposal brought no answer. Every proposal ends with an answer or with one of these: it was carried out, it was not
-/// and never will be, or that is unknown ([`ProposalError::is_unknown`]). Proposed as [`Once`] again, the unknown is settled.
+/// Error from a proposal.
+///
+/// Every proposal has one of three outcomes: it was applied, it was not applied and never will be,
+/// or the outcome is unknown ([`ProposalError::is_unknown`]). Retrying a [`Once`] command resolves
+/// an unknown outcome safely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
-    /// It was not carried out and never will be: it may be proposed again, to the leader if one is known.
-    #[error("not carried out: this replica does not lead (leader: {})", .leader.as_deref().unwrap_or("unknown"))]
+    /// This replica is not the leader. The command was not applied and may be retried on the
+    /// leader.
+    #[error("rejected: this replica is not the leader (not applied; leader: {})", .leader.as_deref().unwrap_or("unknown"))]
     NotLeader {
-        /// Who leads, as far as this replica knows.
+        /// Name of the leader, if known.
         leader: Option<String>,
     },
-    /// It was not carried out and never will be: too much is waiting already.
-    #[error("not carried out: too much is waiting")]
+    /// Too many proposals are pending. The command was not applied and may be retried.
+    #[error("rejected: too many pending proposals (not applied, safe to retry)")]
     Busy,
-    /// It was not carried out and never will be: the leader's disk is full.
-    #[error("not carried out: the disk is full")]
+    /// The leader's disk or the external log store is full. The command was not applied.
+    #[error("rejected: the disk is full (not applied)")]
     DiskFull,
-    /// It was not carried out and never will be: the command is too large for the log.
-    #[error("not carried out: a command of {bytes} bytes, {limit} are the most")]
+    /// The command exceeds the log's size limit and was not applied.
+    #[error("rejected: the command has {bytes} bytes, but the maximum is {limit} (not applied)")]
     TooLarge {
-        /// Its bytes.
+        /// Size of the command.
         bytes: usize,
-        /// The limit.
+        /// Maximum size of a command, in bytes.
         limit: usize,
     },
-    /// It may or may not have been carried out, or may be later. Find out before proposing it again.
-    #[error("outcome unknown: the leader changed or the write timed out")]
+    /// The command may have been applied or may be applied later. Check before retrying, unless it
+    /// is idempotent.
+    #[error(
+        "the leader changed or the request timed out; the write may or may not have been applied"
+    )]
     Unknown,
-    /// This try was not carried out: its session was never opened, or was given up because others were used since. Whether
-    /// an earlier try was carried out can no longer be said.
-    #[error("not carried out: there is no session {0}")]
+    /// The session was never opened or has been evicted. This attempt was not applied, but the
+    /// outcome of earlier attempts can no longer be determined.
+    #[error("rejected: session {0} does not exist or was evicted (not applied)")]
     NoSession(SessionId),
-    /// This try was not carried out: its number was settled, by what its own client said.
-    #[error("not carried out: number {sequence} was settled before")]
+    /// The client has already declared this sequence number as settled. This attempt was not
+    /// applied.
+    #[error("rejected: sequence number {sequence} is already settled (not applied)")]
     Settled {
-        /// The number.
+        /// Sequence number of the command.
         sequence: u64,
     },
-    /// It was not carried out: a plain log has no sessions.
-    #[error("not carried out: a plain log has no sessions")]
+    /// A plain log does not support sessions. The command was not applied.
+    #[error("rejected: a plain log does not support sessions (not applied)")]
     Plain,
-    /// It was not carried out, and may be proposed again once the session's earlier commands are settled.
-    #[error("not carried out: too many answers of its session are not settled")]
+    /// The session has too many unsettled responses. The command was not applied and may be retried
+    /// once earlier commands are settled.
+    #[error("rejected: the session has too many unsettled responses (not applied)")]
     Unsettled,
 }
 
 impl ProposalError {
-    /// Whether the command may have been carried out, or may be later. Otherwise this try was not and never will be.
+    /// Returns whether the command may have been applied or may be applied later. If false, this
+    /// attempt was not applied and never will be.
     pub fn is_unknown(&self) -> bool {
         *self == Self::Unknown
     }
 }
 
-/// Why a read must not be served. Nothing was read: it may be tried again.
+/// Error from a read barrier. The read must not be served, and it is safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody leads.
+    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
-    /// It cannot be said in time whether this replica is up to date.
-    #[error("the leader did not confirm")]
+    /// The replica could not confirm in time that it is up to date.
+    #[error("the leader did not confirm the read in time")]
     NotConfirmed,
-    /// Too many reads are waiting.
-    #[error("too many reads are waiting")]
+    /// Too many reads are pending.
+    #[error("too many pending reads")]
     Busy,
 }

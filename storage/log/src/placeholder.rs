@@ -1,4 +1,4 @@
-//! What stands in for a state machine that is away.
+//! Placeholder for a state machine that is restoring a snapshot on another thread.
 
 use std::io::{self, Read};
 use std::sync::mpsc::Sender;
@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use crate::{Command, Event, SnapshotWriter, StateMachine};
 
-/// Keeps what happens for a state machine until it is back.
+/// Queues events for a detached state machine until it is reattached.
 pub(crate) struct Placeholder {
-    /// The state machine's.
+    /// Command version of the detached state machine.
     pub(crate) version: u32,
     pub(crate) missed: Sender<Event>,
 }
@@ -23,7 +23,7 @@ impl StateMachine for Placeholder {
         Bytes::new()
     }
 
-    /// Answers nothing, so that the replica stops before it loses a command.
+    /// Returns no responses, which makes the replica stop instead of losing a command.
     fn apply_batch(&mut self, _: &[Command<'_>], _: &mut Vec<Bytes>) {}
 
     fn snapshot(&mut self) -> SnapshotWriter {
@@ -35,11 +35,11 @@ impl StateMachine for Placeholder {
     }
 
     fn event(&mut self, event: &Event) {
-        // Nobody takes it if the state machine does not come back.
+        // The receiver is gone if the state machine is never reattached.
         let _ = self.missed.send(event.clone());
     }
 }
 
 fn away() -> io::Error {
-    io::Error::other("the state machine is away")
+    io::Error::other("the state machine is busy restoring a snapshot")
 }

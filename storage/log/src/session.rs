@@ -1,4 +1,5 @@
-//! Sessions: a client numbers its commands, so that one whose outcome is unknown can be proposed again and is carried out once.
+//! Client sessions for deduplication. A client numbers its commands, so that a command with an
+//! unknown outcome can be retried and is applied at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,16 +11,18 @@ use bytes::Bytes;
 use crate::ProposalError;
 use crate::table::Table;
 
-/// Sessions that a log remembers; beyond, the one that was not used for longest is given up.
+/// Maximum number of sessions per log. Beyond it, the least recently used session is evicted.
 pub const SESSIONS_MAX: usize = 65_536;
-/// Answers that are kept of a session: its client says which ones it no longer needs.
+/// Maximum number of stored responses per session. The client reports which responses it no longer
+/// needs.
 pub const ANSWERS_MAX: usize = 1_024;
-/// Bytes of a session's answers.
+/// Maximum total size of the stored responses of one session.
 pub const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Bytes of all sessions' answers; beyond, sessions are given up as if there were too many.
+/// Maximum total size of the stored responses of all sessions. Beyond it, the least recently used
+/// sessions are evicted.
 pub const ALL_ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// A session's name: the index of the entry that opened it.
+/// ID of a session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
@@ -29,18 +32,19 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// Makes a command one that is carried out at most once, however often it is proposed.
+/// Session and sequence number that ensure a command is applied at most once, however often it is
+/// proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Once {
-    /// An open session.
+    /// ID of an open session.
     pub session: SessionId,
-    /// The command's number in its session, the same for each try.
+    /// Sequence number of the command within its session. Retries use the same number.
     pub sequence: u64,
-    /// All commands with lower numbers are settled: their answers need not be kept.
+    /// All commands with lower sequence numbers are settled, so their responses can be discarded.
     pub settled: u64,
 }
 
-/// Numbers the commands of a session, for the one who proposes them.
+/// Client-side allocator of the sequence numbers of a session.
 #[derive(Clone, Debug)]
 pub struct Sequences {
     session: SessionId,
@@ -49,7 +53,7 @@ pub struct Sequences {
 }
 
 impl Sequences {
-    /// Of a session that was just opened.
+    /// Creates the allocator for a newly opened session.
     pub fn new(session: SessionId) -> Self {
         Self {
             session,
@@ -58,7 +62,8 @@ impl Sequences {
         }
     }
 
-    /// The number for another command. Tell [`Sequences::settle`] when it is known what became of it.
+    /// Allocates the sequence number for a new command. Call [`Sequences::settle`] once its outcome
+    /// is known.
     pub fn begin(&mut self) -> Once {
         let sequence = self.next;
         self.next += 1;
@@ -66,7 +71,7 @@ impl Sequences {
         self.again(sequence)
     }
 
-    /// For another try of a command.
+    /// Returns the `Once` value for a retry of command `sequence`.
     pub fn again(&self, sequence: u64) -> Once {
         Once {
             session: self.session,
@@ -75,13 +80,13 @@ impl Sequences {
         }
     }
 
-    /// A command was answered, or was not carried out and will not be tried again.
+    /// Marks a command as settled: it has a response, or it was rejected and will not be retried.
     pub fn settle(&mut self, sequence: u64) {
         self.open.remove(&sequence);
     }
 }
 
-/// One session. An answer that is not there yet is about to be given.
+/// State of one session. A response is `None` while its command is being applied.
 #[derive(Clone, Debug, Default)]
 struct Session {
     used: u64,
@@ -90,29 +95,30 @@ struct Session {
     answers: BTreeMap<u64, Option<Bytes>>,
 }
 
-/// What is known of a command that comes in.
+/// Deduplication status of an incoming command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CommandStatus {
-    /// Nothing: it is to be carried out, and its answer to be told.
+    /// The command is new. It must be applied and its response recorded.
     Fresh,
-    /// It came just before and has no answer yet.
+    /// An earlier attempt is in the same batch and has no response yet.
     Pending,
-    /// It was answered.
+    /// An earlier attempt was applied with this response.
     Answered(Bytes),
 }
 
-/// All sessions of a log: part of its state, the same on every replica.
+/// All sessions of a log. They are part of the replicated state.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
     all: Table<u64, Arc<Session>>,
-    /// By last use.
+    /// Session IDs by the log index of their last use.
     order: BTreeMap<u64, u64>,
     bytes: usize,
 }
 
 impl Default for Sessions {
     fn default() -> Self {
-        // Ids are the log's own: nobody chooses them.
+        // A fixed hash seed is safe, because session IDs are log indexes that clients cannot
+        // choose.
         Self {
             all: Table::new(0),
             order: BTreeMap::new(),
@@ -143,7 +149,7 @@ impl Sessions {
         }
     }
 
-    /// A command of a session comes in at `index`.
+    /// Registers a session command at log index `index` and returns whether it is a duplicate.
     pub(crate) fn begin(
         &mut self,
         once: &Once,
@@ -179,15 +185,15 @@ impl Sessions {
         }
     }
 
-    /// A command that came in is answered.
+    /// Records the response to a session command.
     pub(crate) fn end(&mut self, once: &Once, answer: &Bytes) {
         let Some(session) = self.all.get_mut(&once.session.0) else {
-            // Given up meanwhile.
+            // The session was evicted in the meantime.
             return;
         };
         let its = Arc::make_mut(session);
         if let Some(place) = its.answers.get_mut(&once.sequence) {
-            // A copy: a short answer must not keep a long message in memory.
+            // Copy the response so that a small slice does not keep a large buffer alive.
             *place = Some(Bytes::copy_from_slice(answer));
             its.bytes += answer.len();
             self.bytes += answer.len();
@@ -204,7 +210,9 @@ impl Sessions {
         }
     }
 
-    /// `u32 sessions`, each `u64 id, u64 used, u64 settled, u32 answers`, each `u64 sequence, u32 length, bytes`.
+    /// Serializes the sessions: `u32 sessions`, then per session
+    /// `u64 id, u64 used, u64 settled, u32 answers`, then per response
+    /// `u64 sequence, u32 length, bytes`.
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut all: Vec<_> = self.all.iter().collect();
         all.sort_unstable_by_key(|(id, _)| **id);
@@ -245,7 +253,7 @@ impl Sessions {
                 session.bytes += length;
                 session.answers.insert(sequence, Some(answer.into()));
                 if session.answers.len() > ANSWERS_MAX {
-                    return Err(wrong("a session with too many answers"));
+                    return Err(wrong("invalid snapshot: a session has too many responses"));
                 }
             }
             sessions.bytes += session.bytes;
@@ -253,10 +261,10 @@ impl Sessions {
             if sessions.order.insert(used, id).is_some()
                 || sessions.all.insert(id, Arc::new(session)).is_some()
             {
-                return Err(wrong("a session stands there twice"));
+                return Err(wrong("invalid snapshot: duplicate session"));
             }
             if sessions.all.len() > SESSIONS_MAX || sessions.bytes > ALL_ANSWER_BYTES_MAX {
-                return Err(wrong("too many sessions"));
+                return Err(wrong("invalid snapshot: too many sessions"));
             }
         }
         Ok(sessions)
@@ -264,7 +272,7 @@ impl Sessions {
 }
 
 fn length(length: usize) -> u32 {
-    // All lengths are bounded far below.
+    // The session limits keep all lengths far below `u32::MAX`.
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 

@@ -1,4 +1,4 @@
-//! A hash table that can be frozen in no time: what a state machine with much state keeps it in.
+//! A copy-on-write hash table for state machines with large state, which makes snapshots cheap.
 
 use std::borrow::Borrow;
 use std::hash::{BuildHasher as _, Hash};
@@ -8,13 +8,15 @@ use foldhash::quality::FixedState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-/// Entries of a bucket on the average: a write after a freeze copies one bucket.
+/// Average number of entries per bucket. A write after a clone copies one bucket.
 const BUCKET_ENTRIES: usize = 128;
 
 type Bucket<K, V> = HashTable<(K, V)>;
 
-/// A map whose clone costs a pointer for each 128 entries. The first write to a bucket that a clone shares copies the
-/// bucket; it grows by one bucket at a time (linear hashing), so that no single write takes long.
+/// A copy-on-write hash map. Cloning copies one pointer per 128 entries.
+///
+/// The first write to a bucket that is shared with a clone copies that bucket. The table grows one
+/// bucket at a time (linear hashing), so no single write is slow.
 #[derive(Clone, Debug)]
 pub struct Table<K, V> {
     buckets: Vec<Arc<Bucket<K, V>>>,
@@ -23,8 +25,10 @@ pub struct Table<K, V> {
 }
 
 impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
-    /// An empty map. Where keys come from strangers the seed must be a secret of this process: it decides which keys
-    /// share a bucket. No two seeds make a difference that shows, but for the order of [`Table::iter`].
+    /// Creates an empty map.
+    ///
+    /// The seed determines which keys share a bucket, so it must be secret if keys come from
+    /// untrusted clients. Its only visible effect is the order of [`Table::iter`].
     pub fn new(seed: u64) -> Self {
         Self {
             buckets: vec![Arc::default()],
@@ -33,17 +37,17 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         }
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.entries == 0
     }
 
-    /// The value of `key`.
+    /// Returns a reference to the value of `key`.
     pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -54,20 +58,20 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         found.map(|(_, value)| value)
     }
 
-    /// The value of `key`, to be changed.
+    /// Returns a mutable reference to the value of `key`.
     pub fn get_mut<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
         let (hash, place) = self.place(key);
         let bucket = &mut self.buckets[place];
-        // What is not there need not be copied to be found missing.
+        // Look the key up first, to avoid copying a shared bucket if it is missing.
         bucket.find(hash, |(its_key, _)| its_key.borrow() == key)?;
         let found = Arc::make_mut(bucket).find_mut(hash, |(its_key, _)| its_key.borrow() == key);
         found.map(|(_, value)| value)
     }
 
-    /// Sets the value of `key` and returns the one before.
+    /// Sets the value of `key` and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let (hash, place) = self.place(&key);
         let bucket = Arc::make_mut(&mut self.buckets[place]);
@@ -103,22 +107,22 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         Some(value)
     }
 
-    /// All entries, in an order that means nothing.
+    /// Iterates over all entries in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let entries = self.buckets.iter().flat_map(|bucket| bucket.iter());
         entries.map(|(key, value)| (key, value))
     }
 
-    /// The hash of a key, and its bucket.
+    /// Returns the hash of a key and the index of its bucket.
     fn place<Q: Hash + ?Sized>(&self, key: &Q) -> (u64, usize) {
         let hash = self.hash.hash_one(key);
         (hash, place(hash, self.buckets.len()))
     }
 
-    /// Makes one bucket more, from the entries of another.
+    /// Adds a bucket by splitting an existing one.
     fn split(&mut self) {
         let count = self.buckets.len() + 1;
-        // The new bucket's number without its highest bit.
+        // The bucket to split has the new bucket's index without its highest bit.
         let from = (count - 1) ^ (1 << (count - 1).ilog2());
         let old = std::mem::take(&mut self.buckets[from]);
         let (mut stay, mut go) = (Bucket::new(), Bucket::new());
@@ -137,7 +141,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     }
 }
 
-/// The bucket of a hash. A bucket's own table uses the low and the seven highest bits.
+/// Returns the bucket index of a hash. Uses the middle bits, because each bucket's own table uses
+/// the low bits and the top seven.
 fn place(hash: u64, buckets: usize) -> usize {
     let hash = (hash >> 24) as usize;
     let above = buckets.next_power_of_two();
@@ -164,7 +169,7 @@ mod tests {
     }
 
     proptest! {
-        /// It does what a map does, and what was frozen stays as it was.
+        /// The table behaves like a map, and clones are unaffected by later writes.
         #[test]
         fn it_is_a_map_and_a_frozen_one_stays(
             steps in prop::collection::vec((0..2_000u16, any::<u32>(), 0..8u8), 0..3_000),

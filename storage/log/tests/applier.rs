@@ -1,5 +1,5 @@
-//! Replicas that see the same log in different batches, and restored from snapshots in between, come to the same state; each
-//! command of a session is carried out once; time never jumps.
+//! Tests that replicas reach the same state regardless of batching and snapshot restores, that each
+//! session command is applied once, and that log time never jumps.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read, Write};
@@ -12,7 +12,8 @@ use diwan_log::{
 };
 use proptest::prelude::*;
 
-/// Keeps all commands that it was given, with their times; answers how many they are.
+/// State machine that records every command with its time and responds with the number of commands
+/// so far.
 #[derive(Clone, Default)]
 struct Diary(Arc<Mutex<Vec<(u64, Bytes)>>>);
 
@@ -97,7 +98,8 @@ impl Replica {
     }
 }
 
-/// A log of a few sessions whose clients try again and again, and of leaders whose clocks disagree.
+/// Generates logs with several sessions whose clients retry repeatedly, and with leaders whose
+/// clocks disagree.
 fn logs() -> impl Strategy<Value = Vec<Bytes>> {
     let step = (0..10u8, 0..4usize, 0..5_000u64, -1_000_000i64..1_000_000);
     prop::collection::vec(step, 1..200).prop_map(|steps| {
@@ -116,7 +118,7 @@ fn logs() -> impl Strategy<Value = Vec<Bytes>> {
             let opened = sessions.len();
             match (what, sessions.get_mut(who)) {
                 (0, _) => {
-                    // Another leader, who saw all or not.
+                    // A new leader takes over, possibly with a stale log time.
                     clock =
                         LeaderClock::begin(LogTime(1_000_000 + skew as u64 % 1_000_000), monotonic);
                     offset = skew;
@@ -184,13 +186,13 @@ proptest! {
         prop_assert_eq!(one.snapshot(), other.snapshot());
         prop_assert_eq!(one.diary.pages(), other.diary.pages());
 
-        // Each command once, and each try of it got the same answer, or none.
+        // Each command was applied once, and all of its attempts got the same response or an error.
         let pages = one.diary.pages();
         let mut named: Vec<_> = pages.iter().filter(|page| page.1 != "plain").collect();
         let all = named.len();
         named.sort_unstable_by_key(|page| page.1.clone());
         named.dedup_by_key(|page| page.1.clone());
-        prop_assert_eq!(named.len(), all, "a command was carried out twice");
+        prop_assert_eq!(named.len(), all, "a command was applied twice");
         for (entry, answer) in log.iter().zip(&answers) {
             let envelope = Envelope::read(entry).unwrap();
             if let (Kind::Once(_), Ok(answer)) = (envelope.kind, answer) {
@@ -279,7 +281,8 @@ fn an_entry_of_another_version_stops_the_replica() {
     assert_eq!(error, wanted);
 }
 
-/// A program that carries out commands up to a version, and answers of which one they are.
+/// State machine that supports commands up to a given version and responds with each command's
+/// version.
 struct Program(u32);
 
 impl StateMachine for Program {

@@ -1,14 +1,16 @@
-//! The smallest replicated service: a number that any member of a group can read and its leader can add to. The whole of it is
-//! the state machine below; the rest starts a node and puts HTTP in front. (JRaft's own first example is a counter, too.)
+//! A minimal replicated service: a counter that any member can read and the leader can add to.
+//!
+//! The state machine below is the whole service. The rest starts a node and adds an HTTP interface.
+//! JRaft's introductory example is also a counter.
 //!
 //! ```text
 //! for n in 1 2 3; do
 //!   counter --self 127.0.0.1:810$n --peers 127.0.0.1:8101,127.0.0.1:8102,127.0.0.1:8103 --data /tmp/counter/$n --http 820$n &
 //! done
-//! curl -X POST 127.0.0.1:8201/add/5       # the new value, or who leads
-//! curl -X POST 127.0.0.1:8201/sessions    # a session's number, such as 7: what is sent in it may be sent again
-//! curl -X POST 127.0.0.1:8201/sessions/7/0/add/5   # its command 0: added once, however often, to whichever leader
-//! curl 127.0.0.1:8202/                    # never older than an addition that was answered before
+//! curl -X POST 127.0.0.1:8201/add/5       # returns the new value, or names the leader
+//! curl -X POST 127.0.0.1:8201/sessions    # opens a session for safe retries and returns its ID, such as 7
+//! curl -X POST 127.0.0.1:8201/sessions/7/0/add/5   # command 0 of that session, applied at most once
+//! curl 127.0.0.1:8202/                    # includes every acknowledged addition
 //! diwan raft transfer-leader --group counter --peers 127.0.0.1:8101
 //! ```
 
@@ -29,15 +31,16 @@ use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-/// The state: one number, shared with those who read it.
+/// The counter value, shared with the readers.
 #[derive(Clone, Default)]
 struct Counter(Arc<AtomicI64>);
 
 impl StateMachine for Counter {
-    /// A command is eight bytes: how much to add. Every replica sees the same commands in the same order, so each comes to
-    /// the same number; the answer goes to whoever proposed the command, on the member where it was proposed.
+    /// Adds the eight-byte delta in the command. Every replica applies the same commands in the
+    /// same order and reaches the same value. The response goes to the proposer, on the member that
+    /// received the proposal.
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        // What cannot be read must change nothing, everywhere: it is an answer, not an error.
+        // An invalid command must leave all replicas unchanged, so report it in the response.
         let Ok(delta) = command.data.as_ref().try_into().map(i64::from_be_bytes) else {
             return Bytes::from_static(b"not a command");
         };
@@ -46,7 +49,7 @@ impl StateMachine for Counter {
         value.to_string().into()
     }
 
-    /// The state is copied at once and written on another thread, while commands go on.
+    /// Copies the state immediately. Another thread writes the copy while commands continue.
     fn snapshot(&mut self) -> SnapshotWriter {
         let value = self.0.load(Relaxed);
         Box::new(move |out: &mut dyn Write| out.write_all(&value.to_be_bytes()))
@@ -62,8 +65,8 @@ impl StateMachine for Counter {
 
 const GROUP: &str = "counter";
 
-/// An addition ends in one of three ways: it was carried out (the answer), it was not and never will be, or nobody knows. As a
-/// numbered command of a session it may be sent again until somebody knows.
+/// Proposes an addition. It is either applied, rejected or has an unknown outcome. With a session
+/// and sequence number, it can be retried safely until the outcome is known.
 async fn add(node: NodeHandle, once: Option<Once>, delta: i64) -> (StatusCode, String) {
     let (tell, told) = oneshot::channel();
     node.run(move |node| {
@@ -105,7 +108,8 @@ fn said<T, E: std::error::Error>(
     }
 }
 
-/// A read waits for a barrier: after it this replica has seen everything that was answered before the read began.
+/// Reads the value after a read barrier, which guarantees that this replica has applied all
+/// previously acknowledged additions.
 async fn read(node: NodeHandle, counter: Counter) -> (StatusCode, String) {
     let (tell, told) = oneshot::channel();
     node.run(move |node| {
@@ -119,16 +123,16 @@ async fn read(node: NodeHandle, counter: Counter) -> (StatusCode, String) {
 /// A member of a replicated counter.
 #[derive(Parser)]
 struct Arguments {
-    /// This member: ip:port.
+    /// Address of this member, as ip:port.
     #[arg(long = "self")]
     id: PeerId,
-    /// The members of a group that begins.
+    /// Initial members of a new group.
     #[arg(long, value_delimiter = ',', required = true)]
     peers: Vec<PeerId>,
-    /// Where the log and the snapshots lie.
+    /// Directory for the log and the snapshots.
     #[arg(long)]
     data: PathBuf,
-    /// Serve `POST /add/N` and `GET /` on this port of loopback.
+    /// Loopback port on which to serve `POST /add/N` and `GET /`.
     #[arg(long)]
     http: u16,
 }
@@ -155,7 +159,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "/sessions/{session}/{sequence}/add/{delta}",
             post(
                 move |Path((session, sequence, delta)): Path<(u64, u64, i64)>| {
-                    // Its client sends one command after the other: those before this one are settled.
+                    // The client sends commands sequentially, so all earlier ones are settled.
                     let (session, settled) = (SessionId(session), sequence);
                     let numbered = Once {
                         session,

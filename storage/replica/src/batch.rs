@@ -1,9 +1,11 @@
-//! Many groups' messages in one frame, between nodes of ours. Each item is one of JRaft's messages behind a small head:
+//! Batches of messages from many groups in one frame, used between Diwan nodes.
+//!
+//! A response carries the group and token of its request and is sent on the connection on which the
+//! request arrived. Each item is a JRaft message with a short header:
 //!
 //! ```text
 //! class u8 | token u64 | group u64 | bytes u32 | the message      little-endian
 //! ```
-//! An answer names the group and the token of its request and goes back on the connection on which that came.
 
 use bytes::Bytes;
 use diwan_jraft::Message;
@@ -15,7 +17,7 @@ pub const CLASS: &str = "diwan.raft.Batch";
 
 const HEAD_BYTES: usize = 1 + 8 + 8 + 4;
 
-/// The messages between members, by their number in an item. Requests come first.
+/// JRaft message classes, indexed by the class number of an item. Requests come first.
 const CLASSES: [&str; 10] = [
     "com.alipay.sofa.jraft.rpc.RpcRequests$RequestVoteRequest",
     "com.alipay.sofa.jraft.rpc.RpcRequests$AppendEntriesRequest",
@@ -33,44 +35,45 @@ const REQUESTS: usize = 5;
 /// One message of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
-    /// Whether it is a request.
+    /// Whether the message is a request.
     pub is_request: bool,
-    /// The request's own, or that of the request that it answers.
+    /// Token of the request. A response repeats its request's token.
     pub token: Token,
-    /// The group.
+    /// Group that the message belongs to.
     pub group: GroupId,
-    /// What it says.
+    /// The decoded message.
     pub message: Message,
 }
 
-/// Why a batch cannot be read on.
+/// Error from decoding a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// It ends within an item.
-    #[error("byte {offset}: the batch ends within an item")]
+    /// The batch ends in the middle of an item.
+    #[error("byte {offset}: truncated batch item")]
     Truncated {
-        /// Where the item begins.
+        /// Offset of the item.
         offset: usize,
     },
-    /// A number that no message has.
-    #[error("byte {offset}: {class} is no message between members")]
+    /// The class number is unknown.
+    #[error("byte {offset}: unknown Raft message class {class}")]
     Class {
-        /// Where the item begins.
+        /// Offset of the item.
         offset: usize,
-        /// The number.
+        /// The unknown class number.
         class: u8,
     },
-    /// The message is damaged.
+    /// The message cannot be decoded.
     #[error("byte {offset}: {error}")]
     Message {
-        /// Where the item begins.
+        /// Offset of the item.
         offset: usize,
-        /// What is wrong with it.
+        /// Decoding error.
         error: diwan_jraft::DecodeError,
     },
 }
 
-/// Appends an item. False, and nothing is appended, if `message` is none between members or too long.
+/// Appends an item to a batch. Returns false and appends nothing if `message` is not a Raft
+/// protocol message or is too long.
 pub fn push(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &Message) -> bool {
     let class = message.class();
     let Some(number) = CLASSES.iter().position(|known| *known == class) else {
@@ -90,8 +93,10 @@ pub fn push(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &Message
     true
 }
 
-/// Reads item after item; after an error nothing more comes. Each has memory of its own: entries of one group that stay in
-/// memory must not keep what a whole batch said to the others.
+/// Iterates over the items of a batch, stopping after the first error.
+///
+/// Each item is copied into its own buffer, so that one group's cached entries do not keep the
+/// whole batch in memory.
 pub fn read(batch: &[u8]) -> impl Iterator<Item = Result<Item, BatchError>> {
     let mut offset = 0;
     std::iter::from_fn(move || {
@@ -117,7 +122,7 @@ fn item_at(batch: &[u8], offset: &mut usize) -> Result<Item, BatchError> {
         bytes.copy_from_slice(&head[at..at + 8]);
         u64::from_le_bytes(bytes)
     };
-    // The four bytes before the end of the head.
+    // The length is in the last four bytes of the header.
     let bytes = (number(HEAD_BYTES - 8) >> 32) as usize;
     if rest.len() < bytes {
         return Err(truncated);

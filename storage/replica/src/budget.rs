@@ -1,17 +1,20 @@
-//! What all groups of a node hold in memory together, and what they may. Groups tell what they hold; whoever has most gives
-//! first. Nothing here knows the time, and the same numbers have the same outcome.
+//! Memory budget shared by all groups of a node.
+//!
+//! Groups report their usage, and the largest consumers are trimmed first. The logic is
+//! deterministic and independent of time.
 
-/// What the groups of a node may hold together.
+/// Memory limits for all groups of a node together.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of memory for entries, in use or kept for slow followers. What is not durable or not applied cannot leave.
+    /// Maximum memory for cached entries. Entries that are not yet durable and applied cannot be
+    /// evicted.
     pub cache_bytes_max: usize,
-    /// Bytes of entries proposed and not committed; beyond it proposals are refused as busy.
+    /// Maximum total size of uncommitted proposals. Further proposals are rejected as busy.
     pub uncommitted_bytes_max: usize,
-    /// Proposals without an outcome; beyond it proposals are refused as busy.
+    /// Maximum number of pending proposals. Further proposals are rejected as busy.
     pub proposals_max: usize,
-    /// Entries in the log, of which each takes some bytes of memory wherever it lies; beyond it the group with most of them is
-    /// due for a snapshot.
+    /// Maximum number of log entries, each of which needs a few bytes of memory even when it is
+    /// only on disk. Beyond it, the group with the most entries takes a snapshot.
     pub log_entries_max: usize,
 }
 
@@ -26,9 +29,9 @@ impl Default for Limits {
     }
 }
 
-/// What one group holds, or all of them.
+/// Resource usage of one group, or of all groups together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "Limits says it")]
+#[allow(missing_docs, reason = "the fields are documented in Limits")]
 pub struct Held {
     pub cache_bytes: usize,
     pub uncommitted_bytes: usize,
@@ -36,18 +39,18 @@ pub struct Held {
     pub log_entries: usize,
 }
 
-/// What each group of a node holds.
+/// Tracks the resource usage of each group of a node against the shared limits.
 #[derive(Debug)]
 pub struct Budget {
     limits: Limits,
     groups: Vec<Held>,
     total: Held,
-    /// With so many entries in the log a group is looked for that is due for a snapshot.
+    /// Total number of log entries above which the next snapshot is triggered.
     log_check: usize,
 }
 
 impl Budget {
-    /// For a node with so many groups that hold nothing yet.
+    /// Creates the budget for a node with `groups` empty groups.
     pub fn new(limits: Limits, groups: usize) -> Self {
         Self {
             limits,
@@ -57,7 +60,7 @@ impl Budget {
         }
     }
 
-    /// A group holds so much now.
+    /// Updates the usage of the group at index `place`.
     pub fn set(&mut self, place: usize, held: Held) {
         let before = std::mem::replace(&mut self.groups[place], held);
         let total = &mut self.total;
@@ -71,20 +74,22 @@ impl Budget {
         }
     }
 
-    /// What all groups hold.
+    /// Returns the total usage of all groups.
     pub fn total(&self) -> Held {
         self.total
     }
 
-    /// Whether one more command of `bytes` may be proposed.
+    /// Returns whether another command of `bytes` bytes may be proposed.
     pub fn has_room(&self, bytes: usize) -> bool {
         let uncommitted = self.total.uncommitted_bytes;
         self.total.proposals < self.limits.proposals_max
             && (uncommitted == 0 || uncommitted + bytes <= self.limits.uncommitted_bytes_max)
     }
 
-    /// If the log has too many entries: the group with most of them. Said again only after a sixteenth of the limit more, since a
-    /// snapshot takes its time and may not be possible.
+    /// Returns the group with the most log entries if the total exceeds the limit.
+    ///
+    /// Returns a group again only after the total has grown by another sixteenth of the limit,
+    /// because a snapshot takes time and may fail.
     pub fn longest_log(&mut self) -> Option<usize> {
         if self.total.log_entries <= self.log_check {
             return None;
@@ -96,14 +101,15 @@ impl Budget {
             .map(|(place, _)| place)
     }
 
-    /// If the caches hold too much: how much one of them may, and which ones hold more. An eighth is made free at once, so that
-    /// this is rare.
+    /// If the caches exceed the limit, returns the allowed size per group and the groups above it.
+    /// The target is an eighth below the limit, so that trimming is rare.
     pub fn too_large(&self) -> Option<(usize, Vec<usize>)> {
         let limit = self.limits.cache_bytes_max;
         if self.total.cache_bytes <= limit {
             return None;
         }
-        // Small ones keep what they have; what they leave is shared by the others.
+        // Small caches are left alone, and the remaining space is divided equally among the larger
+        // ones.
         let (mut left, mut sharing) = (limit - limit / 8, self.groups.len());
         let mut share = 0;
         loop {
@@ -150,7 +156,7 @@ mod tests {
     #[test]
     fn the_largest_give_first() {
         assert_eq!(budget(100, &[50, 50]).too_large(), None);
-        // 88 in all: 10 and 20 stay, 58 are shared by two.
+        // The target is 88. The caches of 10 and 20 are kept, and the other two share 58.
         assert_eq!(
             budget(100, &[10, 60, 20, 30]).too_large(),
             Some((29, vec![1, 3]))
@@ -195,7 +201,7 @@ mod tests {
             proposals,
             ..Held::default()
         };
-        assert!(budget.has_room(1000), "one command always has room");
+        assert!(budget.has_room(1000), "a single command is always accepted");
         budget.set(0, held(40, 1));
         budget.set(1, held(50, 1));
         assert_eq!(budget.total(), held(90, 2));
@@ -222,7 +228,7 @@ mod tests {
             }
             let sum = caches.iter().sum::<usize>();
             prop_assert!(sum <= limit - limit / 8, "{sum} of {limit}");
-            // Nobody gave without need: as much is used as whole bytes allow.
+            // No more was trimmed than necessary, apart from rounding.
             prop_assert!(sum + caches.len() > limit - limit / 8, "{sum} of {limit}");
         }
     }

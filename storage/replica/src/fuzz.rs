@@ -11,8 +11,8 @@ use crate::wire::{
     RequestKind, answer, entry_from_disk, entry_to_disk, read_answer, read_request, request,
 };
 
-/// Bytes up to the first zero are the class of a message, the rest is its content: what can be read is written and read again
-/// to the same, as JRaft's message, as the core's, and as entries in the write-ahead log.
+/// Checks that any decodable message survives a round trip as a JRaft message, as a core message
+/// and as WAL entries. The input is the class name, a zero byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
     diwan_jraft::fuzz::fuzz_messages(data);
     let end = data.iter().position(|byte| *byte == 0);
@@ -40,12 +40,13 @@ pub fn fuzz_messages(data: &[u8]) {
             }
         }
         let written = request(&read.group, &read.from, &read.to, read.body.clone());
-        let written = written.expect("a request is written as one");
+        let written = written.expect("a decoded request must be encodable");
         assert_eq!(read_request(written), Ok(read));
     }
 }
 
-/// A greeting of a new connection: what can be read is written to the same, and neither side trusts it.
+/// Checks that any decodable handshake message survives a round trip and that neither side accepts
+/// it as proof of the token.
 pub fn fuzz_hello(data: &[u8]) {
     let token = hello::ClusterToken::new(&[7; hello::TOKEN_BYTES_MIN]).ok();
     let mut listener = hello::Listener::default();
@@ -61,7 +62,7 @@ pub fn fuzz_hello(data: &[u8]) {
     }
 }
 
-/// Greetings of each kind, to begin with.
+/// Returns one handshake message of each kind as fuzz seeds.
 pub fn hello_seeds() -> Vec<Vec<u8>> {
     let (nonce, to) = ([3; 32], "10.0.0.1:8701".to_owned());
     [
@@ -76,7 +77,7 @@ pub fn hello_seeds() -> Vec<Vec<u8>> {
     .collect()
 }
 
-/// A batch of messages between nodes of ours: each item that can be read is written and read again to the same.
+/// Checks that each decodable item of a message batch survives a round trip.
 pub fn fuzz_batch(data: &[u8]) {
     let mut items = 0;
     for item in batch::read(data) {
@@ -84,13 +85,14 @@ pub fn fuzz_batch(data: &[u8]) {
         let Ok(known) = &item else { continue };
         let mut again = Vec::new();
         let taken = batch::push(&mut again, known.token, known.group, &known.message);
-        assert!(taken, "what came in a batch may leave in one");
+        assert!(taken, "a decoded item must be encodable");
         assert_eq!(batch::read(&again).collect::<Vec<_>>(), [item]);
     }
-    assert!(items <= data.len(), "every item takes bytes");
+    assert!(items <= data.len(), "every item must consume input");
 }
 
-/// Batches of messages that are given as class, zero, content: of each alone, and of all that may be in one.
+/// Builds fuzz seeds from messages encoded as class name, zero byte and content: one batch per
+/// message, and one with all of them.
 pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     let mut seeds = Vec::new();
@@ -112,7 +114,7 @@ pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
     seeds
 }
 
-/// The content as an entry that lies in the write-ahead log behind its kind.
+/// Decodes the content as a WAL entry whose first byte is the kind, and checks the round trip.
 fn disk(mut content: Bytes) {
     if content.is_empty() {
         return;
@@ -183,7 +185,7 @@ mod tests {
             prop_assert_eq!(read_request(message), Ok(said));
         }
 
-        /// A bit that changed on the way is noticed, whichever entry it is in and whatever it says.
+        /// A flipped bit is detected in any entry and any payload type.
         #[test]
         fn a_damaged_entry_is_refused(
             payloads in prop::collection::vec(payload(), 1..6),

@@ -1,4 +1,4 @@
-//! One group: its Raft member, and everybody who waits for it.
+//! A Raft member together with its pending proposals and reads.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,14 +22,14 @@ struct Proposal {
     since: Time,
 }
 
-/// One member of a group and those who wait for it.
+/// A Raft member together with its pending proposals and reads.
 pub struct Group {
     raft: Raft,
     /// Proposals without an outcome, by index.
     proposals: BTreeMap<u64, Proposal>,
-    /// When what a lost leadership left open is given up as unknown.
+    /// Time at which proposals left over from a lost leadership are reported as unknown.
     unknown_at: Time,
-    /// Reads whose index is known and not yet applied: by index, contexts.
+    /// Contexts of the reads that wait for an index to be applied, by that index.
     reads: BTreeMap<u64, Vec<u64>>,
     outcomes: Vec<(u64, Outcome)>,
     finished_reads: Vec<(u64, ReadOutcome)>,
@@ -38,37 +38,39 @@ pub struct Group {
 /// A committed entry to be applied.
 #[derive(Clone, Debug)]
 pub struct Apply {
-    /// The entry.
+    /// The committed entry.
     pub entry: Entry,
-    /// Of an entry that was proposed here: who waits for it. Its outcome is [`Outcome::Committed`].
+    /// Ticket of the proposal if it was made on this member. Its outcome is [`Outcome::Committed`].
     pub ticket: Option<u64>,
 }
 
-/// All that one turn of a group asks for: [`diwan_raft::Ready`] with waiting proposals and reads resolved.
+/// Work that the runtime must perform for a group: a [`diwan_raft::Ready`] with pending proposals
+/// and reads resolved.
 #[derive(Debug, Default)]
 pub struct GroupReady {
-    /// To be made durable; answer with `persisted`.
+    /// State to make durable. Call `persisted` afterwards.
     pub write: Option<Write>,
-    /// To be sent.
+    /// Messages to send.
     pub messages: Vec<Outgoing>,
-    /// To be applied in order; answer with `applied`.
+    /// Committed entries to apply in order. Call `applied` afterwards.
     pub apply: Vec<Apply>,
-    /// Proposals that ended without being applied here: ticket and how.
+    /// Ticket and outcome of each proposal that finished without being applied here.
     pub outcomes: Vec<(u64, Outcome)>,
-    /// Reads that may be served from the state machine as it is now, or that failed: context and how.
+    /// Context and outcome of each finished read. A successful read may be served from the current
+    /// state.
     pub reads: Vec<(u64, ReadOutcome)>,
-    /// To be read from the disk; answer with `Raft::entries_read`.
+    /// Entries to read from disk. Pass them to `Raft::entries_read`.
     pub read_back: Vec<ReadBack>,
     /// Followers that need a snapshot.
     pub offers: Vec<diwan_raft::PeerId>,
     /// A snapshot to fetch and load.
     pub fetch: Option<diwan_raft::Fetch>,
-    /// What happened.
+    /// Changes of role, leadership and membership.
     pub events: Vec<Event>,
 }
 
 impl GroupReady {
-    /// Whether there is nothing to do.
+    /// Returns whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.write.is_none()
             && self.messages.is_empty()
@@ -83,7 +85,7 @@ impl GroupReady {
 }
 
 impl Group {
-    /// A group around its member.
+    /// Wraps a Raft member.
     pub fn new(raft: Raft) -> Self {
         Self {
             raft,
@@ -95,18 +97,18 @@ impl Group {
         }
     }
 
-    /// The member.
+    /// Returns the Raft member.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The member, for messages, completed writes and the operator's wishes. Time goes through [`Group::advance`],
-    /// applied entries through [`Group::applied`].
+    /// Returns the Raft member for delivering messages, completed writes and operator requests. Use
+    /// [`Group::advance`] for time and [`Group::applied`] for applied entries instead.
     pub fn raft_mut(&mut self) -> &mut Raft {
         &mut self.raft
     }
 
-    /// Time has come to `now`.
+    /// Advances the clock to `now` and handles expired timers and proposals.
     pub fn advance(&mut self, now: Time) {
         let newest_first = self.proposals.values_mut().rev();
         for proposal in newest_first.take_while(|proposal| proposal.since == Time::NEVER) {
@@ -126,7 +128,7 @@ impl Group {
         }
     }
 
-    /// When `advance` has something to do at the latest.
+    /// Returns the latest time at which `advance` must be called next.
     pub fn next_deadline(&self) -> Time {
         let proposals = self.unknown_at.min(self.proposal_deadline());
         self.raft.next_deadline().min(proposals)
@@ -143,9 +145,11 @@ impl Group {
         oldest.map_or(Time::NEVER, |(_, proposal)| proposal.since + timeout)
     }
 
-    /// Proposes `data`; `ticket` comes back with its outcome.
+    /// Proposes `data`. The outcome is later reported with `ticket`.
+    ///
     /// # Errors
-    /// It is not in the log and never will be.
+    ///
+    /// After an error, the command is not in the log and never will be.
     pub fn propose(&mut self, data: Bytes, ticket: u64) -> Result<LogId, ProposeError> {
         let id = self.raft.propose(data)?;
         let proposal = Proposal {
@@ -154,13 +158,13 @@ impl Group {
             since: Time::NEVER,
         };
         if let Some(lost) = self.proposals.insert(id.index, proposal) {
-            // An entry of an earlier leadership stood there: it was cut.
+            // A proposal from an earlier term had this index, and its entry was truncated.
             self.outcomes.push((lost.ticket, Outcome::NotCommitted));
         }
         Ok(id)
     }
 
-    /// What it holds in memory.
+    /// Returns the group's resource usage.
     pub fn held(&self) -> Held {
         Held {
             cache_bytes: self.raft.cache_memory(),
@@ -170,17 +174,18 @@ impl Group {
         }
     }
 
-    /// Proposals without an outcome.
+    /// Returns the number of pending proposals.
     pub fn proposals_open(&self) -> usize {
         self.proposals.len()
     }
 
-    /// A linearizable read: once `context` comes back without an error, the state machine may be read.
+    /// Starts a linearizable read. The state machine may be read once `context` is reported without
+    /// an error.
     pub fn read(&mut self, context: u64) {
         self.raft.read_index(context);
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: u64) {
         self.raft.applied(index);
         let applied = self.raft.applied_index();
@@ -193,11 +198,12 @@ impl Group {
         }
     }
 
-    /// A fetched snapshot is durable and loaded.
+    /// Reports that a fetched snapshot is durable and loaded.
     pub fn snapshot_installed(&mut self, token: diwan_raft::Token, meta: diwan_raft::SnapshotMeta) {
         let index = meta.last.index;
         self.raft.snapshot_installed(token, meta);
-        // Whether these are among what the snapshot holds cannot be told.
+        // The snapshot does not show whether it includes these proposals, so their outcome is
+        // unknown.
         self.give_up_proposals(index);
         self.applied(index);
     }
@@ -213,7 +219,8 @@ impl Group {
         }
     }
 
-    /// What this turn asks for.
+    /// Takes the group's pending work. Proposals left over from a lost leadership are reported as
+    /// unknown after `unknown_after`.
     pub fn ready(&mut self, unknown_after: Duration, now: Time) -> GroupReady {
         let ready = self.raft.ready();
         for event in &ready.events {

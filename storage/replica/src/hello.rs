@@ -1,27 +1,30 @@
-//! How two nodes find out, before anything else goes over a new connection, that both know the cluster's token:
+//! Handshake in which two nodes prove to each other that they have the cluster token, before a new
+//! connection carries anything else.
+//!
+//! The token is never sent. Both nonces are fresh, which prevents replay. Each direction uses its
+//! own label, which prevents reflection. The target node's name is included, so a proof for one
+//! node is invalid for another. The listener proves nothing to an unauthenticated dialer. Later
+//! frames are not protected by the handshake; use TLS for that.
 //!
 //! ```text
-//! who dials                                    who listens
-//! Hello: a nonce, the node that is meant   ->
+//! dialer                                       listener
+//! Hello: a nonce, the target node's name   ->
 //!                                          <-  Challenge: a nonce
-//! Proof: HMAC(token, dialer, all of that)  ->
-//!                                          <-  Accepted: HMAC(token, listener, all of that)
+//! Proof: HMAC(token, dialer, transcript)   ->
+//!                                          <-  Accepted: HMAC(token, listener, transcript)
 //! ```
-//! The token never travels. Both nonces are fresh, so that nothing recorded serves again; each direction has a label of its own, so
-//! that nothing said serves as its own answer; and what was meant for one node is no proof to another. Whoever listens proves
-//! nothing to a stranger. Frames after these are not protected by it: that is what TLS is for.
 
 use std::fmt;
 
 use ring::hmac;
 
-/// The class of the frames that hold these messages.
+/// Class name of the frames that carry handshake messages.
 pub const CLASS: &str = "diwan.Hello";
 
-/// A token that is shorter could be found by trying.
+/// Minimum length of a token. A shorter one could be found by brute force.
 pub const TOKEN_BYTES_MIN: usize = 16;
 
-/// Drawn at random for one connection.
+/// Random value generated for one connection.
 pub type Nonce = [u8; 32];
 
 const VERSION: u8 = 1;
@@ -29,24 +32,27 @@ const HASH_BYTES: usize = 32;
 const DIALER: &[u8] = b"diwan.Hello.1.dialer";
 const LISTENER: &[u8] = b"diwan.Hello.1.listener";
 
-/// What all nodes of a cluster know, and nobody else.
+/// Secret shared by all nodes of a cluster.
 #[derive(Clone)]
 pub struct ClusterToken(hmac::Key);
 
-/// A token that is too short.
+/// Error for a cluster token that is too short.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a cluster token has at least {TOKEN_BYTES_MIN} bytes, this one has {bytes}; make one with `openssl rand -hex 32`"
+    "a cluster token must have at least {TOKEN_BYTES_MIN} bytes, but this one has {bytes}; \
+     generate one with `openssl rand -hex 32`"
 )]
 pub struct TokenError {
-    /// Its length.
+    /// Length of the rejected token.
     pub bytes: usize,
 }
 
 impl ClusterToken {
-    /// The token with these bytes.
+    /// Creates a token from a secret.
+    ///
     /// # Errors
-    /// They are too few.
+    ///
+    /// Fails if the secret is too short.
     pub fn new(secret: &[u8]) -> Result<Self, TokenError> {
         match secret.len() {
             bytes if bytes < TOKEN_BYTES_MIN => Err(TokenError { bytes }),
@@ -61,7 +67,7 @@ impl fmt::Debug for ClusterToken {
     }
 }
 
-/// What was said on a connection so far: both sides prove that they know the token together with it.
+/// The nonces and target name of a handshake, which both sides sign with the token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Transcript {
     dialer: Nonce,
@@ -80,26 +86,26 @@ impl Transcript {
         proof
     }
 
-    /// Takes as long for a wrong proof as for the right one.
+    /// Verifies a proof in constant time.
     fn is_proved(&self, token: &ClusterToken, label: &[u8], proof: &[u8]) -> bool {
         hmac::verify(&token.0, &self.bytes(label), proof).is_ok()
     }
 }
 
-/// Why a listener takes no proof.
+/// Reason why a listener rejects a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// It has no token.
-    #[error("the node that is dialed has no cluster token")]
+    /// The listener has no token.
+    #[error("the remote node has no cluster token")]
     NoToken,
-    /// The proof is wrong.
+    /// The dialer's proof is invalid.
     #[error("the cluster tokens differ")]
     OtherToken,
-    /// Another node was meant.
-    #[error("the node that is dialed is not the one that is meant")]
+    /// The dialer meant to reach another node.
+    #[error("the remote node has a different name than expected")]
     OtherNode,
-    /// It cannot be read, or does not follow on what came before.
-    #[error("the greeting is not understood")]
+    /// The message is malformed or out of order.
+    #[error("the remote node received an invalid handshake message")]
     NotUnderstood,
 }
 
@@ -112,59 +118,60 @@ impl Reason {
     ];
 }
 
-/// One message.
+/// A handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// A dialer begins.
+    /// First message, sent by the dialer.
     Hello {
-        /// The dialer's.
+        /// The dialer's nonce.
         nonce: Nonce,
-        /// Name of the node that is meant; empty for whichever is there.
+        /// Name of the target node. Empty to accept any node.
         to: String,
     },
-    /// What the dialer has to prove.
+    /// The listener's challenge.
     Challenge {
-        /// The listener's.
+        /// The listener's nonce.
         nonce: Nonce,
     },
-    /// The dialer knows the token.
+    /// The dialer's proof that it has the token.
     Proof([u8; HASH_BYTES]),
-    /// The listener knows it, too.
+    /// The listener accepts the dialer and sends its own proof.
     Accepted([u8; HASH_BYTES]),
-    /// The listener wants nothing to do with it.
+    /// The listener rejects the handshake.
     Refused(Reason),
 }
 
-/// Why a message cannot be read.
+/// Error from decoding a handshake message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// Of another version.
-    #[error("byte 0: version {0:?} instead of {VERSION}")]
+    /// The version is missing or unsupported.
+    #[error("byte 0: handshake version {0:?}, expected {VERSION}")]
     Version(Option<u8>),
-    /// A number that no message has.
-    #[error("byte 1: {0:?} is no kind of greeting")]
+    /// The message kind is missing or unknown.
+    #[error("byte 1: unknown handshake message kind {0:?}")]
     Kind(Option<u8>),
-    /// Not as long as its kind is.
-    #[error("byte 2: {bytes} bytes instead of {wanted}")]
+    /// The body has the wrong length for its kind.
+    #[error("byte 2: the body has {bytes} bytes, expected {wanted}")]
     Length {
-        /// How many there are.
+        /// Actual length of the body.
         bytes: usize,
-        /// How many there should be.
+        /// Expected length of the body.
         wanted: usize,
     },
-    /// The name is no text.
-    #[error("byte {offset}: no UTF-8")]
+    /// The node name is not valid UTF-8.
+    #[error("byte {offset}: the node name is not valid UTF-8")]
     Name {
-        /// Where.
+        /// Offset of the invalid byte.
         offset: usize,
     },
-    /// A number that no reason has.
-    #[error("byte 2: {0} is no reason")]
+    /// The rejection reason is unknown.
+    #[error("byte 2: unknown rejection reason {0}")]
     Reason(u8),
 }
 
 impl Message {
-    /// The message as the content of a frame. A name beyond 255 bytes is cut, and then is nobody's.
+    /// Encodes the message as frame content. A name longer than 255 bytes is truncated and then
+    /// matches no node.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         match self {
@@ -195,9 +202,11 @@ impl Message {
         out
     }
 
-    /// Reads the content of a frame.
+    /// Decodes the content of a frame.
+    ///
     /// # Errors
-    /// It is not exactly one message.
+    ///
+    /// Fails unless the content is exactly one valid message.
     pub fn decode(content: &[u8]) -> Result<Self, HelloError> {
         let (version, kind) = (content.first().copied(), content.get(1).copied());
         if version != Some(VERSION) {
@@ -206,7 +215,7 @@ impl Message {
         let body = content.get(2..).unwrap_or(&[]);
         Ok(match kind {
             Some(1) => {
-                // The name's length stands behind the nonce.
+                // The length of the name follows the nonce.
                 let length = body.get(32).copied().map_or(0, usize::from);
                 let wanted = 33 + length;
                 if body.len() != wanted {
@@ -243,24 +252,24 @@ fn exactly<const N: usize>(body: &[u8]) -> Result<[u8; N], HelloError> {
     })
 }
 
-/// Why whoever dials does not use a connection.
+/// Reason why a handshake failed on the dialing side.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloFailure {
-    /// The other side says so.
+    /// The listener rejected the handshake.
     #[error("{0}")]
     Refused(Reason),
-    /// The other side accepted a proof and has none itself.
-    #[error("the node that is dialed does not know the cluster token")]
+    /// The listener accepted the dialer, but its own proof is invalid.
+    #[error("the remote node failed to prove that it has the cluster token")]
     Unproved,
-    /// An answer that answers something else.
-    #[error("an answer to another greeting")]
+    /// The response does not fit the current handshake step.
+    #[error("unexpected handshake response")]
     Unexpected,
-    /// An answer that cannot be read.
-    #[error("an answer that cannot be read: {0}")]
+    /// The response cannot be decoded.
+    #[error("malformed handshake response: {0}")]
     Damaged(#[from] HelloError),
 }
 
-/// The side that dials.
+/// Handshake state of the side that opens the connection.
 #[derive(Debug)]
 pub struct Dialer {
     token: ClusterToken,
@@ -270,7 +279,8 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Of a connection to the node `to`; empty for whichever is there. `nonce` must never have been used before.
+    /// Creates the dialer for a connection to node `to`. An empty name accepts any node. `nonce`
+    /// must never have been used before.
     pub fn new(token: ClusterToken, to: &str, nonce: Nonce) -> Self {
         Self {
             token,
@@ -280,7 +290,7 @@ impl Dialer {
         }
     }
 
-    /// What is said first.
+    /// Returns the first message of the handshake.
     pub fn hello(&self) -> Message {
         Message::Hello {
             nonce: self.nonce,
@@ -288,9 +298,12 @@ impl Dialer {
         }
     }
 
-    /// What is said next; None once the other side has proved that it knows the token.
+    /// Processes a response and returns the next message to send, or `None` once the listener has
+    /// proved that it has the token.
+    ///
     /// # Errors
-    /// It has not, or refuses.
+    ///
+    /// Fails if the listener rejects the handshake or its response is invalid.
     pub fn answered(&mut self, answer: &Message) -> Result<Option<Message>, HelloFailure> {
         match (answer, &self.challenged) {
             (Message::Challenge { nonce }, None) => {
@@ -316,32 +329,32 @@ impl Dialer {
     }
 }
 
-/// The side that listens, for one connection.
+/// Handshake state of the accepting side of one connection.
 #[derive(Debug, Default)]
 pub enum Listener {
-    /// Nothing was said yet.
+    /// No message has been received yet.
     #[default]
     Silent,
-    /// A proof is to come.
+    /// The challenge was sent, and the dialer's proof is expected.
     Challenged(Challenged),
-    /// The dialer knows the token.
+    /// The dialer has proved that it has the token.
     Proved,
-    /// The dialer does not.
+    /// The handshake failed.
     Refused,
 }
 
-/// What a proof must fit.
+/// The handshake transcript against which the dialer's proof is verified.
 #[derive(Debug)]
 pub struct Challenged(Transcript);
 
 impl Listener {
-    /// Whether the dialer has proved that it knows the token.
+    /// Returns whether the dialer has proved that it has the token.
     pub fn is_proved(&self) -> bool {
         matches!(self, Self::Proved)
     }
 
-    /// The answer of the node `name` to the content of a frame. `nonce` must never have been used before. After a refusal
-    /// nothing is accepted any more.
+    /// Processes a handshake frame on the node `name` and returns the response. `nonce` must never
+    /// have been used before. After a rejection, all further messages are rejected.
     pub fn asked(
         &mut self,
         token: Option<&ClusterToken>,
@@ -405,7 +418,8 @@ mod tests {
     const SECRET: &[u8] = b"0123456789abcdef";
     const NAME: &str = "10.0.0.1:8701";
 
-    /// Lets both sides speak to the end: what the dialer makes of it, and whether the listener trusts it.
+    /// Runs a whole handshake. Returns the dialer's result and whether the listener trusts the
+    /// dialer.
     fn meet(
         mut dialer: Dialer,
         listener_token: Option<&ClusterToken>,
@@ -454,19 +468,19 @@ mod tests {
         let accepted = first.asked(Some(&ours), NAME, [9; 32], &proof);
         assert!(first.is_proved());
 
-        // The same frames on another connection.
+        // Replay the same frames on another connection.
         let mut second = Listener::default();
         second.asked(Some(&ours), NAME, [3; 32], &hello);
         assert_eq!(
             second.asked(Some(&ours), NAME, [9; 32], &proof),
             Message::Refused(Reason::OtherToken)
         );
-        // Nor is there a second try.
+        // A second attempt on that connection is also rejected.
         assert_eq!(
             second.asked(Some(&ours), NAME, [2; 32], &hello),
             Message::Refused(Reason::NotUnderstood)
         );
-        // A listener's answers do not serve another dialer.
+        // The listener's responses cannot be replayed to another dialer.
         let mut another = Dialer::new(ours, NAME, [4; 32]);
         another.answered(&challenge).unwrap();
         assert_eq!(another.answered(&accepted), Err(HelloFailure::Unproved));
@@ -480,7 +494,7 @@ mod tests {
             dialer.answered(&dialer.hello()),
             Err(HelloFailure::Unexpected)
         );
-        // Whoever does not know the token sends back nonce and proof.
+        // A listener without the token reflects the nonce and the proof.
         let proof = dialer.answered(&Message::Challenge { nonce: [1; 32] });
         let Ok(Some(Message::Proof(proof))) = proof else {
             panic!("{proof:?}");

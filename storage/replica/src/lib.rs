@@ -1,17 +1,26 @@
-//! The Raft groups of one node, as pure as the core under them: [`Group`] keeps what belongs to one group beside its
-//! [`diwan_raft::Raft`] (proposals that wait for their outcome, reads that wait to be applied); [`WriteQueue`] brings the
-//! writes of all into the log that they share; [`Budget`] bounds what all hold in memory together; [`Liveness`] watches the
-//! other nodes; [`wire`] maps the core's messages to JRaft's and back, [`batch`] puts many into one frame, and [`hello`] proves on
-//! a new connection that both sides know the cluster's token. Sockets, files and threads are the runtime's, or the simulator's.
+//! The I/O-free parts of a node that hosts many Raft groups. The runtime or the simulator provides
+//! sockets, files and threads.
 //!
-//! # Why it is so
-//! - Nodes of ours speak JRaft's messages among themselves, too: one protocol, tested by every mixed group. Only their frame is
-//!   another, for many at once; JRaft's own ping tells who understands it, so that nothing unknown is ever sent to a JRaft node.
-//!   Nodes with a token greet each other first, but not an address that a group lists as JRaft's.
-//! - A full disk keeps what does not fit waiting instead of failing it: the core need not take anything back, and all that waits is
-//!   unacknowledged. Terms and votes overtake it, for they must never be written after a newer one.
-//! - Silent groups trust the ping of nodes, not of groups. A node's answer names its start: one that was started anew has forgotten
-//!   that it led.
+//! - [`Group`] wraps a [`diwan_raft::Raft`] and tracks its pending proposals and reads. Start
+//!   reading here.
+//! - [`WriteQueue`] writes the changes of all groups to their shared write-ahead log.
+//! - [`Budget`] limits the memory that all groups use together.
+//! - [`Liveness`] tracks which other nodes respond.
+//! - [`wire`] converts between core messages and JRaft messages.
+//! - [`batch`] packs many messages into one frame.
+//! - [`hello`] authenticates new connections with the cluster token.
+//!
+//! # Design
+//!
+//! - Diwan nodes also use JRaft's messages among themselves, so there is one protocol and every
+//!   mixed group tests it. Only the framing differs, to allow batches. JRaft's ping reveals which
+//!   nodes support batches, so a JRaft node never receives an unknown frame. Nodes with a token
+//!   perform a handshake first, except with addresses that a group lists as JRaft nodes.
+//! - When the disk is full, entries wait instead of failing. They are unacknowledged, and the core
+//!   does not have to undo anything. Terms and votes overtake the waiting entries, because an old
+//!   vote must never be written after a newer one.
+//! - Quiescent groups rely on pings between nodes rather than per-group heartbeats. A ping response
+//!   includes the node's incarnation, because a restarted node is no longer the leader.
 
 #![warn(missing_docs)]
 

@@ -1,13 +1,15 @@
-//! One heartbeat between two nodes, whatever the number of groups that they share. While it is answered their idle groups may be
-//! silent (see [`diwan_raft::Raft::nodes_answer`]).
+//! Liveness pings between nodes, shared by all their groups. Idle groups may stay quiescent while
+//! the pings succeed (see [`diwan_raft::Raft::nodes_answer`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use diwan_raft::Time;
 
-/// What a node knows of the others by its pings. An answer carries the answering node's incarnation, a number that it draws
-/// when it starts: a node that was started anew has forgotten that it led.
+/// Tracks which other nodes respond to pings.
+///
+/// A response carries the node's incarnation, a number chosen at startup. It reveals restarts,
+/// after which a node is no longer the leader of its groups.
 #[derive(Debug)]
 pub struct Liveness<K> {
     timeout: Duration,
@@ -16,19 +18,21 @@ pub struct Liveness<K> {
 
 #[derive(Debug)]
 struct Watched {
-    /// None until it has answered as a node of ours.
+    /// Incarnation of the node. `None` until it has responded as a Diwan node.
     incarnation: Option<u64>,
-    /// When the newest answered ping left.
+    /// Send time of the newest ping that got a response.
     heard: Time,
     due: Time,
     answers: bool,
 }
 
-/// A node that answers pings but takes no part is asked again after so many intervals.
+/// Number of ping intervals between pings to a node that reports no incarnation, such as a JRaft
+/// node.
 const FOREIGN_INTERVALS: u32 = 100;
 
 impl<K: Ord + Clone> Liveness<K> {
-    /// A node counts as silent once it has answered no ping for `timeout`. Four pings leave in that time.
+    /// Creates a tracker that considers a node unresponsive after `timeout` without a response.
+    /// Four pings are sent per timeout.
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
@@ -40,7 +44,7 @@ impl<K: Ord + Clone> Liveness<K> {
         self.timeout / 4
     }
 
-    /// Watches these nodes from now on, and no others.
+    /// Replaces the set of tracked nodes.
     pub fn watch(&mut self, nodes: impl IntoIterator<Item = K>, now: Time) {
         let mut known = std::mem::take(&mut self.nodes);
         for node in nodes {
@@ -54,12 +58,13 @@ impl<K: Ord + Clone> Liveness<K> {
         }
     }
 
-    /// Whether a node is of ours and has answered lately.
+    /// Returns whether `node` is a Diwan node and has responded recently.
     pub fn answers(&self, node: &K) -> bool {
         self.nodes.get(node).is_some_and(|watched| watched.answers)
     }
 
-    /// Time has come to `now`: whom to ping, and who has fallen silent.
+    /// Advances the clock to `now`. Returns the nodes to ping and the nodes that have just become
+    /// unresponsive.
     pub fn advance(&mut self, now: Time) -> (Vec<K>, Vec<K>) {
         let (interval, timeout) = (self.interval(), self.timeout);
         let (mut ping, mut silent) = (Vec::new(), Vec::new());
@@ -76,7 +81,7 @@ impl<K: Ord + Clone> Liveness<K> {
         (ping, silent)
     }
 
-    /// When `advance` has something to do at the latest.
+    /// Returns the latest time at which `advance` must be called next.
     pub fn next_deadline(&self) -> Time {
         let times = self.nodes.values().map(|watched| {
             if watched.answers {
@@ -88,9 +93,11 @@ impl<K: Ord + Clone> Liveness<K> {
         times.min().unwrap_or(Time::NEVER)
     }
 
-    /// A ping that left at `sent` was answered; `incarnation` is None if by a node that is none of ours. Returns whether all
-    /// that was silent with this node has to wake or may now fall silent: ask [`Liveness::answers`] which. A node that was
-    /// started anew counts as silent until its next answer.
+    /// Records a response to a ping sent at `sent`. `incarnation` is `None` for a node other than
+    /// Diwan.
+    ///
+    /// Returns whether the result of [`Liveness::answers`] changed, in which case groups must wake
+    /// up or may quiesce. A restarted node is considered unresponsive until its next response.
     pub fn answered(&mut self, node: &K, incarnation: Option<u64>, sent: Time, now: Time) -> bool {
         let interval = self.interval();
         let Some(watched) = self.nodes.get_mut(node) else {
@@ -135,17 +142,17 @@ mod tests {
             !liveness.answered(&"b", Some(7), at(500), at(501)),
             "nothing new"
         );
-        // Started anew: whatever was silent with it wakes.
+        // The node restarted, so its quiescent groups must wake up.
         liveness.advance(at(750));
         assert!(liveness.answered(&"b", Some(8), at(750), at(751)));
         assert!(!liveness.answers(&"b"));
         liveness.advance(at(1000));
         assert!(liveness.answered(&"b", Some(8), at(1000), at(1001)));
-        // Silent: said once.
+        // An unresponsive node is reported only once.
         liveness.advance(at(1250));
         assert_eq!(liveness.advance(at(2000)), (vec!["b"], vec!["b"]));
         assert_eq!(liveness.advance(at(2100)), (vec![], vec![]));
-        // An answer to a ping of long ago shows nothing.
+        // A response to an old ping does not show that the node is alive now.
         assert!(!liveness.answered(&"b", Some(8), at(1100), at(2200)));
         assert!(!liveness.answers(&"b"));
     }
@@ -158,7 +165,7 @@ mod tests {
         assert!(!liveness.answered(&"j", None, at(0), at(1)));
         assert!(!liveness.answers(&"j"));
         assert_eq!(liveness.next_deadline(), at(25_001));
-        // It is replaced by one of ours.
+        // A Diwan node replaces the JRaft node.
         liveness.advance(at(25_001));
         liveness.answered(&"j", Some(1), at(25_001), at(25_002));
         liveness.advance(at(50_001));

@@ -1,17 +1,17 @@
-//! How a proposal or a read ends.
+//! Outcomes of proposals and reads.
 
 use diwan_raft::ReadError;
 
-/// How a proposal that was accepted into the leader's log ended. There is no fourth way.
+/// Outcome of a proposal that the leader appended to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is committed at this index, for good.
+    /// The proposal is committed at this index.
     Committed(u64),
-    /// It is not in the log and never will be: another entry stands where it stood.
+    /// Another entry has replaced the proposal, so it will never be committed.
     NotCommitted,
     /// The leader lost its leadership, or the proposal timed out. It may or may not be committed.
     Unknown,
 }
 
-/// How a read ended.
+/// Outcome of a read barrier.
 pub type ReadOutcome = Result<(), ReadError>;

@@ -1,4 +1,4 @@
-//! Writes of all groups on their way into the log, and what becomes of them while the disk is full.
+//! Queue of all groups' writes to the write-ahead log, including the handling of a full disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,11 +7,11 @@ use diwan_wal::{Batch, Directory, Error, GroupId, Wal};
 
 use crate::store;
 
-/// Writes that wait for the log, in order.
+/// Ordered queue of writes to the write-ahead log.
 ///
-/// On a full disk entries stay here until there is room: nobody was told of them. What needs little goes ahead by way of
-/// the log's reserve, so that a member still votes and still frees what it no longer needs: terms and votes, a term's first entry, compactions, and
-/// everything of groups that have no entries waiting.
+/// While the disk is full, entries wait here unacknowledged. Small writes bypass them using the
+/// log's reserve, so that a member can still vote and free space. These are terms and votes, the
+/// first entry of a term, compactions, and small writes of groups with no waiting entries.
 #[derive(Debug)]
 pub struct WriteQueue {
     pending: VecDeque<(GroupId, Write)>,
@@ -20,20 +20,21 @@ pub struct WriteQueue {
     full: bool,
 }
 
-/// What one [`WriteQueue::flush`] has written. It is durable after the next sync of the log.
+/// Result of one [`WriteQueue::flush`]. The data is durable after the next sync of the log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Flushed {
-    /// Everything of these groups up to these sequences: tell [`diwan_raft::Raft::persisted`].
+    /// Last completely written sequence of each group. Pass it to [`diwan_raft::Raft::persisted`].
     pub groups: BTreeMap<GroupId, u64>,
-    /// Terms and votes of these groups up to these sequences, while entries wait: tell
-    /// [`diwan_raft::Raft::hard_state_persisted`].
+    /// Last sequence whose term and vote were written, for each group whose entries still wait.
+    /// Pass it to [`diwan_raft::Raft::hard_state_persisted`].
     pub hard_states: BTreeMap<GroupId, u64>,
-    /// How many bytes went to the log.
+    /// Number of bytes written to the log.
     pub bytes: u64,
 }
 
 impl WriteQueue {
-    /// An empty queue. A batch is written once it has `piece_bytes`; with the largest entry on top it must fit into a segment.
+    /// Creates an empty queue. A batch is written once it reaches `piece_bytes`. That size plus the
+    /// largest entry must fit in a segment.
     pub fn new(piece_bytes: u64) -> Self {
         Self {
             pending: VecDeque::new(),
@@ -43,7 +44,7 @@ impl WriteQueue {
         }
     }
 
-    /// Takes a write of a group.
+    /// Queues a write of a group.
     pub fn push(&mut self, group: GroupId, write: Write) {
         let weight: usize = write.append.iter().map(Entry::weight).sum();
         if weight as u64 <= self.piece_bytes {
@@ -55,17 +56,21 @@ impl WriteQueue {
         }
     }
 
-    /// Whether the last flush found the disk full. Try again when [`Wal::maintain`] may have found room.
+    /// Returns whether the last flush found the disk full. Flush again after [`Wal::maintain`],
+    /// because maintenance may free space.
     pub fn is_full(&self) -> bool {
         self.full
     }
 
-    /// Writes what can be written.
+    /// Writes as much of the queue as fits on the disk.
+    ///
     /// # Errors
-    /// The log failed, and the node must stop. A full disk is no error here.
+    ///
+    /// Fails if the log fails, after which the node must stop. A full disk is not an error.
     pub fn flush<D: Directory>(&mut self, wal: &mut Wal<D>) -> Result<Flushed, Error> {
         let mut flushed = Flushed::default();
-        // Also if nothing waits, for all of it went into the reserve: a command is better refused than kept waiting.
+        // Stay in the full state until the reserve is restored, even if the queue is empty.
+        // Rejecting a command is better than keeping it waiting.
         self.full &= !wal.has_reserve();
         while !self.pending.is_empty() {
             self.batch.clear();
@@ -92,7 +97,7 @@ impl WriteQueue {
                 flushed.groups.insert(group, write.sequence);
             }
         }
-        // A write of which a piece waits is not done.
+        // A write that was split is not complete while one of its parts is still queued.
         for (group, write) in &self.pending {
             if flushed.groups.get(group) == Some(&write.sequence) {
                 flushed.groups.insert(*group, write.sequence - 1);
@@ -101,7 +106,7 @@ impl WriteQueue {
         Ok(flushed)
     }
 
-    /// Entries that wait are not missed where the group's log begins anew in a later write.
+    /// Drops queued entries that a later reset of the same group's log would discard.
     fn drop_what_a_reset_replaces(&mut self) {
         let mut resets = BTreeSet::new();
         for (group, write) in self.pending.iter_mut().rev() {
@@ -114,7 +119,7 @@ impl WriteQueue {
         }
     }
 
-    /// Writes what needs no room for entries.
+    /// Writes the small changes, such as votes and compactions, using the log's reserve.
     fn write_ahead<D: Directory>(
         &mut self,
         wal: &mut Wal<D>,
@@ -140,7 +145,8 @@ impl WriteQueue {
                 hard_state: write.hard_state.clone(),
                 reset: None,
                 append: Vec::new(),
-                // What is compacted was durable before it was applied, so no entry that waits comes before it.
+                // Compacted entries were durable before they were applied, so no waiting entry
+                // precedes them.
                 compact: write.compact.filter(|_| !waiting.resets),
             };
             store::add_to_batch(&mut self.batch, *group, &ahead);
@@ -151,7 +157,7 @@ impl WriteQueue {
         let bytes = self.batch.bytes();
         match wal.write(&mut self.batch) {
             Ok(_) => {}
-            // Even the reserve is used up.
+            // The reserve is also exhausted.
             Err(Error::Full) => return Ok(()),
             Err(error) => return Err(error),
         }
@@ -162,7 +168,7 @@ impl WriteQueue {
                 flushed.groups.insert(group, write.sequence);
                 continue;
             }
-            // Written again behind a newer one, an old vote would count for more than it.
+            // Do not write this vote again later, because it would override a newer one.
             write.hard_state = None;
             if waiting.get(&group).is_some_and(|waiting| !waiting.resets) {
                 write.compact = None;
@@ -177,7 +183,8 @@ impl WriteQueue {
     }
 }
 
-/// No entry, or one without a command: a leader serves no read before the first entry of its term is committed.
+/// Returns whether a write has no entries or a single non-command entry. The latter lets a new
+/// leader commit its first entry, which it needs to serve reads.
 fn needs_little(entries: &[Entry]) -> bool {
     match entries {
         [] => true,
@@ -186,15 +193,16 @@ fn needs_little(entries: &[Entry]) -> bool {
     }
 }
 
-/// What waits of a group: the newest write, and whether its log begins anew in one.
+/// Summary of a group's waiting writes: the newest sequence, and whether any of them resets the
+/// log.
 #[derive(Default)]
 struct Waiting {
     newest: u64,
     resets: bool,
 }
 
-/// Cuts a write with many entries. If only the first pieces outlive a crash, the log just ends earlier: nothing was promised
-/// before the sync that comes after all of them.
+/// Splits a write with many entries into parts of about `bytes_max`. If only the first parts
+/// survive a crash, the log just ends earlier. Nothing is acknowledged before all parts are synced.
 fn pieces(mut write: Write, bytes_max: u64) -> Vec<Write> {
     let entries = std::mem::take(&mut write.append);
     let compact = write.compact.take();

@@ -1,4 +1,4 @@
-//! A group's durable half as the write-ahead log keeps it.
+//! Storage of a group's Raft state in the write-ahead log.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +8,30 @@ use diwan_wal::{Batch, File, GroupId, Reader, RecoveredGroup};
 use crate::hard_state;
 use crate::wire::{self, CONFIGURATION_KIND, WireError};
 
-/// Bytes of entries read at once while configurations are looked for.
+/// Number of bytes read at a time while scanning the log for configurations.
 const SCAN_BYTES: u64 = 4 << 20;
 
-/// Why a group cannot start from its disk.
+/// Error from recovering or reading a group's stored state.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The write-ahead log.
+    /// The write-ahead log failed.
     #[error(transparent)]
     Wal(#[from] diwan_wal::Error),
-    /// What lies in the write-ahead log is no entry of ours.
-    #[error("the write-ahead log holds what is no entry: {0}")]
+    /// A stored entry cannot be decoded.
+    #[error("the write-ahead log contains an invalid entry: {0}")]
     Entry(#[from] WireError),
-    /// A vote for nobody.
-    #[error("the write-ahead log holds a vote for `{0}`, which is no peer")]
+    /// The stored vote is not a valid peer ID.
+    #[error("the write-ahead log contains a vote for the invalid peer ID `{0}`")]
     Vote(String),
-    /// Entries are compacted that no snapshot holds.
+    /// The log is compacted beyond the latest snapshot.
     #[error(
-        "the log begins after entry {compacted}, and the snapshot ends at {snapshot}: a snapshot is missing"
+        "a snapshot is missing: the log starts after entry {compacted}, but the latest \
+         snapshot ends at entry {snapshot}"
     )]
     SnapshotMissing {
-        /// The last compacted entry.
+        /// Index of the last compacted entry.
         compacted: u64,
-        /// The last entry of the snapshot that is there, 0 if there is none.
+        /// Index of the last entry in the latest snapshot, or 0 if there is none.
         snapshot: u64,
     },
 }
@@ -73,9 +74,12 @@ fn from_disk(entry: diwan_wal::Entry) -> Result<Entry, WireError> {
     )
 }
 
-/// Reads entries back, as many as `bytes_max` allows and at least one; none if the log has moved on meanwhile.
+/// Reads entries `low..=high` from the log, up to `bytes_max` but at least one. Returns no entries
+/// if they were compacted or truncated in the meantime.
+///
 /// # Errors
-/// They are damaged.
+///
+/// Fails if the entries are corrupt or unreadable.
 pub fn read_back<F: File>(
     reader: &Reader<F>,
     group: GroupId,
@@ -88,15 +92,18 @@ pub fn read_back<F: File>(
             .into_iter()
             .map(|entry| Ok(from_disk(entry)?))
             .collect(),
-        // The log moved on since the entries were asked for: the core asks again for what it still needs.
+        // The log has changed since the request. The core will request what it still needs.
         Err(diwan_wal::Error::Compacted { .. } | diwan_wal::Error::Gap { .. }) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// What a group starts from: what the log recovered, and the snapshot that its state machine has loaded.
+/// Builds a group's start state from the recovered log and the snapshot that its state machine has
+/// loaded.
+///
 /// # Errors
-/// The two do not fit together, or the log is damaged.
+///
+/// Fails if the log is corrupt or has a gap after the snapshot.
 pub fn start<F: File>(
     reader: &Reader<F>,
     group: GroupId,
@@ -126,7 +133,7 @@ pub fn start<F: File>(
         .iter()
         .map(|snapshot| (snapshot.last.index, snapshot.configuration.clone()))
         .collect();
-    // Those in the snapshot are in its own configuration.
+    // Skip entries that the snapshot covers, because it has its own configuration.
     let mut next = compacted.index.max(held) + 1;
     while next <= last {
         let entries = reader.read(group, next..last + 1, SCAN_BYTES)?;

@@ -1,22 +1,22 @@
-//! Bytes per second that may go through somewhere, as a pure count: snapshots must not take the network and the disk from
-//! the groups that work.
+//! Token bucket without I/O. It keeps snapshot transfers from starving active groups of network and
+//! disk bandwidth.
 
 use std::time::Duration;
 
 use diwan_raft::Time;
 
-/// So many bytes per second, and a tenth of a second's bytes at once.
+/// Byte rate limiter with a burst size of a tenth of a second.
 #[derive(Debug)]
 pub struct Throttle {
-    /// None: no limit.
+    /// Rate limit, or `None` for no limit.
     bytes_per_second: Option<u64>,
-    /// Bytes that may go now.
+    /// Number of bytes currently available.
     free: u64,
     at: Time,
 }
 
 impl Throttle {
-    /// One that lets through `bytes_per_second`; None for all.
+    /// Creates a limiter with the given rate. `None` means unlimited.
     pub fn new(bytes_per_second: Option<u64>, now: Time) -> Self {
         let mut throttle = Self {
             bytes_per_second: bytes_per_second.map(|bytes| bytes.max(1)),
@@ -32,9 +32,11 @@ impl Throttle {
             .map_or(u64::MAX, |bytes| (bytes / 10).max(1))
     }
 
-    /// How many of `wanted` bytes may go now: all of them, or as many as ever go at once.
+    /// Acquires `wanted` bytes, capped at the burst size, and returns the number granted.
+    ///
     /// # Errors
-    /// None yet: how long to wait.
+    ///
+    /// Returns the time to wait if not enough bytes are available yet.
     pub fn take(&mut self, wanted: u64, now: Time) -> Result<u64, Duration> {
         let Some(rate) = self.bytes_per_second else {
             return Ok(wanted);
@@ -42,7 +44,8 @@ impl Throttle {
         let micros = u64::try_from(now.since(self.at).as_micros()).unwrap_or(u64::MAX);
         let more = u128::from(micros) * u128::from(rate) / 1_000_000;
         if more > 0 {
-            // What is less than a byte goes on counting.
+            // Update the time only when at least one byte accrued, so that short intervals
+            // accumulate.
             self.at = now;
             let more = u64::try_from(more).unwrap_or(u64::MAX);
             self.free = self.free.saturating_add(more).min(self.burst());
@@ -72,7 +75,7 @@ mod tests {
         assert_eq!(throttle.take(70, Time(0)), Ok(70));
         assert_eq!(throttle.take(70, Time(0)), Err(Duration::from_millis(40)));
         assert_eq!(throttle.take(70, Time(40_000)), Ok(70));
-        // As much as ever goes at once, however long nobody came.
+        // The burst size applies however long the limiter was idle.
         assert_eq!(throttle.take(5_000, Time(60_000_000)), Ok(100));
         assert!(throttle.take(1, Time(60_000_000)).is_err());
         assert_eq!(
@@ -100,7 +103,7 @@ mod tests {
                 let most = rate as f64 * (seconds + 0.1) + 2.0;
                 prop_assert!(sum as f64 <= most * 1.000_001, "{sum} in {seconds} s");
             }
-            // Each wait is as long as it needs to be: the last one at the latest was followed by bytes.
+            // Each wait is long enough, so the call after it is granted bytes.
             prop_assert!(sum >= wanted.min((rate / 10).max(1)) * 400);
         }
     }

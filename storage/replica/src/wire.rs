@@ -1,4 +1,5 @@
-//! The core's messages as JRaft's, and back. Whatever comes in is checked here; what the core sees is well-formed.
+//! Conversion between core messages and JRaft messages. All input is validated here, so the core
+//! receives only well-formed messages.
 
 use std::sync::Arc;
 
@@ -10,41 +11,41 @@ use diwan_raft::{
     InstallRequest, LogId, Payload, PeerId, PeerParseError, SnapshotMeta, VoteRequest,
 };
 
-/// More members than this are refused.
+/// Maximum number of peers in a member list.
 const MEMBERS_MAX: usize = 1000;
 
-/// A request or an answer between members, with the names that its message carries.
+/// A decoded request with its group, sender and recipient.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// The group's name.
+    /// Name of the group.
     pub group: String,
-    /// Who sent it.
+    /// Sender of the request.
     pub from: PeerId,
     /// The sender's cluster, unless it is a JRaft node or an earlier release.
     pub sender: Option<Identity>,
-    /// Whom it is for.
+    /// Recipient of the request.
     pub to: PeerId,
-    /// What it says.
+    /// Content of the request.
     pub body: Body,
 }
 
-/// Which answer a request wants.
+/// Kind of a request, which determines the type of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// A vote.
+    /// A vote or pre-vote request.
     Vote,
-    /// An append response.
+    /// An append request.
     Append,
-    /// An install response.
+    /// An install snapshot request.
     Install,
-    /// A timeout-now response.
+    /// A `TimeoutNow` request.
     TimeoutNow,
-    /// A read index response.
+    /// A read index request.
     ReadIndex,
 }
 
 impl RequestKind {
-    /// What `body` asks, if it is a request.
+    /// Returns the kind of `body`, or `None` if it is not a request.
     pub fn of(body: &Body) -> Option<Self> {
         match body {
             Body::VoteRequest(_) => Some(Self::Vote),
@@ -56,7 +57,7 @@ impl RequestKind {
         }
     }
 
-    /// What `message` asks, if it is a request.
+    /// Returns the kind of `message`, or `None` if it is not a Raft request.
     pub fn of_message(message: &Message) -> Option<Self> {
         match message {
             Message::RequestVoteRequest(_) => Some(Self::Vote),
@@ -69,47 +70,47 @@ impl RequestKind {
     }
 }
 
-/// Why a message was refused before the core saw it.
+/// Error from validating a JRaft message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A peer's name is none.
+    /// A peer ID is invalid.
     #[error(transparent)]
     Peer(#[from] PeerParseError),
-    /// A number that must not be negative is.
-    #[error("{what} is {value}")]
+    /// A field that must not be negative is negative.
+    #[error("{what} must not be negative, but is {value}")]
     Negative {
-        /// Which one.
+        /// Name of the field.
         what: &'static str,
-        /// Its value.
+        /// Value of the field.
         value: i64,
     },
-    /// Entries do not agree with their data.
+    /// An entry is invalid or does not match the request's data.
     #[error("entry {index}: {what}")]
     Entry {
-        /// Its index.
+        /// Index of the entry.
         index: u64,
-        /// What is wrong.
+        /// Description of the problem.
         what: &'static str,
     },
-    /// An entry is not what its sender computed a checksum of.
+    /// An entry does not match the checksum sent with it.
     #[error(
-        "entry {index} of term {term} is damaged: its checksum is {found:016x}, and it came with {wanted:016x}"
+        "entry {index} of term {term} is corrupt: computed checksum {found:016x}, received {wanted:016x}"
     )]
     Checksum {
-        /// Its index.
+        /// Index of the entry.
         index: u64,
-        /// Its term.
+        /// Term of the entry.
         term: i64,
-        /// What its sender says.
+        /// Checksum sent with the entry.
         wanted: i64,
-        /// What it has.
+        /// Checksum computed from the received entry.
         found: i64,
     },
-    /// Too many members.
-    #[error("{0} members, {MEMBERS_MAX} are the most")]
+    /// A member list is too long.
+    #[error("the configuration lists {0} members, but the maximum is {MEMBERS_MAX}")]
     Members(usize),
-    /// Not a message between members.
-    #[error("`{0}` is not a message between members of a group")]
+    /// The message is not the expected kind of Raft protocol message.
+    #[error("unexpected message `{0}` in the Raft protocol")]
     Unexpected(&'static str),
 }
 
@@ -117,7 +118,8 @@ fn number(what: &'static str, value: i64) -> Result<u64, WireError> {
     u64::try_from(value).map_err(|_| WireError::Negative { what, value })
 }
 
-/// The core never has numbers beyond what JRaft's signed ones hold; hostile ones are cut off in `number`.
+/// Converts to JRaft's signed integers. The core's values always fit, because `number` validates
+/// all input.
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -133,7 +135,7 @@ fn peers(names: &[String]) -> Result<Vec<PeerId>, WireError> {
     names.iter().map(|name| Ok(name.parse()?)).collect()
 }
 
-/// A request on its way out; None if `body` is an answer.
+/// Encodes an outgoing request. Returns `None` if `body` is a response.
 pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Message> {
     let (group_id, server_id, peer_id) = (group.to_owned(), from.to_string(), to.to_string());
     Some(match body {
@@ -150,7 +152,7 @@ pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Me
         }),
         Body::AppendRequest(append) => {
             let (entries, data) = entries_out(&append.entries);
-            // JRaft tells a probe from a heartbeat by its empty data field.
+            // JRaft distinguishes a probe from a heartbeat by the presence of an empty data field.
             let probes = append.entries.is_empty() && !append.heartbeat;
             Message::AppendEntriesRequest(jraft::AppendEntriesRequest {
                 group_id,
@@ -196,7 +198,7 @@ pub fn request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Me
     })
 }
 
-/// Gives each entry of a request for entries its checksum, which is verified where it arrives.
+/// Adds a checksum to each entry of an append request, for the recipient to verify.
 pub fn add_checksums(message: &mut Message) {
     let Message::AppendEntriesRequest(append) = message else {
         return;
@@ -209,9 +211,11 @@ pub fn add_checksums(message: &mut Message) {
     }
 }
 
-/// What a request that came in says.
+/// Decodes an incoming request.
+///
 /// # Errors
-/// It is malformed, or no request between members.
+///
+/// Fails if the message is malformed or is not a Raft request.
 pub fn read_request(mut message: Message) -> Result<Request, WireError> {
     let sender = crate::identity::take(&mut message);
     let (group, from, to, body) = match message {
@@ -297,7 +301,7 @@ pub fn read_request(mut message: Message) -> Result<Request, WireError> {
     })
 }
 
-/// An answer on its way out.
+/// Encodes an outgoing response to a request of kind `asked`.
 pub fn answer(body: Body, asked: RequestKind) -> Message {
     match body {
         Body::VoteResponse { term, granted } => {
@@ -345,7 +349,7 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
         Body::Error { code, message } => refusal(code, message, asked),
         request => refusal(
             ErrorCode::Internal,
-            format!("not an answer: {request:?}")
+            format!("not a response: {request:?}")
                 .chars()
                 .take(200)
                 .collect(),
@@ -354,7 +358,8 @@ pub fn answer(body: Body, asked: RequestKind) -> Message {
     }
 }
 
-/// A request that was not carried out: JRaft's callers want the error inside the answer that they wait for.
+/// Encodes an error response. JRaft expects the error inside the response type that matches the
+/// request.
 pub fn refusal(code: ErrorCode, message: String, asked: RequestKind) -> Message {
     let error_response = Some(ErrorResponse {
         error_code: code.number(),
@@ -384,9 +389,11 @@ pub fn refusal(code: ErrorCode, message: String, asked: RequestKind) -> Message 
     }
 }
 
-/// What an answer that came in says.
+/// Decodes an incoming response.
+///
 /// # Errors
-/// It is malformed, or no answer between members.
+///
+/// Fails if the message is malformed or is not a Raft response.
 pub fn read_answer(message: Message) -> Result<Body, WireError> {
     let (error, body) = match message {
         Message::RequestVoteResponse(vote) => (
@@ -448,7 +455,7 @@ pub fn read_answer(message: Message) -> Result<Body, WireError> {
     })
 }
 
-/// The bytes that an entry has outside its [`EntryMeta`].
+/// Returns the bytes of an entry that are sent outside its [`EntryMeta`].
 fn entry_data(entry: &Entry) -> Bytes {
     match &entry.payload {
         Payload::Data(data) => data.clone(),
@@ -473,7 +480,7 @@ fn entries_out(entries: &[Entry]) -> (Vec<EntryMeta>, Bytes) {
     (metas, blob.freeze())
 }
 
-/// What JRaft says of an entry beside its data.
+/// Returns the JRaft metadata of an entry.
 pub fn entry_meta(entry: &Entry) -> EntryMeta {
     let meta = EntryMeta {
         term: signed(entry.id.term),
@@ -512,13 +519,14 @@ fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<E
     let mut entries = Vec::with_capacity(metas.len());
     for (index, meta) in (prev.saturating_add(1)..).zip(metas) {
         let wrong = |what| WireError::Entry { index, what };
-        let length =
-            usize::try_from(meta.data_len.unwrap_or(0)).map_err(|_| wrong("a negative length"))?;
+        let length = usize::try_from(meta.data_len.unwrap_or(0))
+            .map_err(|_| wrong("negative data length"))?;
         if length > data.len() {
-            return Err(wrong("more data than the request holds"));
+            return Err(wrong("the data length exceeds the request's data"));
         }
         let own = data.split_to(length);
-        // JRaft verifies it only where it was told to: sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
+        // Always verify a checksum that is present. JRaft does so only if configured:
+        // sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
         if let Some(wanted) = meta.checksum {
             let (term, found) = (meta.term, jraft::entry_checksum(signed(index), &meta, &own));
             if wanted != found {
@@ -536,7 +544,7 @@ fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<E
         })?;
         entries.push(Entry {
             id: LogId {
-                term: number("term of an entry", meta.term)?,
+                term: number("the term of an entry", meta.term)?,
                 index,
             },
             payload,
@@ -547,7 +555,7 @@ fn entries_in(prev: u64, metas: Vec<EntryMeta>, mut data: Bytes) -> Result<Vec<E
     } else {
         Err(WireError::Entry {
             index: prev + entries.len() as u64,
-            what: "data behind the last entry",
+            what: "unexpected data after the last entry",
         })
     }
 }
@@ -568,19 +576,19 @@ fn payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError> {
             );
             let configuration = configuration.map_err(PayloadError::Wire)?;
             if configuration.is_empty() {
-                return Err(PayloadError::What("a configuration without voters"));
+                return Err(PayloadError::What("the configuration has no voters"));
             }
             Ok(Payload::Configuration(Arc::new(configuration)))
         }
         _ if !meta.peers.is_empty() => Err(PayloadError::What(
-            "members in an entry that is no configuration",
+            "only a configuration entry may list members",
         )),
         Ok(EntryType::NoOp) => Ok(match data[..].try_into() {
             Ok(id) => Payload::ClusterId(ClusterId::from_bytes(id)),
             Err(_) => Payload::NoOp,
         }),
         Ok(EntryType::Data) => Ok(Payload::Data(data)),
-        Ok(EntryType::Unknown) | Err(_) => Err(PayloadError::What("an unknown type")),
+        Ok(EntryType::Unknown) | Err(_) => Err(PayloadError::What("unknown entry type")),
     }
 }
 
@@ -598,7 +606,7 @@ fn configuration_in(
     })
 }
 
-/// What a snapshot holds, as JRaft says it.
+/// Converts snapshot metadata to JRaft's format.
 pub fn snapshot_meta_out(meta: &SnapshotMeta) -> jraft::SnapshotMeta {
     jraft::SnapshotMeta {
         last_included_index: signed(meta.last.index),
@@ -610,9 +618,11 @@ pub fn snapshot_meta_out(meta: &SnapshotMeta) -> jraft::SnapshotMeta {
     }
 }
 
-/// What JRaft says a snapshot holds.
+/// Converts snapshot metadata from JRaft's format.
+///
 /// # Errors
-/// Names or numbers are none.
+///
+/// Fails if a peer ID is invalid or a number is negative.
 pub fn snapshot_meta_in(meta: &jraft::SnapshotMeta) -> Result<SnapshotMeta, WireError> {
     let index = number("last_included_index", meta.last_included_index)?;
     let term = number("last_included_term", meta.last_included_term)?;
@@ -628,7 +638,7 @@ pub fn snapshot_meta_in(meta: &jraft::SnapshotMeta) -> Result<SnapshotMeta, Wire
     })
 }
 
-/// An entry as it lies in the write-ahead log: a kind and bytes.
+/// Encodes an entry for the write-ahead log as a kind and its bytes.
 pub fn entry_to_disk(entry: &Entry) -> (u8, Bytes) {
     use prost::Message as _;
     match &entry.payload {
@@ -641,9 +651,11 @@ pub fn entry_to_disk(entry: &Entry) -> (u8, Bytes) {
     }
 }
 
-/// The entry that lies in the write-ahead log as `kind` and `data`.
+/// Decodes an entry from its `kind` and `data` in the write-ahead log.
+///
 /// # Errors
-/// No entry of ours looks like this.
+///
+/// Fails if the kind is unknown or the data is invalid.
 pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireError> {
     use prost::Message as _;
     let wrong = |what| WireError::Entry {
@@ -651,7 +663,7 @@ pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireEr
         what,
     };
     let meta = if kind == EntryType::Configuration as u8 {
-        EntryMeta::decode(data.clone()).map_err(|_| wrong("a damaged configuration"))?
+        EntryMeta::decode(data.clone()).map_err(|_| wrong("corrupt configuration"))?
     } else {
         EntryMeta {
             kind: kind.into(),

@@ -1,4 +1,4 @@
-//! The queue of writes on disks that are full from time to time, and lose power.
+//! Tests of the write queue on disks that fill up and lose power.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
@@ -13,14 +13,14 @@ const OPTIONS: Options = Options {
     salt: 1,
 };
 
-/// What a group has asked for, and what it was told.
+/// Writes that a group has submitted, and which of them were reported as durable.
 #[derive(Clone, Default)]
 struct Expected {
     sequence: u64,
     term: u64,
     last: u64,
     compacted: u64,
-    /// By sequence: term, last entry.
+    /// Term and last index of each write, by sequence.
     writes: BTreeMap<u64, (u64, u64)>,
     durable: u64,
     hard_state: u64,
@@ -66,7 +66,8 @@ impl Expected {
     }
 }
 
-/// What was told durable is there after a crash; no term is ever forgotten; and with room everything gets done.
+/// Checks that writes reported as durable survive a crash, that no term is lost, and that all
+/// writes complete once there is space.
 fn run(seed: u64) -> (u64, u64) {
     let mut random = Random::new(seed);
     let mut disk = SimDisk::new(seed);
@@ -84,7 +85,7 @@ fn run(seed: u64) -> (u64, u64) {
             }
         }
         let flushed = queue.flush(&mut wal).unwrap();
-        // Before the sync: of what was flushed a part may be there.
+        // Crash before the sync, so only part of the flushed data may survive.
         if random.chance(1, 60) {
             disk = disk.crash();
             let (opened, recovery) = Wal::open(disk.clone(), OPTIONS).unwrap();
@@ -101,7 +102,7 @@ fn run(seed: u64) -> (u64, u64) {
                     "seed {seed}, step {step}: term {term} < {promised}"
                 );
                 assert!(last >= group.stable(), "seed {seed}, step {step}: {last}");
-                // A new life of the group goes on from what was found.
+                // The restarted group continues from the recovered state.
                 *group = Expected {
                     term,
                     last,

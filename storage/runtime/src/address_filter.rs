@@ -16,15 +16,15 @@ use crate::admission::Caller;
 use crate::node::Node;
 use crate::peers::{self, node_of};
 
-/// Requests the names of the members that a node knows, one per line.
+/// Message class that requests the names of the members that a node knows, one per line.
 pub(crate) const MEMBERS: &str = "diwan.Members";
-/// Requests a node's name. Any host may send it.
+/// Message class that requests a node's name. Any host may send it.
 pub const NAME_CLASS: &str = "diwan.Name";
 
 pub(crate) const NOT_A_MEMBER: &str = "this address is not a member of the cluster: use the admin port, or set cluster.token_file on all nodes";
 pub(crate) const NOT_AN_OPERATOR: &str = "without a cluster token, this port accepts membership changes only from loopback and raft.jraft addresses: use the admin port (`diwan cluster`, or `diwan raft` without --peers)";
 
-/// The interval at which a rejected request triggers a refresh.
+/// Interval at which the filter checks for rejected requests, which trigger a refresh.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Host names are resolved and removed members are dropped at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,13 +35,13 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 /// The permissions of a source address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// Everything.
+    /// May send any request.
     Operator,
-    /// Everything except JRaft's commands that change a group.
+    /// May send any request except JRaft's commands that change a group.
     Member,
-    /// Only replicate to this node, which has not joined a cluster yet.
+    /// May only replicate to this node, which has not joined a cluster yet.
     FirstLeader,
-    /// Nothing.
+    /// May send no requests.
     None,
 }
 
@@ -160,7 +160,7 @@ fn add_reported(filter: &AddressFilter, names: &str) {
     reported.extend(members.map(|member| (member, Instant::now())));
 }
 
-/// A name that cannot be resolved keeps its last addresses.
+/// Resolves a member's host name. If that fails, the member keeps its previous addresses.
 async fn resolve(filter: Rc<AddressFilter>, member: PeerId) {
     if let Ok(addresses) = peers::look_up(&member).await {
         let ips = addresses.iter().map(|address| address.ip().to_canonical());

@@ -1,5 +1,8 @@
-//! Who may speak as a member. A node with a cluster token takes members' requests and JRaft's command-line service only from
-//! connections that proved to know it, and for single groups from addresses that stand in their `jraft`.
+//! Access control for the node port.
+//!
+//! A node with a cluster token accepts Raft requests and JRaft CLI requests only on connections
+//! that have proved the token. For an individual group, it also accepts them from the addresses in
+//! that group's `jraft` list.
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
@@ -14,22 +17,24 @@ use diwan_replica::hello::ClusterToken;
 use crate::address_filter::AddressFilter;
 use crate::node::{Node, count};
 
-/// EACCES.
+/// JRaft's `EACCES`, returned on connections that have not proved the token.
 pub(crate) const UNPROVED: ErrorCode = ErrorCode::Other(1016);
 pub(crate) const UNPROVED_TEXT: &str =
-    "this connection has not proved that it knows the cluster token";
+    "this connection has not authenticated with the cluster token";
 
-/// Where a node or client of JRaft's lives, which knows no token: `ip` or `ip:port`. The port counts where this node dials;
-/// whoever connects to it comes from any port, so that only the address can be looked at.
+/// Address of a JRaft node or client that has no token: `ip` or `ip:port`.
+///
+/// Outbound connections are matched by IP address and port. Inbound connections come from arbitrary
+/// ports, so they are matched by IP address only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JraftAddress {
     ip: IpAddr,
     port: Option<u16>,
 }
 
-/// What is no address of a JRaft node.
+/// Error from parsing a JRaft address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not an address: want ip or ip:port, such as 10.0.0.5 or 10.0.0.5:8081")]
+#[error("invalid address `{0}`: expected ip or ip:port, such as 10.0.0.5 or 10.0.0.5:8081")]
 pub struct JraftAddressError(String);
 
 impl FromStr for JraftAddress {
@@ -53,35 +58,35 @@ impl JraftAddress {
         self.ip == from.to_canonical()
     }
 
-    /// Whether this is who listens at `addr`.
+    /// Returns whether this entry matches the listening address `addr`.
     pub(crate) fn listens_at(&self, addr: SocketAddr) -> bool {
         self.may_connect(addr.ip()) && self.port.is_none_or(|port| port == addr.port())
     }
 }
 
-/// Whom a request comes from.
+/// Authentication status of a request's sender.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
-    /// One that knows the token, or anybody on a node without one.
+    /// The sender has proved the token, or this node has no token.
     Member,
-    /// One that has proved nothing.
+    /// An unauthenticated sender at this address.
     Untokened(IpAddr),
 }
 
-/// What a node demands of those that connect to it, and how often it was not met.
+/// Access rules of the node port, and counters of rejections.
 pub(crate) struct Admission {
     pub(crate) token: Option<ClusterToken>,
     /// Restricts the port by source address if there is no token.
     pub(crate) filter: Option<Rc<AddressFilter>>,
     /// Requests that the filter rejected.
     pub(crate) address_rejected: Cell<u64>,
-    /// Of each group, by its place.
+    /// Allowed JRaft addresses of each group, by group index.
     jraft: Vec<Vec<JraftAddress>>,
-    /// Requests of connections that proved nothing.
+    /// Number of requests rejected on unauthenticated connections.
     pub(crate) untokened: Cell<u64>,
-    /// Connections that tried to prove it and failed.
+    /// Number of inbound handshakes that this node rejected.
     pub(crate) hellos_refused: Cell<u64>,
-    /// Connections of ours on which the other side did not prove it.
+    /// Number of outbound handshakes that failed.
     pub(crate) hellos_failed: Cell<u64>,
     log: LogLimit,
 }
@@ -117,7 +122,8 @@ impl Admission {
         }
     }
 
-    /// Whether `caller` may speak of the group at `place`; without one, of any.
+    /// Returns whether `caller` may send requests for the group at index `place`, or for any group
+    /// if `place` is `None`.
     pub(crate) fn admits(&self, caller: Caller, place: Option<usize>) -> bool {
         let Caller::Untokened(ip) = caller else {
             return true;
@@ -129,24 +135,25 @@ impl Admission {
         }
     }
 
-    /// A request was refused. `first`: it is the connection's first.
+    /// Records a request rejected for lack of a token. Only the `first` one of a connection is
+    /// logged.
     pub(crate) fn untokened(&self, from: SocketAddr, first: bool) {
         count(&self.untokened);
         if first && let Some(unlogged) = self.log.line() {
-            tracing::warn!(%from, unlogged, "requests between members refused: {UNPROVED_TEXT}");
+            tracing::warn!(%from, unlogged, "rejected a request on the node port: {UNPROVED_TEXT}");
         }
     }
 
-    /// A connection did not prove what it should have.
+    /// Records a rejected inbound handshake.
     pub(crate) fn hello_refused(&self, from: SocketAddr, why: &dyn std::fmt::Display) {
         count(&self.hellos_refused);
         if let Some(unlogged) = self.log.line() {
-            tracing::warn!(%from, unlogged, "connection of another node refused: {why}");
+            tracing::warn!(%from, unlogged, "rejected the handshake of another node: {why}");
         }
     }
 }
 
-/// The group that a request of a member or operator is about, if it is here.
+/// Returns the index of the group that a Raft or CLI request refers to, if this node hosts it.
 pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
     let group = match message {
         Message::RequestVoteRequest(request) => &request.group_id,
@@ -169,15 +176,15 @@ pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
             let readers = node.readers.borrow();
             return readers.get(&request.reader_id).map(|pulled| pulled.group);
         }
-        // A ping is about none; the rest are no requests.
+        // A ping has no group, and the other messages are not requests.
         _ => return None,
     };
-    // Operators say it without the cluster.
+    // Operators use the group name without the cluster suffix.
     node.place_for_members(group)
         .or_else(|| node.place_of(group))
 }
 
-/// Strangers may come as fast as they like, lines in the log may not.
+/// Rate limiter that keeps unauthenticated peers from flooding the log.
 #[derive(Default)]
 struct LogLimit {
     last: Cell<Option<Instant>>,
@@ -185,7 +192,7 @@ struct LogLimit {
 }
 
 impl LogLimit {
-    /// Whether there may be a line now; how many there were not since the last one.
+    /// Returns the number of suppressed lines if a line may be logged now, otherwise `None`.
     fn line(&self) -> Option<u64> {
         let now = Instant::now();
         let since = self.last.get().map(|last| now.duration_since(last));

@@ -1,4 +1,5 @@
-//! What JRaft's command-line service asks. (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/rpc/impl/cli/)
+//! Server side of JRaft's CLI service
+//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/rpc/impl/cli/).
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -13,17 +14,20 @@ use crate::members::{names, parse, with_learners, with_peers};
 use crate::node::Node;
 use crate::start::NodeHandle;
 
-/// Is told who has asked for which change, and whether it was made. It must not block.
+/// Audit callback that receives the caller's address, the requested change and whether it
+/// succeeded. It must not block.
 pub(crate) type Witness = Box<dyn Fn(SocketAddr, &str, bool) + Send>;
 
 impl NodeHandle {
-    /// From now on `witness` is told, on the node's thread, who has asked at this node's port for which change of a group, and whether it was made.
+    /// Registers an audit callback for group changes requested on the node port. It runs on the
+    /// node's thread and receives the caller's address, the change and whether it succeeded.
     pub fn on_change(&self, witness: impl Fn(SocketAddr, &str, bool) + Send + 'static) {
         self.run(move |node| drop(node.witness.replace(Some(Box::new(witness)))));
     }
 }
 
-/// What a request changes, in the words of `diwan raft`; None if it only asks.
+/// Describes the change that a request makes as `diwan raft` arguments. Returns `None` for a
+/// read-only request.
 pub(crate) fn change_of(message: &Message) -> Option<String> {
     let (name, group, peers) = match message {
         Message::AddPeerRequest(it) => ("add-peer", &it.group_id, it.peer_id.clone()),
@@ -52,7 +56,7 @@ pub(crate) fn change_of(message: &Message) -> Option<String> {
     )
 }
 
-/// Why a request of an operator was refused.
+/// Error code and message for a rejected CLI request.
 struct Rejection(ErrorCode, String);
 
 impl From<PeerParseError> for Rejection {
@@ -73,20 +77,20 @@ impl From<ChangeError> for Rejection {
     }
 }
 
-/// What becomes of a request.
+/// Action to take for a CLI request.
 enum Outcome {
     Answer(Message),
-    /// Change the members, then say who was and is one.
+    /// Change the membership, then respond with the old and new members.
     Change(usize, Configuration, MakeResponse),
     Snapshot(usize),
 }
 
-/// Makes the answer to a membership change of the members before and after.
+/// Builds the response to a membership change from the old and new configurations.
 type MakeResponse = fn(&Configuration, &Configuration) -> Message;
 
 impl Node {
-    /// Carries out what an operator asks in one of the messages of JRaft's command-line service. `done` is told the answer,
-    /// an `ErrorResponse` if it was refused, when the change is complete: at once or later.
+    /// Executes a request of JRaft's CLI service. Calls `done` with the response when the change is
+    /// complete, or with an `ErrorResponse` if it fails. The call may happen immediately or later.
     pub fn operate(self: &Rc<Self>, message: Message, done: impl FnOnce(Message) + 'static) {
         let finish = |result: Result<Message, Rejection>| match result {
             Ok(message) => done(message),
@@ -139,12 +143,12 @@ fn place(node: &Node, group: &str) -> Result<usize, Rejection> {
     node.place_of(group).ok_or_else(|| {
         Rejection(
             ErrorCode::Other(1012),
-            format!("there is no group {group} here"),
+            format!("group {group} does not exist on this node"),
         )
     })
 }
 
-/// Where the group is led by this node, and its members.
+/// Returns the index and membership of a group, or an error if this node is not its leader.
 fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
     let place = place(node, group)?;
     let (role, leader) = node.with_group(place, |hosted| {
@@ -154,10 +158,10 @@ fn led(node: &Node, group: &str) -> Result<(usize, Configuration), Rejection> {
         )
     });
     if role != Role::Leader {
-        let leader = leader.map_or_else(|| "nobody".to_owned(), |leader| leader.to_string());
+        let leader = leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
         return Err(Rejection(
             ErrorCode::NotPermitted,
-            format!("this node does not lead {group}: {leader} does"),
+            format!("this node is not the leader of {group} (leader: {leader})"),
         ));
     }
     Ok((place, configuration(node, place)))
@@ -239,7 +243,7 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
             tracing::warn!(
                 group = request.group_id,
                 ?peers,
-                "members are reset by hand"
+                "membership was reset manually"
             );
             node.with_group(place, |hosted| {
                 let marker = (hosted.after_reset)(&hosted.name).map(|command| {
@@ -255,10 +259,15 @@ fn decide(node: &Rc<Node>, message: Message) -> Result<Outcome, Rejection> {
             let (place, current) = led(node, &request.group_id)?;
             let to = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
                 Some(peer) => peer.parse()?,
-                // Any: the one that has most.
+                // No target was given, so choose the most up-to-date voter.
                 None => most_complete(node, place)
                     .or_else(|| current.peers.first().cloned())
-                    .ok_or_else(|| Rejection(ErrorCode::Invalid, "nobody can lead".into()))?,
+                    .ok_or_else(|| {
+                        Rejection(
+                            ErrorCode::Invalid,
+                            "no voter is available to become the leader".into(),
+                        )
+                    })?,
             };
             node.with_group(place, |hosted| hosted.group.raft_mut().transfer_leader(&to))?;
             Outcome::Answer(success())
@@ -317,7 +326,7 @@ fn most_complete(node: &Node, place: usize) -> Option<PeerId> {
     voters.max_by_key(|peer| peer.matched).map(|peer| peer.peer)
 }
 
-/// Whether a member has answered within an election timeout.
+/// Returns whether a member has responded within the election timeout.
 fn is_alive(node: &Node, place: usize, peer: &PeerId) -> bool {
     node.with_group(place, |hosted| {
         let status = hosted.group.raft().status();

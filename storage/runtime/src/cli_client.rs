@@ -1,5 +1,6 @@
-//! Asks members what an operator wants, as JRaft's CliService and RouteTable do, so that it works with JRaft's nodes too.
-//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/core/CliServiceImpl.java)
+//! Client for JRaft's CLI service. It follows JRaft's CliService and RouteTable, so it also works
+//! with JRaft nodes
+//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/core/CliServiceImpl.java).
 
 use std::io;
 use std::time::Duration;
@@ -16,54 +17,57 @@ use crate::dial::{Dialing, NodeTls};
 use crate::peers::{self, Peers};
 use crate::service::ServiceError;
 
-/// Connections to members of groups, for an operator.
+/// Client that sends operator requests to group members.
 pub struct CliClient {
     peers: Peers,
     timeout: Duration,
 }
 
-/// Why an operator's request was not carried out, or may not have been.
+/// Error from an operator request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CliError {
-    /// The member gave no answer. Whether it did what was asked is not known.
+    /// The member did not respond. The request may or may not have been executed.
     #[error("{peer}: {what}")]
     NoAnswer {
-        /// Who was asked.
+        /// Member that the request was sent to.
         peer: PeerId,
-        /// What happened instead.
+        /// Description of the failure.
         what: String,
     },
-    /// The member says no.
-    #[error("{peer} refuses: {what} ({})", code.number())]
+    /// The member rejected the request.
+    #[error("{peer} rejected the request: {what} ({})", code.number())]
     Refused {
-        /// Who was asked.
+        /// Member that the request was sent to.
         peer: PeerId,
-        /// JRaft's number.
+        /// JRaft error code.
         code: ErrorCode,
-        /// In words.
+        /// Error message from the member.
         what: String,
     },
-    /// None of the members names a leader.
-    #[error("no leader of {group} is known: {}", if answers.is_empty() { "there is nobody to ask" } else { answers.as_str() })]
+    /// None of the members reported a leader.
+    #[error("no leader of {group} is known: {}", if answers.is_empty() { "no peers were given" } else { answers.as_str() })]
     NoLeader {
-        /// The group.
+        /// Name of the group.
         group: String,
-        /// What each member said.
+        /// Summary of each member's response.
         answers: String,
-        /// Whether asking again may help: not where every member says that it has no such group, or
-        /// wants a proof of the cluster token.
+        /// Whether a retry may succeed. False if every member lacks the group or requires the
+        /// cluster token.
         may_pass: bool,
     },
 }
 
-/// ENOENT.
+/// JRaft's `ENOENT`, returned for an unknown group.
 const NO_GROUP: ErrorCode = ErrorCode::Other(1012);
 
 impl CliClient {
-    /// A client that waits so long for each answer. With a token it asks only nodes that know it, with TLS only those of the
-    /// same authority.
+    /// Creates a client that waits up to `timeout` for each response. With a token, it talks only
+    /// to nodes that have the same token. With TLS, it talks only to nodes certified by the same
+    /// CA.
+    ///
     /// # Errors
-    /// The threads that hold connections cannot be started.
+    ///
+    /// Fails if the connection threads cannot be started.
     pub fn new(
         timeout: Duration,
         token: Option<ClusterToken>,
@@ -74,7 +78,7 @@ impl CliClient {
             tls: tls.map(|tls| tls.dial.clone()),
             ..Dialing::default()
         };
-        // Nobody sends batches to a client.
+        // A client never receives batches, so the receiver is not needed.
         let tasks = mpsc::unbounded_channel().0;
         Ok(Self {
             peers: Peers::new(Workers::shared()?.clone(), tasks, dialing),
@@ -82,9 +86,11 @@ impl CliClient {
         })
     }
 
-    /// Asks one member.
+    /// Sends a request to one member and returns the response.
+    ///
     /// # Errors
-    /// It refuses, or does not answer.
+    ///
+    /// Fails if the member rejects the request or does not respond.
     pub async fn ask(&mut self, peer: &PeerId, message: &Message) -> Result<Message, CliError> {
         let found = self.peers.look_up(peer).await;
         let answer = match found.and_then(|()| self.peers.call(peer, message, self.timeout)) {
@@ -105,9 +111,12 @@ impl CliClient {
         }
     }
 
-    /// Sends a node what its handler for `class` is to be given (`NodeHandle::serve`); the answer comes later.
+    /// Sends `content` to a node's handler for `class` (see `NodeHandle::serve`). Returns a future
+    /// for the response.
+    ///
     /// # Errors
-    /// It was not sent.
+    ///
+    /// Fails if the request could not be sent.
     pub async fn call(
         &mut self,
         node: &PeerId,
@@ -123,9 +132,11 @@ impl CliClient {
         })
     }
 
-    /// Asks one member after the other who leads, until one names a leader.
+    /// Queries the members in turn until one reports the group's leader.
+    ///
     /// # Errors
-    /// None does.
+    ///
+    /// Fails if no member reports a leader.
     pub async fn leader(&mut self, group: &str, members: &[PeerId]) -> Result<PeerId, CliError> {
         let mut answers = Vec::new();
         let mut may_pass = false;
@@ -139,10 +150,13 @@ impl CliClient {
                     Ok(leader) => return Ok(leader),
                     Err(_) => {
                         may_pass = true;
-                        answers.push(format!("{member} knows of none"));
+                        answers.push(format!("{member} reported no leader"));
                     }
                 },
-                Ok(other) => answers.push(format!("{member} answers {}", other.class())),
+                Ok(other) => answers.push(format!(
+                    "{member} sent the unexpected response {}",
+                    other.class()
+                )),
                 Err(error) => {
                     may_pass |= !matches!(
                         error,
@@ -163,7 +177,8 @@ impl CliClient {
     }
 }
 
-/// The error in an answer: an answer of its own, or a field of the answer that was hoped for.
+/// Returns the error in a response, which is either an `ErrorResponse` or a field of the expected
+/// response.
 pub(crate) fn refusal(answer: &Message) -> Option<&ErrorResponse> {
     let error = match answer {
         Message::ErrorResponse(error) => Some(error),

@@ -1,4 +1,4 @@
-//! The clock of timers and leases, and the one that people read.
+//! The monotonic clock for timers and leases, and the node's wall clock.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,19 +7,20 @@ use diwan_log::{ProposalError, WallClock};
 use diwan_raft::Time;
 use rustix::time::{ClockId, clock_gettime};
 
-/// CLOCK_BOOTTIME: monotonic, and it goes on while the machine sleeps, so that no lease outlives a suspended machine.
+/// Returns the monotonic time of `CLOCK_BOOTTIME`. It includes suspension, so leases expire while
+/// the host is suspended.
 pub fn now() -> Time {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Time(seconds * 1_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0) / 1_000)
 }
 
-/// Microseconds since 1970, as the wall clock has it.
+/// Returns the system's wall time in microseconds since the Unix epoch.
 pub fn wall() -> u64 {
     diwan_clock::unix_us()
 }
 
-/// Now by both.
+/// Returns the current monotonic time and wall time.
 pub(crate) fn both() -> Clocks {
     Clocks {
         monotonic: now().0,

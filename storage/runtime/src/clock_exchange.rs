@@ -23,9 +23,11 @@ pub(crate) const CLOCK: &str = "diwan.Clock";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval before the first check, during which a leader accepts no commands.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
-/// A slower response says too little about the time at which the clock was read.
+/// Timeout of a clock request. A slower response would not show precisely enough when the clock was
+/// read.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// When all clocks are set at once, each node is outvoted until it has polled the others again.
+/// Number of rounds for which a node must be outvoted before it hands over leadership. When all
+/// clocks are set simultaneously, each node is outvoted until it has polled the others again.
 const ROUNDS_BEFORE_HAND_OVER: u32 = 2;
 /// The file in the data directory that keeps a restart from ending a hold.
 const HOLD_FILE: &str = "clock-hold";

@@ -1,4 +1,4 @@
-//! Copies of a group's log, taken from a node that runs and goes on.
+//! Consistent copies of a group's log, taken while the node is running.
 
 use std::io::{self, Read};
 use std::sync::mpsc;
@@ -12,46 +12,48 @@ use crate::node::{Node, Task};
 use crate::snapshot;
 use crate::start::NodeHandle;
 
-/// What is not there yet is looked for again after this.
+/// Delay between retries while waiting for a leader, a snapshot or an entry.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Entries that are applied are on the disk soon after.
+/// Maximum time to wait for an applied entry to become readable from disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why there is no copy.
+/// Error from copying a log.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// Nobody vouches for what this node knows.
+    /// No leader could confirm that this node is up to date.
     #[error(
-        "log {0}: no leader is known, so that this node cannot tell what was acknowledged; try again once `diwan cluster status` names one"
+        "log {0}: no leader is known, so this node cannot confirm that it is up to date; try \
+         again once `diwan cluster status` shows a leader"
     )]
     NoLeader(String),
-    /// Others may have what this node lacks.
+    /// This node is not a member, so its log may be incomplete.
     #[error(
-        "log {0}: this node is no member of it; ask one that is, or finish `diwan cluster add`"
+        "log {0}: this node is not a member; use a node that is, or finish `diwan cluster add`"
     )]
     NoMember(String),
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// The disk.
+    /// The log or snapshot could not be read.
     #[error("log {0}: {1}")]
     Io(String, io::Error),
 }
 
-/// A group's log with all that was acknowledged before the copy was asked for: a snapshot, and the entries behind it. The log keeps those as
-/// long as this lives.
+/// A view of a group's log that includes every write acknowledged before it was requested. It
+/// consists of a snapshot and the entries after it. The log is not compacted while this value
+/// exists.
 pub struct LogCopy {
-    /// The group.
+    /// Name of the group.
     pub group: String,
-    /// It keeps entries that its state refers to.
+    /// Whether the group retains entries that its state refers to.
     pub keeps_entries: bool,
-    /// The highest term that the node knows.
+    /// The node's current term.
     pub term: u64,
-    /// The last entry that the snapshot holds; zero if there is none.
+    /// ID of the last entry in the snapshot. Zero if there is no snapshot.
     pub after: LogId,
-    /// The state in the snapshot; its end is an error if it is damaged.
+    /// Reader for the snapshot's state. It returns an error at the end if the snapshot is corrupt.
     pub state: Option<Box<dyn Read + Send>>,
-    /// The last entry.
+    /// ID of the last entry in the copy.
     pub last: LogId,
     reader: Reader<OsFile>,
     id: GroupId,
@@ -59,9 +61,13 @@ pub struct LogCopy {
 }
 
 impl LogCopy {
-    /// Entries from index `from` on, about so many bytes of them and at least one; none after the last one.
+    /// Reads entries from index `from`, up to about `bytes_max` bytes but at least one. Returns no
+    /// entries past the end.
+    ///
     /// # Errors
-    /// The disk, or the node was brought up to date by a snapshot meanwhile, which replaced its log.
+    ///
+    /// Fails on an I/O error, or if a snapshot from the leader has replaced the log in the
+    /// meantime.
     pub fn entries(&self, from: u64, bytes_max: u64) -> Result<Vec<Entry>, CopyError> {
         if from > self.last.index {
             return Ok(Vec::new());
@@ -76,7 +82,7 @@ impl LogCopy {
             }
             if began.elapsed() > DISK_TIMEOUT {
                 let why = format!(
-                    "entry {from} is not there any more: the log was replaced by a snapshot; try again"
+                    "entry {from} is no longer available because a snapshot replaced the log; try again"
                 );
                 return Err(failed(io::Error::other(why)));
             }
@@ -97,10 +103,13 @@ impl Drop for LogCopy {
 }
 
 impl NodeHandle {
-    /// Copies a group's log with all that was acknowledged before. It waits for a leader and for the disk: not for a thread that has other work.
-    /// None if the group is not here.
+    /// Returns a copy of a group's log that includes every write acknowledged before the call, or
+    /// `None` if this node does not host the group. Blocks, so it needs a dedicated thread.
+    ///
     /// # Errors
-    /// This node is no member of the group, no leader is known within `timeout`, or the disk.
+    ///
+    /// Fails if this node is not a member, no leader is known within `timeout`, or the snapshot
+    /// cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
         let began = Instant::now();
         loop {
@@ -126,7 +135,7 @@ impl NodeHandle {
             let name = group.to_owned();
             self.run(move |node| drop(tell.send(node.begin_copy(&name))));
             match told.recv().map_err(|_| CopyError::Stopped)? {
-                // A newer snapshot is taking its place.
+                // A newer snapshot is replacing the current one.
                 Err(error)
                     if error.kind() == io::ErrorKind::NotFound && began.elapsed() < timeout =>
                 {
@@ -139,7 +148,7 @@ impl NodeHandle {
 }
 
 impl Node {
-    /// What this node has applied of a group now.
+    /// Captures the part of a group's log that this node has applied so far.
     fn begin_copy(&self, group: &str) -> io::Result<Option<LogCopy>> {
         let Some(place) = self.place_of(group) else {
             return Ok(None);
@@ -154,7 +163,8 @@ impl Node {
             let begin = raft.status().compacted.index;
             let snapshots = &mut hosted.snapshots;
             let offered = snapshots.offered().map(|meta| meta.last);
-            // A snapshot does not stand for entries that its state refers to.
+            // If the state refers to log entries, use the snapshot only if the log starts after it.
+            // Otherwise the copy would lack those entries.
             let offered = offered.filter(|last| !snapshots.keeps_entries || last.index <= begin);
             let state =
                 offered.map(|last| snapshot::open_checked(&snapshots.directory, last.index));

@@ -1,4 +1,4 @@
-//! How a node makes connections to others: with TLS, and with the greeting that proves the cluster's token.
+//! Outbound connections to other nodes: TLS and the cluster token handshake.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::admission::JraftAddress;
 use crate::node::{Task, count};
 use crate::peers::{CODEC, PeerError};
 
-/// TLS of a node: it shows the same certificate to those that dial it and to those that it dials.
+/// TLS settings of a node. It uses the same certificate for inbound and outbound connections.
 #[derive(Clone, Debug)]
 pub struct NodeTls {
     pub(crate) listen: ServerTls,
@@ -22,10 +22,15 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Certificate chain, key and authority from PEM files. Other nodes must show a certificate of that authority for the host
-    /// in their name; whoever connects must show one too if `require_client_certificate`.
+    /// Loads the certificate chain, private key and CA certificate from PEM files.
+    ///
+    /// Nodes that this node connects to must present a certificate from that CA for the host in
+    /// their name. If `require_client_certificate` is set, inbound connections must also present
+    /// one.
+    ///
     /// # Errors
-    /// A file cannot be read, or the parts do not fit.
+    ///
+    /// Fails if a file cannot be read or the key does not match the certificate.
     pub fn from_files(
         certificate: &Path,
         key: &Path,
@@ -35,37 +40,38 @@ impl NodeTls {
         let client_ca = require_client_certificate.then_some(ca);
         Ok(Self {
             listen: ServerTls::from_files(certificate, key, client_ca)?,
-            // The name is another one for each connection.
+            // The server name is a placeholder that is replaced for each connection.
             dial: ClientTls::from_files(ca, "localhost", Some((certificate, key)))?,
         })
     }
 
-    /// New connections of the node that has this, in both directions, are made with `other`.
+    /// Replaces these settings with `other` for all new inbound and outbound connections.
     pub fn replace(&self, other: &Self) {
         self.listen.replace(&other.listen);
         self.dial.replace(&other.dial);
     }
 }
 
-/// What connections to other nodes begin with.
+/// TLS and handshake settings for outbound connections.
 #[derive(Clone, Default)]
 pub(crate) struct Dialing {
     pub(crate) token: Option<ClusterToken>,
     pub(crate) tls: Option<ClientTls>,
-    /// Nodes that know no token.
+    /// JRaft nodes, with which no handshake is performed.
     pub(crate) jraft: Vec<JraftAddress>,
-    /// Say which node is meant, so that a proof serves nowhere else. An operator may know a node by another address.
+    /// Whether the handshake names the target node, so that the proof is invalid elsewhere.
+    /// Operators do not, because they may reach a node through another address.
     pub(crate) names_node: bool,
 }
 
 impl Dialing {
-    /// TLS for a connection to this host.
+    /// Returns the TLS settings for a connection to `host`.
     pub(crate) fn tls(&self, host: &str) -> Result<Option<ClientTls>, TlsError> {
         let to = |tls: &ClientTls| tls.to_server(host.trim_matches(['[', ']']));
         self.tls.as_ref().map(to).transpose()
     }
 
-    /// What is said first on connections to `node` at `addr`.
+    /// Returns the handshake for connections to `node` at `addr`, or `None` if none is needed.
     pub(crate) fn opening(
         &self,
         node: &str,
@@ -87,14 +93,14 @@ impl Dialing {
     }
 }
 
-/// From the system's source of randomness; None if it has none.
+/// Generates a nonce. Returns `None` if the system's random number generator fails.
 pub(crate) fn nonce() -> Option<Nonce> {
     let mut nonce = Nonce::default();
     SystemRandom::new().fill(&mut nonce).ok()?;
     Some(nonce)
 }
 
-/// The dialer's side of the greeting on one connection.
+/// The dialer's side of the token handshake on one connection.
 struct Greeting {
     dialer: Option<Dialer>,
     tasks: mpsc::UnboundedSender<Task>,
@@ -116,13 +122,15 @@ impl Greeting {
     fn step(&mut self, id: u32, answer: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, PeerError> {
         let failed = |error: &dyn std::fmt::Display| PeerError::Answer(error.to_string());
         let dialer = self.dialer.as_mut();
-        let dialer = dialer.ok_or_else(|| failed(&"the system gives no random numbers"))?;
+        let dialer =
+            dialer.ok_or_else(|| failed(&"the system's random number generator failed"))?;
         let next = match answer {
             None => Some(dialer.hello()),
             Some(answer) => match answer.head.kind {
                 Kind::Response { status } if status != Status::Success.code() => {
                     return Err(failed(&format!(
-                        "status {status} instead of a proof of the cluster token; a node of JRaft's must be listed in `jraft`"
+                        "the token handshake failed with status {status}; if the peer is a \
+                         JRaft node, list it in `jraft`"
                     )));
                 }
                 _ => Message::decode(answer.content)

@@ -1,4 +1,5 @@
-//! A node's data directory: one process at a time, one node, one version.
+//! A node's data directory. It is locked by one process and records its node name and layout
+//! version.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -7,139 +8,147 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
 
-/// The layout this version writes.
+/// Version of the directory layout.
 const VERSION: &str = "1";
-/// The line of the `node` file that says that there is a log.
+/// Line in the `node` file that marks the write-ahead log as created.
 const BEGUN: &str = "log begun";
-/// The line in its place while logs are copied into the directory.
+/// Line that replaces `BEGUN` while logs are being copied into the directory.
 const COPYING: &str = "logs being copied";
-/// The line behind it that says that there is a log of groups that keep their entries.
+/// Line that marks the second write-ahead log as created. That log is for groups that retain their
+/// entries.
 const ENTRIES_BEGUN: &str = "entries begun";
-/// What stands before the name of a cluster that began with a backup.
+/// Prefix of the line that names a cluster restored from a backup.
 const CLUSTER: &str = "cluster ";
-/// Where that log lies.
+/// Subdirectory of the write-ahead log for groups that retain their entries.
 const ENTRIES: &str = "entries";
 
-/// Why a directory is refused. Nothing in it was touched.
+/// Reason why a data directory cannot be used. Its data was left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// The system says no.
+    /// A file operation failed.
     #[error("{path}: {error}")]
     Io {
-        /// Where.
+        /// Path of the file or directory.
         path: PathBuf,
-        /// What it says.
+        /// Underlying I/O error.
         error: io::Error,
     },
-    /// Another process uses it.
-    #[error("{0} is used by another process: one data directory belongs to one node")]
+    /// Another process has locked the directory.
+    #[error("{0} is used by another process; each node needs its own data directory")]
     Locked(PathBuf),
-    /// Another version wrote it.
+    /// The directory has an unsupported layout version.
     #[error(
-        "{path} has layout {found}, this is layout {VERSION}: start it with the version that wrote it"
+        "{path} has layout {found}, but this release uses layout {VERSION}; run the release that wrote it"
     )]
     Version {
-        /// The directory.
+        /// Path of the data directory.
         path: PathBuf,
-        /// Its version.
+        /// Layout version found in the directory.
         found: String,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
-        "{path} belongs to node {found}, not to {wanted}: a node must never start with another one's data; one that is alone takes another name with --rename"
+        "{path} belongs to node {found}, not to {wanted}; never start a node with another \
+         node's data. To rename a single-node cluster, use --rename"
     )]
     OtherNode {
-        /// The directory.
+        /// Path of the data directory.
         path: PathBuf,
-        /// Whose it is.
+        /// Node name stored in the directory.
         found: String,
-        /// Who wants it.
+        /// Name of the node that tried to open it.
         wanted: String,
     },
-    /// Half of it is gone.
+    /// The directory is not empty but has no `node` file.
     #[error(
-        "{0} lacks its `node` file but is not empty: it is not a data directory, or half of one"
+        "{0} is not empty but has no `node` file: it is not a data directory, or it is incomplete"
     )]
     Foreign(PathBuf),
-    /// The log is gone, and with it what this node voted and acknowledged.
+    /// The write-ahead log is missing, so this node's votes and acknowledged writes are lost.
     #[error(
-        "{0} belongs to this node, but its log is gone: it may have acknowledged writes that it does not know any more; set the directory aside, remove this member from its groups and add it again as a new one"
+        "{0} belongs to this node, but its write-ahead log is missing, so acknowledged writes \
+         may be lost; move the directory away, remove this member from its groups and add it \
+         again as a new member"
     )]
     LogGone(PathBuf),
-    /// It is to have another name, and others know it by the one that it has.
+    /// The node cannot be renamed because a log has other members.
     #[error(
-        "{path} belongs to node {node}, which shares {log} with {others}: only a node that is alone takes another name; remove the others first, or this one, which then joins with an empty directory"
+        "{path} belongs to node {node}, which shares {log} with {others}: only the sole \
+         member of a cluster can be renamed; remove the other members first, or remove this \
+         node and rejoin with an empty directory"
     )]
     NotAlone {
-        /// The directory.
+        /// Path of the data directory.
         path: PathBuf,
-        /// Whose it is.
+        /// Node name stored in the directory.
         node: String,
-        /// One of its logs.
+        /// Name of a log that has other members.
         log: String,
         /// The other members.
         others: String,
     },
-    /// There is no node.
-    #[error("{0} is no node's data directory: it has no `node` file")]
+    /// The directory has no `node` file.
+    #[error("{0} is not a data directory: it has no `node` file")]
     NoNode(PathBuf),
-    /// There are logs, and others are to be copied there.
+    /// The destination of a copy already contains logs.
     #[error(
-        "{0} has logs already: copy to an empty directory, or to one of a node that keeps its logs in an engine"
+        "{0} has logs already; copy to an empty directory, or to the directory of a node that \
+         uses an external log store"
     )]
     HasLogs(PathBuf),
-    /// What was to be copied there is not all there.
-    #[error("logs were being copied into {0}, and not all of them are there: copy them again")]
+    /// A copy into the directory did not finish.
+    #[error("{0} contains an incomplete copy of the logs; copy them again")]
     HalfCopied(PathBuf),
 }
 
-/// What is known of the log in a directory.
+/// Initialization state of the write-ahead log in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// There may be none yet.
+    /// The log may not have been created yet.
     New,
-    /// It has its files.
+    /// The log's files have been created.
     Begun,
-    /// It is copied there.
+    /// Logs are being copied into the directory.
     Copying,
 }
 
-/// What a volume has that is new: a directory with nothing else is empty.
+/// Entry that a new file system contains. A directory with only this entry is considered empty.
 pub const OF_FILE_SYSTEM: &str = "lost+found";
 
-/// The name of the node to which the data directory at `path` belongs, if there is one.
+/// Returns the name of the node that owns the data directory at `path`, if any.
 pub fn node_of(path: &Path) -> Option<String> {
     DataDirectory::node_of(path).ok()
 }
 
-/// Whether logs were being copied into the directory at `path`, and not all of them are there.
+/// Returns whether the directory at `path` contains an unfinished copy of logs.
 pub fn is_half_copied(path: &Path) -> bool {
     let text = fs::read_to_string(path.join("node")).unwrap_or_default();
     text.lines().nth(2) == Some(COPYING)
 }
 
-/// A data directory that this process holds.
+/// A data directory locked by this process.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
     path: PathBuf,
     node: String,
     stage: Stage,
     has_entries: bool,
-    /// Of a cluster that began with a backup: tells its members from those of the old one.
+    /// Name of a cluster restored from a backup. It distinguishes the members from those of the old
+    /// cluster.
     cluster: Option<String>,
     /// The lock lasts as long as the file is open.
     _lock: File,
 }
 
 impl DataDirectory {
-    /// The node to which the directory at `path` belongs.
+    /// Returns the name of the node that owns the directory at `path`.
     pub(crate) fn node_of(path: &Path) -> Result<String, DirectoryError> {
         let text = fs::read_to_string(path.join("node"));
         let text = text.map_err(|_| DirectoryError::NoNode(path.to_owned()))?;
         Ok(text.lines().nth(1).unwrap_or_default().to_owned())
     }
 
-    /// Takes the directory at `path` for `node`, and makes it if it is not there.
+    /// Locks the directory at `path` for `node`, creating it if necessary.
     pub(crate) fn take(path: &Path, node: &str) -> Result<Self, DirectoryError> {
         let directory = Self::take_half_copied(path, node)?;
         match directory.stage {
@@ -148,7 +157,7 @@ impl DataDirectory {
         }
     }
 
-    /// The same, and what was copied there may be half of it.
+    /// Locks the directory like `take`, but also accepts an unfinished copy.
     pub(crate) fn take_half_copied(path: &Path, node: &str) -> Result<Self, DirectoryError> {
         let at = |path: &Path| {
             let path = path.to_owned();
@@ -156,7 +165,7 @@ impl DataDirectory {
         };
         if !path.is_dir() {
             create_durably(path).map_err(at(path))?;
-            // Logs have secrets in them.
+            // Restrict access, because logs contain secrets.
             fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))?;
         }
         let lock_path = path.join("lock");
@@ -167,7 +176,7 @@ impl DataDirectory {
             .map_err(at(path))?
             .flatten()
             .all(|entry| {
-                // What a first start leaves that did not come far.
+                // Ignore the files that an interrupted first start leaves behind.
                 let name = entry.file_name();
                 let is_own =
                     name == "lock" || name == "node.tmp" || (name == "wal" && is_empty(&log_path));
@@ -250,12 +259,13 @@ impl DataDirectory {
         }
     }
 
-    /// The log has its files: from now on a directory without them has lost them.
+    /// Records that the log's files exist. From now on, their absence is treated as data loss.
     pub(crate) fn log_begun(&mut self) -> Result<(), DirectoryError> {
         self.go_to(Stage::Begun)
     }
 
-    /// Where the log of groups that keep their entries lies, which may have to be made.
+    /// Returns the directory of the log for groups that retain their entries, creating it if
+    /// necessary.
     pub(crate) fn entries(&self) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(ENTRIES);
         if self.has_entries && (!path.exists() || is_empty(&path)) {
@@ -269,7 +279,7 @@ impl DataDirectory {
         Ok(path)
     }
 
-    /// That log has its files.
+    /// Records that the log for retained entries has been created.
     pub(crate) fn entries_begun(&mut self) -> Result<(), DirectoryError> {
         if !std::mem::replace(&mut self.has_entries, true) {
             self.write_identity()?;
@@ -277,7 +287,8 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// That log was copied there: it counts from [`DataDirectory::log_begun`] on.
+    /// Records that the log for retained entries was copied. [`DataDirectory::log_begun`] persists
+    /// this.
     pub(crate) fn entries_copied(&mut self) {
         self.has_entries = true;
     }
@@ -290,19 +301,19 @@ impl DataDirectory {
         self.cluster.as_deref()
     }
 
-    /// Makes it a member's of a cluster that began with a backup.
+    /// Records that the node belongs to the named cluster, which was restored from a backup.
     pub(crate) fn set_cluster(&mut self, cluster: &str) -> Result<(), DirectoryError> {
         self.cluster = Some(cluster.to_owned());
         self.write_identity()
     }
 
-    /// Gives it to a node of another name.
+    /// Changes the node name stored in the directory.
     pub(crate) fn rename(&mut self, node: &str) -> Result<(), DirectoryError> {
         node.clone_into(&mut self.node);
         self.write_identity()
     }
 
-    /// Logs are copied there from now on, until the log has begun.
+    /// Marks the directory as an unfinished copy until `log_begun` is called.
     pub(crate) fn copy_begun(&mut self) -> Result<(), DirectoryError> {
         self.go_to(Stage::Copying)
     }
@@ -355,8 +366,8 @@ impl DataDirectory {
     }
 }
 
-/// Makes a directory and those above it that are missing. Their names outlive a power failure: without the sync of its parent
-/// a directory may be gone, and all that was synced within it.
+/// Creates a directory and its missing parents durably. Without a sync of its parent, a directory
+/// and all synced files in it could vanish in a power failure.
 pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -367,7 +378,7 @@ pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
     };
     create_durably(parent)?;
     match fs::create_dir(path) {
-        // Another process may have made it.
+        // Another process may have created it concurrently.
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
@@ -387,7 +398,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
         drop(DataDirectory::take(&path, "a:1").unwrap());
-        // A first start that ended before the log had files.
+        // The first start was interrupted before the log had any files.
         let mut directory = DataDirectory::take(&path, "a:1").unwrap();
         fs::write(path.join("wal/1"), "").unwrap();
         directory.log_begun().unwrap();

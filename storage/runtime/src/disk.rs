@@ -1,5 +1,8 @@
-//! The disk thread: while one fdatasync is in flight the next batch gathers. Where writes trickle in from many sides the disk rests
-//! between two batches, so that fewer and larger ones cost less. Writes that come all at once, or one after the other, do not wait.
+//! The disk thread, which performs group commit: the next batch accumulates while an fdatasync is
+//! in progress.
+//!
+//! When many small writes trickle in, the thread pauses between batches to make them fewer and
+//! larger. Writes that arrive all together or strictly in sequence are not delayed.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -10,69 +13,71 @@ use diwan_raft::Write;
 use diwan_replica::{Flushed, WriteQueue};
 use diwan_wal::{GroupId, OsDirectory, Wal};
 
-/// Writes of groups, each with the sequence by which its group knows it.
+/// Writes from one round of the node, each with its group.
 pub(crate) type Job = Vec<(GroupId, Write)>;
 
-/// What the disk thread tells.
+/// Notification from the disk thread.
 pub(crate) enum DiskEvent {
-    /// What was flushed is durable.
+    /// The flushed writes are durable.
     Durable {
         flushed: Flushed,
-        /// None if nothing was written.
+        /// Statistics of the sync. `None` if nothing was written.
         synced: Option<Synced>,
-        /// Told once in a while: it takes a look at every segment.
+        /// WAL statistics. Sent only periodically, because computing them visits every segment.
         wal: Option<diwan_wal::Stats>,
     },
-    /// The disk is full, or is no more. Entries wait until then.
+    /// The disk became full (`true`) or has space again (`false`). Entries wait while it is full.
     Full(bool),
     /// The disk failed: the node must stop.
     Failed(diwan_wal::Error),
 }
 
-/// One sync, for the metrics.
+/// Statistics of one sync, for metrics.
 pub(crate) struct Synced {
     pub(crate) sync_micros: u64,
     pub(crate) writes: u64,
     pub(crate) bytes: u64,
 }
 
-/// Hands writes to the disk thread.
+/// Handle for submitting writes to the disk thread.
 pub(crate) struct Disk {
-    /// There until it is dropped.
+    /// Channel to the thread. `None` only while dropping.
     jobs: Option<mpsc::Sender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Drop for Disk {
-    /// Waits until what was handed over is written and the log is closed.
+    /// Waits until all submitted writes are done and the log is closed.
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
-            // It said why if it ended early.
+            // If the thread failed, it has already reported the error.
             let _ = thread.join();
         }
     }
 }
 
-/// What is gathered before it goes to the file; a quarter of a segment if that is less. With a piece and the largest entry on
-/// top it has to fit into a segment.
+/// Size at which a batch is written to the file, capped at a quarter of a segment. This size plus
+/// the largest entry must fit in a segment.
 const PIECE_BYTES: u64 = 4 << 20;
-/// Least bytes of upkeep between two batches; twice what was written if that is more. The next batch waits for it: with a
-/// megabyte each new segment made forty milliseconds of them late.
+/// Minimum number of bytes of WAL maintenance between two batches. Twice the batch size applies if
+/// that is more. The next batch waits for this work: with 1 MiB, each new segment delayed writes
+/// for 40 ms.
 const MAINTENANCE_BYTES: u64 = 128 << 10;
-/// After a batch that so many turns of the node wrote to others are about to come, too.
+/// Number of jobs in one batch that indicates that more writes are about to arrive.
 const CROWD: usize = 4;
-/// Then from the beginning of one batch to that of the next it takes so many times as long as batches usually take.
+/// Minimum interval between batch starts under such load, as a multiple of the average batch
+/// duration.
 const PACE: u32 = 3;
-/// A batch that takes longer counts as one of this.
+/// Cap on a batch's duration when computing the average.
 const USUAL_MAX: Duration = Duration::from_millis(1);
-/// Between two looks for room on a full disk.
+/// Interval between checks for free space while the disk is full.
 const FULL_RETRY: Duration = Duration::from_millis(100);
-/// Between two reports of the log's own counts.
+/// Interval between reports of WAL statistics.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Disk {
-    /// Starts the thread. `tell` is called on it.
+    /// Starts the disk thread. `tell` is called on that thread.
     pub(crate) fn start(
         wal: Wal<OsDirectory>,
         segment_bytes: u32,
@@ -84,7 +89,7 @@ impl Disk {
             .name("diwan-disk".into())
             .spawn(move || {
                 if let Err(error) = run(wal, piece_bytes, &todo, &tell) {
-                    tracing::error!(%error, "the disk failed: this node stops");
+                    tracing::error!(%error, "write-ahead log failed; stopping this node");
                     tell(DiskEvent::Failed(error));
                 }
             })?;
@@ -95,7 +100,7 @@ impl Disk {
     }
 
     pub(crate) fn write(&self, job: Job) {
-        // The thread ends only with a failure, which it tells.
+        // The thread exits early only after a failure, which it reports.
         let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
     }
 }

@@ -1,4 +1,4 @@
-//! Entries that a group keeps, read from any thread.
+//! Thread-safe access to the entries that a group retains.
 
 use std::io;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use diwan_wal::{GroupId, OsFile, Reader};
 
 use crate::node::Node;
 
-/// Reads the commands in a group's log. Cheap to clone. It may wait for the disk.
+/// Reads commands from a group's log. Cloning is cheap. Reads may block on disk I/O.
 #[derive(Clone)]
 pub struct EntryReader {
     reader: Reader<OsFile>,
@@ -24,10 +24,12 @@ impl EntryReader {
         Self { reader, group }
     }
 
-    /// The command at `index` with its time, as the state machine was given it; None if the log has it no more, or not yet, or if none is
-    /// there.
+    /// Returns the command at `index` and its log time. Returns `None` if the entry is compacted,
+    /// is not written yet or is not a command.
+    ///
     /// # Errors
-    /// The disk, or what lies there is damaged.
+    ///
+    /// Fails on an I/O error or if the entry is corrupt.
     pub fn read(&self, index: u64) -> io::Result<Option<(LogTime, Bytes)>> {
         let entries = store::read_back(&self.reader, self.group, index, index, 0);
         let entries = entries.map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Errors from starting a node and from fetching a snapshot.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,89 +9,92 @@ use diwan_replica::wire::WireError;
 use crate::directory::DirectoryError;
 use crate::peers::PeerError;
 
-/// Why a node does not start.
+/// Error from starting a node or opening its data.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// Its write-ahead log.
-    #[error("the write-ahead log: {0}")]
+    /// The write-ahead log cannot be opened or written.
+    #[error("write-ahead log: {0}")]
     Wal(#[from] diwan_wal::Error),
-    /// A group cannot be put together from what is on the disk.
+    /// A group's state cannot be recovered from disk.
     #[error("group {group}: {error}")]
     Store {
-        /// The group.
+        /// Name of the group.
         group: String,
-        /// Why.
+        /// Underlying error.
         error: diwan_replica::store::StoreError,
     },
-    /// Two groups of a node cannot be told apart: one name, or by rare chance the same number from two names.
+    /// Two groups have the same ID, because their names are equal or have the same hash.
     #[error(
-        "groups `{first}` and `{second}` have the same number {id:016x} in the write-ahead log: give one of them another name"
+        "groups `{first}` and `{second}` have the same ID {id:016x} in the write-ahead log; \
+         rename one of them"
     )]
     GroupIds {
-        /// The one that came first.
+        /// Name of the first group.
         first: String,
-        /// The other one.
+        /// Name of the second group.
         second: String,
-        /// The number of both.
+        /// The conflicting group ID.
         id: u64,
     },
-    /// A snapshot is damaged.
+    /// A snapshot is corrupt or unreadable.
     #[error(
-        "snapshot {path}: {what}; restore it from another member: set the data directory aside, remove this member and add it again"
+        "snapshot {path}: {what}; to recover from another member, move the data directory \
+         away, remove this member and add it again"
     )]
     Snapshot {
-        /// Where it lies.
+        /// Path of the snapshot.
         path: PathBuf,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
-    /// A group has come to a version that this program does not know.
+    /// A group uses a command version that this binary does not support.
     #[error("group {group}: {why}")]
     Version {
-        /// The group.
+        /// Name of the group.
         group: String,
-        /// Which version, and what to do.
+        /// Message with the required version and the remedy.
         why: String,
     },
-    /// A socket or thread.
+    /// An operation on a socket, thread or file failed.
     #[error("{what}: {error}")]
     Io {
-        /// What was tried.
+        /// The resource or operation that failed.
         what: String,
-        /// What the system says.
+        /// Underlying I/O error.
         error: io::Error,
     },
 }
 
-/// Why a snapshot could not be pulled. The leader offers one again.
+/// Error from fetching a snapshot. The leader will offer the snapshot again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
-    #[error("`{0}` is not remote://ip:port/reader")]
+    #[error("invalid snapshot URI `{0}`: expected remote://ip:port/reader")]
     Uri(String),
-    #[error("the list of files has more than {0} bytes")]
+    #[error("the snapshot's file list exceeds {0} bytes")]
     ListTooLong(usize),
     #[error(transparent)]
     List(#[from] MetaError),
-    #[error("the list of files: {0}")]
+    #[error("invalid snapshot file list: {0}")]
     Meta(#[from] WireError),
-    #[error("the snapshot is not the one that was offered")]
+    #[error("the fetched snapshot differs from the offered one")]
     OtherSnapshot,
     #[error(
-        "a snapshot of other files than `data`: {0:?}; `GroupOptions::snapshot_files` takes them"
+        "the snapshot has files other than `data`: {0:?}; enable \
+         `GroupOptions::snapshot_files` to accept them"
     )]
     OtherFiles(Vec<String>),
-    #[error("`data` came with checksum {found}, and the list says {wanted}")]
+    #[error("a fetched snapshot file has checksum {found}, expected {wanted}")]
     Checksum { wanted: String, found: String },
     #[error("{0}")]
     Refused(String),
-    #[error("{0} instead of a piece of a file")]
+    #[error("expected a snapshot chunk, received {0}")]
     Unexpected(&'static str),
-    #[error("an empty piece that is not the last")]
+    #[error("received an empty snapshot chunk before the end of the file")]
     EmptyPiece,
-    #[error("told to wait for {0:?}")]
+    #[error("the sender has throttled the snapshot transfer for {0:?}")]
     Throttled(std::time::Duration),
     #[error(transparent)]
     Peer(#[from] PeerError),
@@ -100,7 +103,7 @@ pub(crate) enum FetchError {
 }
 
 impl StartError {
-    /// Whether nothing is wrong but that the disk has no room.
+    /// Returns whether the error was caused by a full disk.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Wal(diwan_wal::Error::Full))
     }

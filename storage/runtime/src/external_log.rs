@@ -1,5 +1,5 @@
-//! Groups whose logs are kept elsewhere than in this node's write-ahead log. Whoever serves clients reaches them in the same way
-//! as the node's own groups; other nodes' proposals reach them, too.
+//! Groups whose logs are in an external log store. Local callers and forwarded proposals reach them
+//! in the same way as the node's Raft groups.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use diwan_log::provider::ExternalLog;
 use crate::node::Node;
 
 impl Node {
-    /// From now on what is proposed to `group`, and what is read of it, is the guest's.
+    /// Routes all proposals and reads for `group` to the external log `guest`.
     pub fn host(&self, group: &str, guest: Rc<dyn ExternalLog>) {
         self.guests.borrow_mut().insert(group.to_owned(), guest);
         self.update_clock_peers();
@@ -18,7 +18,8 @@ impl Node {
         self.guests.borrow().get(group).cloned()
     }
 
-    /// The names of a group's members, also of those that are leaving; nobody while this node is none of them.
+    /// Returns the names of a group's members, including those being removed. The list is empty if
+    /// this node has not joined the group.
     pub fn members(&self, group: &str) -> Vec<String> {
         if let Some(guest) = self.guest(group) {
             return guest.members();

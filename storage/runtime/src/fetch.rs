@@ -1,4 +1,5 @@
-//! Snapshots between members: a leader offers one, a follower pulls its files piece by piece, as JRaft does.
+//! Snapshot transfer. As in JRaft, the leader offers a snapshot and the follower fetches its files
+//! in chunks.
 
 use std::io::{self, Write as _};
 use std::rc::Rc;
@@ -17,18 +18,18 @@ use crate::group::Hosted;
 use crate::node::{Node, Pulled, Worker, count};
 use crate::snapshot::{self, DATA_FILE, DataFile, Source};
 
-/// JRaft's `maxByteCountPerRpc`.
+/// Chunk size, equal to JRaft's `maxByteCountPerRpc`.
 const PIECE_BYTES: u64 = 128 << 10;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRIES: u32 = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// A piece whose sender asks for patience longer than this is given up.
+/// Maximum time for which the sender may throttle one chunk before the fetch fails.
 const THROTTLED_MAX: Duration = Duration::from_secs(60);
-/// A list of more bytes is refused.
+/// Maximum size of a snapshot's file list.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl Node {
-    /// A follower needs a snapshot: it may pull the newest one.
+    /// Offers a snapshot to a follower that needs one. If none exists, starts taking one.
     pub(crate) fn offer(self: &Rc<Self>, place: usize, hosted: &mut Hosted, peer: &PeerId) {
         let Some(meta) = hosted.snapshots.offered().cloned() else {
             hosted.group.raft_mut().snapshot_refused(peer);
@@ -49,7 +50,7 @@ impl Node {
         hosted.group.raft_mut().offer_snapshot(peer, meta, uri);
     }
 
-    /// Pulls an offered snapshot and loads it.
+    /// Fetches an offered snapshot and loads it.
     pub(crate) async fn fetch(self: Rc<Self>, place: usize, fetch: Fetch) {
         let token = fetch.token;
         let began = Instant::now();
@@ -58,13 +59,13 @@ impl Node {
         match pulled {
             Ok((meta, bytes)) => {
                 if let Err(error) = self.install(place, &fetch, &meta).await {
-                    // The old state may be half replaced.
-                    return self.fail(format!("a fetched snapshot cannot be loaded: {error}"));
+                    // The node must stop, because its state may be partially replaced.
+                    return self.fail(format!("cannot load the fetched snapshot: {error}"));
                 }
                 tracing::info!(index = meta.last.index, bytes, took = ?began.elapsed(), "snapshot installed");
             }
             Err(error) => {
-                tracing::warn!(from = %fetch.from, %error, "snapshot not fetched");
+                tracing::warn!(from = %fetch.from, %error, "failed to fetch a snapshot");
                 self.with_group(place, |hosted| {
                     hosted
                         .group
@@ -75,8 +76,8 @@ impl Node {
         }
     }
 
-    /// Pulls a snapshot's files and puts it in its place. Nothing is left of one that does not come to its end: it might be in the
-    /// way of everything else on a full disk.
+    /// Downloads a snapshot's files and moves them into place. An incomplete download is deleted,
+    /// because it could fill the disk.
     async fn pull(
         self: &Rc<Self>,
         place: usize,
@@ -90,7 +91,7 @@ impl Node {
             let directory = self.with_group(place, |hosted| hosted.snapshots.directory.clone());
             let temporary =
                 snapshot::temporary(&directory, fetch.request.meta.last.index, Source::Fetched);
-            // The next pull may begin only once this is done. There may be nothing to remove.
+            // Wait for the removal before another fetch can start. The directory may not exist.
             let _ = self
                 .files(move || std::fs::remove_dir_all(temporary))
                 .await?;
@@ -162,7 +163,7 @@ impl Node {
             if let Some(wanted) = snapshot::checksum_of(&file).filter(|wanted| *wanted != found) {
                 return Err(FetchError::Checksum { wanted, found });
             }
-            // What an application says of its files is for its other members, too.
+            // Keep the application's own file metadata, because other members may need it.
             let says =
                 |file: &FileEntry| file.meta.as_ref().is_some_and(|it| it.checksum.is_some());
             entries.push(if has_files && says(&file) {
@@ -177,7 +178,8 @@ impl Node {
         Ok((meta, bytes))
     }
 
-    /// Pulls a file of a snapshot, of which so many bytes came `before`; returns its checksum and its bytes.
+    /// Downloads one file of a snapshot and returns its checksum and size. `before` is the size of
+    /// the files already downloaded.
     async fn pull_data(
         self: &Rc<Self>,
         place: usize,
@@ -234,7 +236,7 @@ impl Node {
                 Ok(Message::GetFileResponse(response)) => match response.error_response {
                     None if response.data.is_empty() && !response.eof => FetchError::EmptyPiece,
                     None => return Ok((response.data, response.eof)),
-                    // Its sender has sent enough for now: that is no failure.
+                    // The sender is throttling, which does not count as a failed attempt.
                     Some(error) if error.error_code == ErrorCode::Again.number() => {
                         waited += RETRY_AFTER;
                         if waited > THROTTLED_MAX {
@@ -259,7 +261,8 @@ impl Node {
         }
     }
 
-    /// Loads a snapshot that lies in its place. The state machine is away meanwhile; the node goes on.
+    /// Loads a downloaded snapshot on another thread. The node keeps running while the state
+    /// machine is detached.
     async fn install(
         self: &Rc<Self>,
         place: usize,
@@ -293,13 +296,13 @@ impl Node {
             hosted.snapshots.log_bytes = 0;
             hosted.group.snapshot_installed(fetch.token, meta.clone());
             hosted.machine.event(&LogEvent::Restored { index });
-            // Whoever has asked for one meanwhile has it.
+            // The installed snapshot also satisfies snapshot requests made in the meantime.
             self.take_snapshot(place, hosted);
             Ok(())
         })
     }
 
-    /// Runs `work` where files may block and waits for it.
+    /// Runs `work` on the file I/O thread and waits for the result.
     async fn files<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -318,7 +321,7 @@ impl Node {
         };
         self.on(worker, work, |_, ()| {});
         told.await
-            .map_err(|_| io::Error::other("the thread for it is gone"))
+            .map_err(|_| io::Error::other("the worker thread has exited"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! One group as the runtime keeps it: the replica, the state machine, and who waits for them.
+//! Options and runtime state of one group: its replica, state machine and pending requests.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,40 +14,51 @@ use crate::admission::JraftAddress;
 use crate::metrics::GroupMetrics;
 use crate::retention::Snapshots;
 
-/// A group that a node is a member of, or will be.
+/// Settings of a group that a node belongs to or will join.
 pub struct GroupOptions {
-    /// Its name, the same on all members.
+    /// Name of the group. It must be the same on all members.
     pub name: String,
-    /// The members of a group that begins; empty for a member that waits to be added.
+    /// Initial members of a new group. Empty for a member that waits to be added.
     pub initial: Configuration,
-    /// An earlier group of the node. Once that has begun, its voters stand in for `initial` unless that is empty, and all of them have to be there
-    /// for this one to begin: each node would otherwise begin it by itself, or with those whom it was once started with.
+    /// Name of an earlier group on this node whose membership this group inherits.
+    ///
+    /// Once that group has members, its voters replace a non-empty `initial`, and all of them must
+    /// be present to bootstrap this group. Otherwise each node could bootstrap it alone or with
+    /// outdated peers.
     pub begins_as: Option<String>,
-    /// Whether the group begins only when all of `initial` are there and have no log, and not with a majority of them.
+    /// Whether bootstrapping requires all members of `initial` to be present and empty, rather than
+    /// a majority.
     pub begins_with_all: bool,
-    /// Makes the state machine, on the node's thread.
+    /// Factory for the state machine, called on the node's thread.
     pub machine: Box<dyn FnOnce() -> Box<dyn StateMachine> + Send>,
-    /// A follower stands for election after one to two of these without a leader.
+    /// Election timeout. A follower campaigns after one to two timeouts without a leader.
     pub election_timeout: Duration,
-    /// A snapshot is taken when the entries applied since the last one take so many bytes in the log.
+    /// Size of the entries applied since the last snapshot that triggers a new snapshot.
     pub snapshot_log_bytes: u64,
-    /// Entries that stay in the log after a snapshot, for slow followers.
+    /// Number of entries retained for slow followers although a snapshot covers them.
     pub snapshot_keep_entries: u64,
-    /// Whether entries stay in the log for as long as the state refers to them ([`StateMachine::oldest_needed`]), in segments that only
-    /// such groups share: [`NodeHandle::entries`](crate::NodeHandle::entries) reads them. It must be the same for as long as the group lives.
+    /// Whether entries are retained as long as the state refers to them
+    /// ([`StateMachine::oldest_needed`]).
+    ///
+    /// Such groups share a separate write-ahead log, which
+    /// [`NodeHandle::entries`](crate::NodeHandle::entries) reads. The setting must never change for
+    /// an existing group.
     pub keeps_entries: bool,
-    /// Whether reads trust the leader's lease. Not with JRaft's nodes among the members.
+    /// Whether the leader serves reads from its lease. Do not enable this in a group with JRaft
+    /// members.
     pub lease_reads: bool,
-    /// Whether entries are commands as they are, without time and sessions: what JRaft's nodes among the members need. It
-    /// must be the same on all members, and for as long as the group lives.
+    /// Whether entries are raw commands, without timestamps and sessions, as JRaft members require.
+    /// The setting must be the same on all members and must never change for an existing group.
     pub plain: bool,
-    /// Whether a snapshot is several files with names of the application's own, as JRaft's applications have them, and not the one file
-    /// `data`. The state machine writes and reads them as [`diwan_log::write_file`] says.
+    /// Whether a snapshot consists of several files named by the application, as in JRaft, instead
+    /// of the single file `data`. The state machine reads and writes them in the format of
+    /// [`diwan_log::write_file`].
     pub snapshot_files: bool,
-    /// Nodes and clients of JRaft's that take part in this group without the cluster token. Only their address is checked:
-    /// list none that others share.
+    /// JRaft nodes and clients that may access this group without the cluster token. Only the
+    /// address is checked, so do not list addresses shared with untrusted processes.
     pub jraft: Vec<JraftAddress>,
-    /// Whether entries leave with a checksum, which JRaft's `enableLogEntryChecksum` does. One that comes is always verified.
+    /// Whether outgoing entries carry a checksum, like JRaft's `enableLogEntryChecksum`. Incoming
+    /// checksums are always verified.
     pub entry_checksums: bool,
     /// Given the group's name, returns the command to append first after a manual reset of the members.
     /// It lets the state machine know that entries may have been lost.
@@ -55,7 +66,7 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// The usual options.
+    /// Returns the default options for a group.
     pub fn new(
         name: &str,
         initial: Configuration,
@@ -81,13 +92,13 @@ impl GroupOptions {
     }
 }
 
-/// Is told how a membership change ended.
+/// Callback for the result of a membership change.
 pub(crate) type Changed = Box<dyn FnOnce(Result<(), ChangeError>)>;
 
 pub(crate) struct Hosted {
     pub(crate) name: String,
     pub(crate) wal_id: GroupId,
-    /// The place of its write-ahead log among the node's.
+    /// Index of the write-ahead log that stores this group.
     pub(crate) lane: usize,
     pub(crate) group: Group,
     pub(crate) machine: Applier,
@@ -96,17 +107,17 @@ pub(crate) struct Hosted {
     pub(crate) entry_checksums: bool,
     pub(crate) after_reset: fn(&str) -> Option<Bytes>,
     pub(crate) dirty: bool,
-    /// When time itself makes it want something.
+    /// Time at which the group's next timer expires.
     pub(crate) deadline: Time,
-    /// When its entry among the node's timers ends.
+    /// Expiry time of the group's entry in the node's timer heap.
     pub(crate) timer: Time,
     pub(crate) next_ticket: u64,
     pub(crate) proposals: HashMap<u64, Proposed>,
-    /// Proposals refused: not the leader, busy.
+    /// Number of rejected proposals: because this node is not the leader, and for other reasons.
     pub(crate) refused: (u64, u64),
     pub(crate) reads: HashMap<u64, Read>,
     pub(crate) changes: Vec<Changed>,
-    /// A leadership that begins once this index is applied: epoch, index.
+    /// Epoch and first index of a new leadership, which starts once that index is applied.
     pub(crate) leading_at: Option<(u64, u64)>,
     pub(crate) snapshots: Snapshots,
 }
@@ -132,7 +143,8 @@ impl Hosted {
         }
     }
 
-    /// What it holds in memory, as far as it can give some of it. No snapshot shortens a log that keeps its entries.
+    /// Returns the resource usage that counts against the node's budget. Retained entries are
+    /// excluded, because a snapshot would not remove them.
     pub(crate) fn held(&self) -> Held {
         let held = self.group.held();
         if self.snapshots.keeps_entries {

@@ -1,5 +1,5 @@
-//! Requests that come in: those of members, those of JRaft's command-line service, pulls of snapshot files, and the
-//! application's own.
+//! Dispatch of incoming requests: Raft messages, JRaft CLI requests, snapshot downloads and
+//! application requests.
 
 use std::cell::{Cell, RefCell};
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -25,19 +25,21 @@ use crate::clock;
 use crate::node::{Node, Reply, count as count_one, respond};
 use crate::{cli, cli_client, dial, peers, service, snapshot, traffic};
 
-/// Serves a request whose class is none of JRaft's. Called on the node's thread.
+/// Handler for requests that belong to neither JRaft nor Diwan's node services. Called on the
+/// node's thread.
 pub type AppHandler = Arc<dyn Fn(&Rc<Node>, Incoming<'_>) + Send + Sync>;
 
 const JRAFT_PREFIX: &[u8] = b"com.alipay.sofa.jraft.rpc.";
-/// The most that is read from a snapshot file for one request.
+/// Maximum number of bytes read from a snapshot file per request.
 const PIECE_BYTES_MAX: i64 = 4 << 20;
 
-/// Serves one connection.
+/// Request handler for one connection.
 pub(crate) struct NodeHandler {
     node: Option<Rc<Node>>,
     app: Option<AppHandler>,
     hello: RefCell<hello::Listener>,
-    /// A request was refused already for want of a proof.
+    /// Whether a request on this connection has been rejected, so that later rejections are not
+    /// logged.
     refused: Cell<bool>,
 }
 
@@ -51,7 +53,7 @@ impl NodeHandler {
         }
     }
 
-    /// Of a node that did not start.
+    /// Returns a handler that ignores all requests, for a node that failed to start.
     pub(crate) fn none() -> Self {
         Self {
             node: None,
@@ -61,7 +63,7 @@ impl NodeHandler {
         }
     }
 
-    /// Another node begins to prove that it knows the token, or goes on.
+    /// Processes one step of an inbound token handshake.
     fn hello(&self, node: &Rc<Node>, mut incoming: Incoming<'_>) {
         let Some(nonce) = dial::nonce() else {
             return incoming.responder.send_status(Status::Error);
@@ -77,7 +79,7 @@ impl NodeHandler {
             writer.content().extend_from_slice(&answer.encode());
         });
         if let Err(error) = sent {
-            tracing::warn!(%error, "an answer does not fit into a frame");
+            tracing::warn!(%error, "the handshake response does not fit in a frame");
         }
         if let hello::Message::Refused(reason) = answer {
             let connection = incoming.responder.connection();
@@ -86,7 +88,7 @@ impl NodeHandler {
         }
     }
 
-    /// Whom the requests of this connection come from.
+    /// Returns the authentication status of this connection.
     fn caller(&self, node: &Node, responder: &Responder) -> Caller {
         if node.admission.token.is_none() || self.hello.borrow().is_proved() {
             Caller::Member
@@ -153,7 +155,7 @@ impl Handler for NodeHandler {
             }
             return;
         }
-        // Strangers' messages are not even read.
+        // Do not decode messages from unauthenticated senders.
         if !node.admission.admits(caller, None) {
             return self.refuse_untokened(node, &mut incoming.responder);
         }
@@ -225,11 +227,16 @@ fn serve(node: &Rc<Node>, message: Message, mut responder: Responder) {
         | Message::ReadIndexRequest(_) => match wire::read_request(message) {
             Ok(request) => match RequestKind::of(&request.body) {
                 Some(kind) => {
-                    // Members send again what gets lost when this node stops.
+                    // The connection need not be drained on shutdown, because members resend lost
+                    // requests.
                     responder.connection().set_may_end_any_time();
                     node.receive(request, Reply::Frame(responder, kind));
                 }
-                None => refuse(&mut responder, ErrorCode::Invalid, "no request".into()),
+                None => refuse(
+                    &mut responder,
+                    ErrorCode::Invalid,
+                    "the message is not a request".into(),
+                ),
             },
             Err(error) => {
                 node.unreadable(&error);
@@ -258,7 +265,8 @@ pub(crate) fn refuse(responder: &mut Responder, code: ErrorCode, why: String) {
     respond(responder, &Message::ErrorResponse(error));
 }
 
-/// A follower pulls a piece of a snapshot. A pull keeps the snapshot alive for a while.
+/// Serves a snapshot chunk to a follower. Each request keeps the snapshot from being deleted for a
+/// while.
 fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) {
     let pulled = node
         .readers
@@ -281,13 +289,16 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
     let Some(path) = pulled else {
         return respond(
             &mut responder,
-            &wrong(1012, format!("there is no reader {}", request.reader_id)),
+            &wrong(
+                1012,
+                format!("unknown snapshot reader {}", request.reader_id),
+            ),
         );
     };
     if request.count <= 0 || request.offset < 0 {
         return respond(
             &mut responder,
-            &wrong(1000, "count and offset make no sense".into()),
+            &wrong(1000, "invalid count or offset".into()),
         );
     }
     let wanted = request.count.min(PIECE_BYTES_MAX);
@@ -301,15 +312,15 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
         match granted {
             Ok(granted) => i64::try_from(granted).unwrap_or(wanted),
             Err(wait) => {
-                // JRaft's way to say it, and its members come again without counting it as a failure:
-                // sofa-jraft:jraft-core/.../storage/snapshot/remote/CopySession.java.
+                // JRaft signals throttling with EAGAIN, and its followers retry without counting a
+                // failure: sofa-jraft:jraft-core/.../storage/snapshot/remote/CopySession.java.
                 count_one(&node.counts.pieces_delayed);
-                let why = format!("too many bytes per second: come again in {wait:?}");
+                let why = format!("snapshot transfer throttled; retry in {wait:?}");
                 return respond(&mut responder, &wrong(ErrorCode::Again.number(), why));
             }
         }
     };
-    // Responders do not leave their thread: the file's thread answers through the node.
+    // A responder cannot leave the node's thread, so park it while the file thread reads.
     let slot = node.park(responder);
     let work = move || -> std::io::Result<GetFileResponse> {
         if request.filename == SNAPSHOT_META_FILE {

@@ -1,15 +1,23 @@
-//! The real world of Raft groups. A [`Node`] keeps its groups, its connections and its timers on one worker thread, writes
-//! its log on a disk thread of its own that syncs once for everything that gathered meanwhile, and keeps snapshots in files.
-//! Members speak JRaft's protocol, so that a group may have JRaft's own nodes among them; JRaft's command-line service works
-//! against it, and [`CliClient`] is that service's client. Handlers of other requests on the same port get the node and propose, or read behind a barrier.
-//! With a cluster token, and with TLS, only those who know or hold it are members.
+//! Runtime for Raft groups: networking, timers, the write-ahead log and snapshot files.
 //!
-//! # Why it is so
-//! - Services of nodes speak over the members' connections (`NodeHandle::serve`, `call`; classes that begin with `diwan.`): one port,
-//!   one token and one TLS for all of them. A proposal finds its leader from any node (`NodeHandle::propose`).
-//! - Syncs have a thread of their own. A node that synced by itself would save two changes of threads for a lone write, and be
-//!   silent, heartbeats included, while a disk hangs.
-//! - Files are written through the page cache: O_DIRECT is no faster than append and fdatasync.
+//! Start reading at `start`, which creates a [`Node`]. A node runs its groups, connections and
+//! timers on one worker thread. A separate disk thread writes the log with group commit. Snapshots
+//! are stored in files.
+//!
+//! Members use JRaft's protocol, so a group may include JRaft nodes. The node also implements
+//! JRaft's CLI service, for which [`CliClient`] is the client. Application handlers on the same
+//! port can propose commands and wait for read barriers. A cluster token or TLS restricts who may
+//! act as a member.
+//!
+//! # Design
+//!
+//! - Services communicate over the members' connections (`NodeHandle::serve` and `call`, with
+//!   classes that start with `diwan.`), so they share one port, token and TLS setup. Any node
+//!   forwards a proposal to the leader (`NodeHandle::propose`).
+//! - Syncs run on their own thread. Syncing on the node's thread would save two thread switches per
+//!   isolated write, but a hanging disk would then also stop heartbeats.
+//! - Files are written through the page cache, because `O_DIRECT` is no faster than append and
+//!   fdatasync.
 
 #![warn(missing_docs)]
 

@@ -1,8 +1,8 @@
-//! Names of members as operators and JRaft's command-line service write them.
+//! Parsing and editing of member lists in the format of JRaft's CLI service.
 
 use diwan_raft::{Configuration, PeerId, PeerParseError};
 
-/// Reads a list of names; each may end in `/learner`, as JRaft writes configurations.
+/// Parses a list of peer IDs, ignoring JRaft's `/learner` suffix.
 pub(crate) fn parse(names: &[String]) -> Result<Vec<PeerId>, PeerParseError> {
     names
         .iter()
@@ -14,7 +14,7 @@ pub(crate) fn names(peers: &[PeerId]) -> Vec<String> {
     peers.iter().map(PeerId::to_string).collect()
 }
 
-/// `current` with other learners: those of `added` come, those of `removed` go.
+/// Returns `current` with the learners in `removed` taken out and those in `added` put in.
 pub(crate) fn with_learners(
     current: &Configuration,
     added: &[PeerId],
@@ -30,7 +30,8 @@ pub(crate) fn with_learners(
     target
 }
 
-/// `current` with other voters; a learner that becomes a voter is no learner any more.
+/// Returns `current` with `peers` as the voters. A learner that becomes a voter is removed from the
+/// learners.
 pub(crate) fn with_peers(current: &Configuration, peers: Vec<PeerId>) -> Configuration {
     let mut target = current.stable();
     target.learners.retain(|learner| !peers.contains(learner));

@@ -1,5 +1,7 @@
-//! What a node counts, as one picture for operators. Everything is counted on the node's own thread: the disk thread tells its
-//! part with each batch that became durable, so that nothing on the way of a write takes a lock.
+//! Metrics of a node.
+//!
+//! All counters are updated on the node's thread. The disk thread reports its statistics with each
+//! durable batch, so the write path takes no lock.
 
 use std::cell::Cell;
 
@@ -11,88 +13,92 @@ use diwan_replica::Held;
 
 use crate::disk::Synced;
 
-/// A node as it is now, and what it counted since it started.
+/// Current state of a node and its counters since startup.
 #[derive(Clone, Debug)]
 pub struct NodeMetrics {
-    /// This member.
+    /// ID of this node.
     pub id: PeerId,
-    /// Its groups, by name.
+    /// Metrics of each group, sorted by name.
     pub groups: Vec<GroupMetrics>,
-    /// Its write-ahead log.
+    /// Metrics of the main write-ahead log.
     pub disk: DiskMetrics,
-    /// That of the groups that keep their entries, if there is one.
+    /// Metrics of the write-ahead log for groups that retain their entries, if there is one.
     pub entries_disk: Option<DiskMetrics>,
-    /// Batches of messages that were sent to nodes of ours, and the messages in them.
+    /// Number of message batches sent to Diwan nodes, and number of messages in them.
     pub batches_sent: (u64, u64),
-    /// Messages that could not be read.
+    /// Number of messages that could not be decoded.
     pub malformed: u64,
-    /// Requests refused because an entry in them is not what its checksum was computed of.
+    /// Number of requests rejected because an entry had a wrong checksum.
     pub damaged_entries: u64,
-    /// Requests for groups or members that are not here.
+    /// Number of requests for groups or members that this node does not host.
     pub unknown_groups: u64,
-    /// Requests that a group refused: from strangers, with gaps, against what is committed.
+    /// Number of requests that a group rejected, for example from non-members or because of gaps or
+    /// conflicts.
     pub refused_steps: u64,
-    /// Requests refused because their connection had not proved that it knows the cluster token.
+    /// Number of requests rejected because the connection had not authenticated with the cluster
+    /// token.
     pub untokened: u64,
     /// Requests rejected because of their source address, see [`crate::NodeOptions::members_only`].
     pub address_rejected: u64,
-    /// Connections of others that tried to prove it and failed.
+    /// Number of inbound token handshakes that this node rejected.
     pub hellos_refused: u64,
-    /// Connections to others that did not prove it, or refused this node's proof.
+    /// Number of outbound token handshakes that failed.
     pub hellos_failed: u64,
-    /// What its groups hold in memory together.
+    /// Total resource usage of all groups.
     pub held: Held,
-    /// How often the groups with most in memory gave some of it, because all together had too much.
+    /// Number of times that entry caches were trimmed to fit the node's memory limit.
     pub cache_trims: u64,
-    /// Snapshots that were pulled and do not have the checksum that their sender gave.
+    /// Number of fetched snapshots with a wrong checksum.
     pub snapshots_damaged: u64,
-    /// Pieces of snapshots for which another member was told to come again.
+    /// Number of snapshot chunk requests that this node throttled.
     pub pieces_delayed: u64,
 }
 
-/// One group of a node.
+/// Metrics of one group on a node.
 #[derive(Clone, Debug)]
 pub struct GroupMetrics {
-    /// Its name.
+    /// Name of the group.
     pub name: String,
-    /// Where its member stands.
+    /// Raft status of the local member.
     pub status: Status,
-    /// Whether it leads and has applied everything that was proposed before.
+    /// Whether this node is the leader and has applied all entries of earlier terms.
     pub leading: bool,
-    /// The time of its state; zero in a plain log.
+    /// Log time of the applied state. Zero in a plain log.
     pub time: LogTime,
-    /// The versions of its commands.
+    /// Active and supported command versions.
     pub versions: Versions,
-    /// Microseconds by which this member's wall clock is ahead of the log's time; of a follower, when it last led.
+    /// Microseconds by which this node's wall clock is ahead of the log time. On a follower, the
+    /// value from when it was last the leader.
     pub clock_ahead_us: i64,
-    /// Open sessions.
+    /// Number of open sessions.
     pub sessions: u64,
-    /// Proposals that have no outcome yet.
+    /// Number of pending proposals.
     pub proposals_open: u64,
-    /// Proposals that were refused because this member does not lead, and for what is too much.
+    /// Number of rejected proposals: because this node is not the leader, and for other reasons
+    /// such as overload.
     pub proposals_refused: (u64, u64),
-    /// Last index in the newest snapshot; 0 without one.
+    /// Last index in the newest snapshot, or 0 if there is none.
     pub snapshot_index: u64,
-    /// A snapshot is being written.
+    /// Whether a snapshot is being written.
     pub snapshot_busy: bool,
-    /// The state machine loads a snapshot.
+    /// Whether the state machine is loading a snapshot.
     pub snapshot_loading: bool,
-    /// Snapshots written here.
+    /// Number of snapshots taken on this node.
     pub snapshots_taken: u64,
-    /// Bytes of the snapshot that is being fetched, so far; 0 while none is.
+    /// Bytes downloaded of the snapshot being fetched, or 0 if no fetch is in progress.
     pub snapshot_fetched_bytes: u64,
 }
 
-/// What the disk thread did.
+/// Metrics of a write-ahead log and its disk thread.
 #[derive(Clone, Debug)]
 pub struct DiskMetrics {
-    /// Time of each fdatasync, in seconds.
+    /// Duration of each fdatasync, in seconds.
     pub sync_seconds: HistogramState,
-    /// Writes of groups that one fdatasync made durable.
+    /// Number of group writes per fdatasync.
     pub batch_writes: HistogramState,
-    /// Bytes that one fdatasync made durable.
+    /// Number of bytes per fdatasync.
     pub batch_bytes: HistogramState,
-    /// The log itself, at most a second older than the newest batch.
+    /// WAL statistics, at most one second older than the newest batch.
     pub wal: diwan_wal::Stats,
 }
 
@@ -111,7 +117,7 @@ const BYTES: &[u64] = &[
     16 << 20,
 ];
 
-/// What the disk thread told so far.
+/// Statistics accumulated from the disk thread's reports.
 #[derive(Debug)]
 pub(crate) struct DiskCounts {
     sync: Histogram,

@@ -1,4 +1,4 @@
-//! The node's thread: everything but the disk happens on it, one turn after the other.
+//! The node's event loop. All work except disk I/O runs on this one thread.
 
 mod cluster;
 mod messages;
@@ -46,36 +46,37 @@ use crate::version;
 use crate::watch::Watch;
 pub(crate) use messages::{Reply, respond};
 
-/// How much longer the members of a node that starts wait for word of a leader, for each of them.
+/// Time per hosted group that a starting node waits for a leader before it sends pre-votes.
 const START_TIMEOUT: Duration = Duration::from_micros(400);
-/// Of a busy group's commits nearly all are told by entries within this time. Otherwise each commit costs a message to each follower and
-/// its answer, a tenth of a command's CPU time.
+/// Maximum delay before a commit index is sent without entries. In a busy group, nearly all commits
+/// are piggybacked on entries within this time. Without the delay, each commit costs a round trip
+/// to each follower, which is a tenth of a command's CPU time.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-/// A thread that may block.
+/// Handle to a thread for blocking work.
 pub(crate) type Worker = std_mpsc::Sender<Box<dyn FnOnce() + Send>>;
 
-/// Something to do on the node's thread.
+/// A closure to run on the node's thread.
 pub(crate) type Task = Box<dyn FnOnce(&Rc<Node>) + Send>;
 
-/// A node, on its own thread.
+/// A node that hosts Raft groups. It is confined to its own thread.
 pub struct Node {
     pub(crate) id: PeerId,
     pub(crate) clock: NodeClock,
     hosted: RefCell<Vec<Hosted>>,
     names: HashMap<String, usize>,
     wal_ids: HashMap<GroupId, usize>,
-    /// Groups for which something is to be done.
+    /// Indexes of the groups with pending work.
     dirty: RefCell<Vec<usize>>,
-    /// When groups want to be looked at; at most one entry for each, which may be too early.
+    /// Timer heap of the groups. Each group has at most one valid entry, which may expire early.
     timers: RefCell<BinaryHeap<Reverse<(Time, usize)>>>,
     pub(crate) watch: RefCell<Watch>,
     budget: RefCell<Budget>,
-    /// The first is for all groups but those that keep their entries, which have the second one.
+    /// Write-ahead logs. The second one, if present, is for groups that retain their entries.
     lanes: Vec<Lane>,
-    /// For what may block, but not for long: pieces of files, entries that others wait for.
+    /// Thread for short blocking work, such as reading snapshot chunks and log entries.
     pub(crate) files: Worker,
-    /// For whole snapshots.
+    /// Thread for writing and loading whole snapshots.
     pub(crate) snapshots: Worker,
     peers: OnceCell<RefCell<Peers>>,
     responders: RefCell<HashMap<Token, Reply>>,
@@ -83,36 +84,36 @@ pub struct Node {
     open: RefCell<OpenRequests>,
     parked: RefCell<HashMap<u64, Responder>>,
     pub(crate) services: RefCell<Services>,
-    /// Is told what operators change at this node's port.
+    /// Audit callback for changes that operators request on the node port.
     pub(crate) witness: RefCell<Option<Witness>>,
     pub(crate) guests: RefCell<HashMap<String, Rc<dyn ExternalLog>>>,
     next_token: Cell<u64>,
     wake: Notify,
     tasks: mpsc::UnboundedSender<Task>,
-    /// Snapshots that others pull: reader, directory, index, last use.
+    /// Snapshots offered to other members, by reader ID.
     pub(crate) readers: RefCell<HashMap<i64, Pulled>>,
     pub(crate) next_reader: Cell<i64>,
-    /// Pieces of snapshots that others pull here, and that this node pulls.
+    /// Rate limiter for snapshots served to other members. `pulled` limits this node's own fetches.
     pub(crate) served: RefCell<Throttle>,
     pub(crate) pulled: RefCell<Throttle>,
-    /// Keeps the directory for this process: let go once the log is closed.
+    /// Lock on the data directory. It is released after the logs are closed.
     pub(crate) directory: RefCell<DataDirectory>,
-    /// Let go at last: whoever waits for the node's end sees it.
+    /// Reason for a fatal failure. Dropped last, which signals that the node has shut down.
     failed: watch::Sender<Option<String>>,
-    /// It carries nothing out any more.
+    /// Whether the event loop has been asked to stop.
     stopped: Cell<bool>,
     pub(crate) counts: Counts,
     pub(crate) admission: Admission,
 }
 
-/// A write-ahead log of the node, with its thread.
+/// A write-ahead log with its disk thread.
 struct Lane {
     disk: Disk,
     reader: Reader<OsFile>,
     counts: DiskCounts,
 }
 
-/// A snapshot that another member pulls.
+/// A snapshot that another member is fetching.
 pub(crate) struct Pulled {
     pub(crate) group: usize,
     pub(crate) path: PathBuf,
@@ -132,7 +133,7 @@ pub(crate) struct Counts {
     pub(crate) pieces_delayed: Cell<u64>,
 }
 
-/// Counts one.
+/// Increments a counter.
 pub(crate) fn count(counter: &Cell<u64>) {
     counter.set(counter.get() + 1);
 }
@@ -245,13 +246,14 @@ impl Node {
                 let _ = tell.send(Box::new(event));
             });
             lanes.push(Lane {
-                disk: disk.map_err(thread("the disk thread"))?,
+                disk: disk.map_err(thread("cannot start the disk thread"))?,
                 reader,
                 counts,
             });
         }
-        let files = worker("diwan-files").map_err(thread("the thread for files"))?;
-        let snapshots = worker("diwan-snapshots").map_err(thread("the thread for snapshots"))?;
+        let files = worker("diwan-files").map_err(thread("cannot start the file I/O thread"))?;
+        let snapshots =
+            worker("diwan-snapshots").map_err(thread("cannot start the snapshot thread"))?;
         let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
         Ok(Rc::new(Self {
             id: options.id,
@@ -303,7 +305,8 @@ impl Node {
         self.wake.notify_one();
     }
 
-    /// Ends `run`: once nobody holds the node, its files are closed and its directory is free.
+    /// Stops the event loop. The files are closed and the directory is unlocked when the last
+    /// reference is dropped.
     pub(crate) fn stop(&self) {
         self.stopped.set(true);
         self.wake.notify_one();
@@ -332,7 +335,7 @@ impl Node {
         }
     }
 
-    /// Carries out what the groups want, until they want nothing. Returns when time itself makes them want something.
+    /// Processes the groups' pending work until none is left. Returns the next timer deadline.
     fn turn(self: &Rc<Self>) -> Time {
         loop {
             let now = clock::now();
@@ -376,7 +379,8 @@ impl Node {
                     lane.disk.write(job);
                 }
             }
-            // Whoever waited may ask for more at once: no group is borrowed any more.
+            // Run the callbacks now that no group is borrowed, because they may submit new
+            // requests.
             if done.is_empty() {
                 let timers = self.timers.borrow();
                 let timer = timers
@@ -388,7 +392,7 @@ impl Node {
         }
     }
 
-    /// The groups with most in memory give, if all together have too much.
+    /// Trims the largest entry caches if the total exceeds the node's limit.
     fn trim_caches(&self, all: &mut [Hosted]) {
         let mut budget = self.budget.borrow_mut();
         let Some((bytes_max, places)) = budget.too_large() else {
@@ -401,14 +405,14 @@ impl Node {
         }
     }
 
-    /// Marks the groups whose time has come.
+    /// Marks the groups whose timers have expired as having pending work.
     fn timers_ended(&self, now: Time) {
         let (mut timers, mut all) = (self.timers.borrow_mut(), self.hosted.borrow_mut());
         while let Some(&Reverse((timer, place))) = timers.peek().filter(|timer| timer.0.0 <= now) {
             timers.pop();
             let hosted = &mut all[place];
             if timer != hosted.timer {
-                // A nearer one has taken its place.
+                // This entry was superseded by an earlier deadline.
                 continue;
             }
             hosted.timer = Time::NEVER;
@@ -464,7 +468,9 @@ impl Node {
                     Ok((purpose, entries)) => node.with_group(place, |hosted| {
                         hosted.group.raft_mut().entries_read(&purpose, entries)
                     }),
-                    Err(error) => node.fail(format!("entries cannot be read back: {error}")),
+                    Err(error) => node.fail(format!(
+                        "cannot read entries from the write-ahead log: {error}"
+                    )),
                 },
             );
         }
@@ -512,14 +518,14 @@ impl Node {
                 }
             }
             Event::ChangeEnded(result) => {
-                tracing::info!(group = hosted.name, node = %self.id, ?result, "membership change ended");
+                tracing::info!(group = hosted.name, node = %self.id, ?result, "membership change finished");
                 for changed in hosted.changes.drain(..) {
                     let result = result.clone();
                     done.push(Box::new(move || changed(result)));
                 }
             }
             Event::TransferFailed(to) => {
-                tracing::warn!(group = hosted.name, node = %self.id, %to, "leadership was not taken over in time");
+                tracing::warn!(group = hosted.name, node = %self.id, %to, "leadership transfer timed out");
             }
         }
     }
@@ -529,7 +535,7 @@ impl Node {
         self.mark(place, hosted);
         self.wake.notify_one();
         if hosted.group.raft().is_quiesced() {
-            // No timer tells it the time.
+            // A quiescent group has no timers, so its clock is stale.
             hosted.group.advance(clock::now());
         }
         act(hosted)
@@ -543,12 +549,12 @@ impl Node {
         self.hosted.borrow().iter().for_each(look);
     }
 
-    /// Where a group stands on this node.
+    /// Returns the index of a group on this node.
     pub(crate) fn place_of(&self, group: &str) -> Option<usize> {
         self.names.get(group).copied()
     }
 
-    /// Runs `work` on a thread that may block, and `then` here with what it returned.
+    /// Runs `work` on a blocking thread, then passes its result to `then` on the node's thread.
     pub(crate) fn on<T: Send + 'static>(
         &self,
         worker: &Worker,
@@ -579,9 +585,9 @@ impl Node {
             }
             DiskEvent::Full(full) => {
                 if full {
-                    tracing::error!(node = %self.id, "the disk is full: entries are refused until there is room")
+                    tracing::error!(node = %self.id, "the disk is full; writes are rejected until space is freed")
                 } else {
-                    tracing::info!(node = %self.id, "the disk has room again")
+                    tracing::info!(node = %self.id, "the disk has free space again")
                 }
                 for place in 0..self.names.len() {
                     self.with_group(place, |hosted| {
@@ -601,8 +607,9 @@ impl Node {
         }
     }
 
-    /// What was promised can no longer be kept: nothing is answered any more.
-    /// The node has to stop, and says why: whoever waits for [`crate::NodeHandle::failed`] hears of it.
+    /// Marks the node as failed after an unrecoverable error and drops all pending responses. The
+    /// reason is reported through [`crate::NodeHandle::failed`], and the caller of that method must
+    /// stop the node.
     pub fn fail(&self, why: String) {
         tracing::error!(node = %self.id, why, "this node has failed");
         self.responders.borrow_mut().clear();
@@ -612,7 +619,7 @@ impl Node {
             first
         });
         if first {
-            // Groups may be in use where it failed.
+            // Notify the state machines later, because the caller may have borrowed a group.
             let _ = self.tasks.send(Box::new(move |node: &Rc<Self>| {
                 for hosted in node.hosted.borrow_mut().iter_mut() {
                     hosted.machine.event(&LogEvent::Failed { why: why.clone() });
@@ -621,7 +628,8 @@ impl Node {
         }
     }
 
-    /// Hands leadership of every group on. The groups that get another leader, if all goes well.
+    /// Hands over leadership of all groups. Returns the groups that are expected to elect a new
+    /// leader.
     pub(crate) fn hand_over_all(&self) -> Vec<usize> {
         let mut handed_over = Vec::new();
         for place in 0..self.names.len() {
@@ -637,14 +645,14 @@ impl Node {
         handed_over
     }
 
-    /// Those of `groups` without a leader that is known here.
+    /// Returns the subset of `groups` that has no known leader.
     pub(crate) fn leaderless(&self, mut groups: Vec<usize>) -> Vec<usize> {
         let all = self.hosted.borrow();
         groups.retain(|&place| all[place].group.raft().leader().is_none());
         groups
     }
 
-    /// Changes the members of a group that this node leads.
+    /// Starts a membership change in a group of which this node is the leader.
     pub(crate) fn change(&self, place: usize, target: Configuration, done: Changed) {
         let refused = self.with_group(place, |hosted| {
             match hosted.group.raft_mut().change_members(target) {
@@ -660,24 +668,24 @@ impl Node {
         }
     }
 
-    /// Where a group stands here; None if there is no such group.
+    /// Returns the Raft status of a group, or `None` if this node does not host it.
     pub fn status(&self, group: &str) -> Option<Status> {
         let place = self.place_of(group)?;
         Some(self.hosted.borrow()[place].group.raft().status())
     }
 
-    /// Whether the disk that holds a group's log is full.
+    /// Returns whether the disk that holds a group's log is full.
     pub(crate) fn is_disk_full(&self, group: &str) -> bool {
         let place = self.place_of(group);
         place.is_some_and(|place| self.hosted.borrow()[place].group.raft().is_disk_full())
     }
 
-    /// This member's name.
+    /// Returns this node's ID.
     pub fn id(&self) -> &PeerId {
         &self.id
     }
 
-    /// What the node counted, and where its groups stand.
+    /// Returns the metrics of the node and its groups.
     pub fn metrics(&self) -> NodeMetrics {
         let (hosted, now) = (self.hosted.borrow(), self.clock.both());
         let mut groups: Vec<GroupMetrics> = hosted.iter().map(|it| it.metrics(now)).collect();
@@ -703,36 +711,39 @@ impl Node {
         }
     }
 
-    /// The log of a group that keeps its entries, to be read from any thread; None if there is no such group here.
+    /// Returns a thread-safe reader for a group that retains its entries, or `None` if this node
+    /// has no such group.
     pub fn entries(&self, group: &str) -> Option<EntryReader> {
         let hosted = &self.hosted.borrow()[self.place_of(group)?];
         let keeps = hosted.snapshots.keeps_entries;
         keeps.then(|| EntryReader::new(self.lanes[hosted.lane].reader.clone(), hosted.wal_id))
     }
 
-    /// Reads the write-ahead log that has a group's entries.
+    /// Returns a reader for the write-ahead log that stores a group's entries.
     pub(crate) fn reader_of(&self, place: usize) -> Reader<OsFile> {
         let lane = self.hosted.borrow()[place].lane;
         self.lanes[lane].reader.clone()
     }
 
-    /// The names of the groups here.
+    /// Returns the sorted names of the groups on this node.
     pub fn groups(&self) -> Vec<String> {
         let mut names: Vec<String> = self.names.keys().cloned().collect();
         names.sort();
         names
     }
 
-    /// Hands leadership of a group to `to`.
+    /// Starts transferring leadership of a group to `to`.
+    ///
     /// # Errors
-    /// This node does not lead it, or `to` cannot.
+    ///
+    /// Fails if this node is not the leader, `to` is not a voter, or another change is in progress.
     pub fn transfer(&self, group: &str, to: &PeerId) -> Result<(), ChangeError> {
         let place = self.place_of(group).ok_or(ChangeError::NotLeader)?;
         self.with_group(place, |hosted| hosted.group.raft_mut().transfer_leader(to))
     }
 }
 
-/// It ends once nobody sends it anything more.
+/// Spawns a thread for blocking work. It exits when the returned sender is dropped.
 fn worker(name: &str) -> std::io::Result<Worker> {
     let (worker, todo) = std_mpsc::channel::<Box<dyn FnOnce() + Send>>();
     std::thread::Builder::new()

@@ -1,4 +1,4 @@
-//! Requests to other members, on one connection each.
+//! Connections and requests to other nodes, with one connection per node.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -23,12 +23,13 @@ use crate::dial::Dialing;
 use crate::node::Task;
 use crate::traffic;
 
-/// The serializer byte of JRaft's frames: the content is what the class's own serializer wrote.
+/// Codec byte of JRaft's Bolt frames. The content is encoded by the message class's own serializer.
 pub(crate) const CODEC: u8 = 1;
 
-/// So often a member's host name is looked up: a pod comes back at another address, and its old one may be another pod's by then.
+/// Interval at which a member's host name is resolved again. A restarted pod gets a new address,
+/// and its old one may be reused by another pod.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(2);
-/// The same while the name has no address.
+/// Retry interval while a host name does not resolve.
 const LOOK_UP_AGAIN: Duration = Duration::from_millis(200);
 
 /// Connections to other members.
@@ -36,19 +37,19 @@ pub(crate) struct Peers {
     workers: Workers,
     tasks: mpsc::UnboundedSender<Task>,
     clients: HashMap<PeerId, (SocketAddr, Client)>,
-    /// Nodes of ours, as far as their connections live: they understand batches.
+    /// Nodes known to be Diwan nodes on their current connection. They support batches.
     ours: HashSet<PeerId>,
     dialing: Dialing,
-    /// Nodes whose host name is followed.
+    /// Nodes whose host name is resolved periodically.
     looked_up: HashSet<PeerId>,
 }
 
-/// The node on which a member lives.
+/// Returns the ID of the node that hosts a member: its address without index and priority.
 pub(crate) fn node_of(peer: &PeerId) -> PeerId {
     PeerId::new(peer.host(), peer.port())
 }
 
-/// Takes the answers that come back in batches.
+/// Handler for batches of responses on an outbound connection.
 struct BackHandler(mpsc::UnboundedSender<Task>);
 
 impl Handler for BackHandler {
@@ -57,21 +58,21 @@ impl Handler for BackHandler {
             return incoming.responder.send_status(Status::NoProcessor);
         }
         let items: Vec<_> = traffic::read(incoming.frame.content).collect();
-        // The node's thread is gone only when the process ends.
+        // The node's thread exits only when the process shuts down.
         let _ = self.0.send(Box::new(move |node| node.on_replies(items)));
     }
 }
 
-/// Why a request got no answer, in words for the log line.
+/// Error from a request to another node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PeerError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("{0} is no address: {1}")]
+    #[error("cannot resolve the address {0}: {1}")]
     Address(String, String),
-    #[error("the address of {0} is being looked up")]
+    #[error("the address of {0} is still being resolved")]
     LookedUp(PeerId),
-    #[error("status {0} instead of an answer")]
+    #[error("status {0} received instead of a response")]
     Status(u16),
     #[error("{0}")]
     Answer(String),
@@ -93,7 +94,8 @@ impl Peers {
         }
     }
 
-    /// A node has answered as one of ours, or not; or its connection broke and nobody knows who comes next.
+    /// Records whether a node is known to be a Diwan node. The flag is cleared when the connection
+    /// breaks.
     pub(crate) fn set_ours(&mut self, node: &PeerId, ours: bool) {
         if ours {
             self.ours.insert(node.clone());
@@ -102,7 +104,7 @@ impl Peers {
         }
     }
 
-    /// The connection to a member that understands batches.
+    /// Returns the connection to a member if its node supports batches.
     pub(crate) fn for_batches(&self, to: &PeerId) -> Option<&Peer> {
         let node = node_of(to);
         let client = self
@@ -112,7 +114,7 @@ impl Peers {
         client.map(|(_, client)| client.peer())
     }
 
-    /// Connects to a node that lives at `addr`.
+    /// Connects to `node` at `addr`.
     fn connect(&mut self, node: &PeerId, addr: SocketAddr) -> Result<&Client, PeerError> {
         let wrong = |error| PeerError::Address(node.to_string(), error);
         let tls = self.dialing.tls(node.host());
@@ -120,8 +122,8 @@ impl Peers {
         let back = self.tasks.clone();
         let options = ClientOptions {
             reconnect: (Duration::from_millis(20), Duration::from_millis(500)),
-            // TCP waits twice as long after each loss: a connection that a partition has silenced for ten seconds may stay silent
-            // for ten more. A new one is there at once.
+            // TCP doubles its retransmission timeout after each loss. After a 10 s partition, a
+            // connection may stall for 10 s more, so detect this quickly and reconnect.
             heartbeat_interval: Duration::from_secs(1),
             heartbeat_timeout: Duration::from_secs(1),
             heartbeat_failures_max: 2,
@@ -136,7 +138,8 @@ impl Peers {
         Ok(&entry.insert_entry((addr, client)).into_mut().1)
     }
 
-    /// Looks up the address of a member, wherever that may block, and connects.
+    /// Resolves a member's address on a blocking thread and connects to it, unless a connection
+    /// exists.
     pub(crate) async fn look_up(&mut self, to: &PeerId) -> Result<(), PeerError> {
         let node = node_of(to);
         if !self.clients.contains_key(&node) {
@@ -146,7 +149,8 @@ impl Peers {
         Ok(())
     }
 
-    /// A name stands for these addresses now. Whether a connection to another one was given up.
+    /// Updates the resolved addresses of a node. Returns whether a connection to an outdated
+    /// address was replaced.
     pub(crate) fn found(&mut self, node: &PeerId, addrs: &[SocketAddr]) -> bool {
         let old = self.clients.get(node).map(|(addr, _)| *addr);
         let is_right = old.is_some_and(|old| addrs.contains(&old));
@@ -154,10 +158,10 @@ impl Peers {
             return false;
         };
         if let Err(error) = self.connect(node, new) {
-            tracing::debug!(%error, "a member is not to be reached");
+            tracing::debug!(%error, "cannot connect to a member");
             return false;
         }
-        old.inspect(|old| tracing::info!(%node, %old, %new, "a member has another address"))
+        old.inspect(|old| tracing::info!(%node, %old, %new, "a member's address has changed"))
             .is_some()
     }
 
@@ -185,7 +189,7 @@ impl Peers {
         })
     }
 
-    /// Sends a member what its handler for `class` is to be given.
+    /// Sends `content` to a member's handler for `class`.
     pub(crate) fn ask(
         &mut self,
         to: &PeerId,
@@ -203,7 +207,8 @@ impl Peers {
         })
     }
 
-    /// Sends a frame to a member. A host name is looked up elsewhere: until it is found its node is not to be reached.
+    /// Sends a frame to a member. A host name is resolved in the background, and sending fails
+    /// until that completes.
     pub(crate) fn send(
         &mut self,
         to: &PeerId,
@@ -225,7 +230,8 @@ impl Peers {
     }
 }
 
-/// JRaft's server takes group and members of an append request from the frame's header.
+/// Writes the frame header of an append request, from which a JRaft server reads the group and the
+/// member IDs.
 fn append_header(request: &diwan_jraft::AppendEntriesRequest, out: &mut Vec<u8>) {
     use prost::Message as _;
     let header = AppendEntriesRequestHeader {
@@ -233,11 +239,12 @@ fn append_header(request: &diwan_jraft::AppendEntriesRequest, out: &mut Vec<u8>)
         server_id: request.server_id.clone(),
         peer_id: request.peer_id.clone(),
     };
-    // A Vec grows: there is always room.
+    // Encoding into a `Vec` cannot fail.
     let _ = header.encode(out);
 }
 
-/// What becomes of the connection to a node: it is lost, or not to be had, which is said once for each reason.
+/// Returns the handler for connection events of a node. A repeated connection failure is logged
+/// only if its reason changes.
 fn events(node: PeerId, tasks: mpsc::UnboundedSender<Task>) -> ClientEvents {
     let said = Mutex::new(String::new());
     Arc::new(move |event| {
@@ -247,7 +254,7 @@ fn events(node: PeerId, tasks: mpsc::UnboundedSender<Task>) -> ClientEvents {
             ClientEvent::ConnectFailed(_, reason) => {
                 if *said != *reason {
                     said.clone_from(reason);
-                    tracing::warn!(%node, reason, "no connection to a member");
+                    tracing::warn!(%node, reason, "cannot connect to a member");
                 }
             }
             ClientEvent::Closed(..) => {
@@ -258,13 +265,13 @@ fn events(node: PeerId, tasks: mpsc::UnboundedSender<Task>) -> ClientEvents {
     })
 }
 
-/// The address of a member whose name is one.
+/// Returns a member's socket address if its host is an IP address.
 pub(crate) fn literal(peer: &PeerId) -> Option<SocketAddr> {
     let ip: IpAddr = peer.host().trim_matches(['[', ']']).parse().ok()?;
     Some(SocketAddr::new(ip, peer.port()))
 }
 
-/// Tells the node what a name stands for, as long as the node lives.
+/// Resolves a host name periodically and reports the addresses until the node stops.
 async fn follow(name: PeerId, tasks: mpsc::UnboundedSender<Task>) {
     while !tasks.is_closed() {
         let pause = match look_up(&name).await {
@@ -274,7 +281,7 @@ async fn follow(name: PeerId, tasks: mpsc::UnboundedSender<Task>) {
                 LOOK_UP_EVERY
             }
             Err(error) => {
-                tracing::debug!(%error, "a member is not to be reached");
+                tracing::debug!(%error, "cannot resolve a member's host name");
                 LOOK_UP_AGAIN
             }
         };
@@ -282,7 +289,7 @@ async fn follow(name: PeerId, tasks: mpsc::UnboundedSender<Task>) {
     }
 }
 
-/// The same as `resolve` on a thread that may block.
+/// Calls `resolve` on a blocking thread.
 pub(crate) async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError> {
     let name = peer.clone();
     let found = tokio::task::spawn_blocking(move || resolve(&name)).await;
@@ -291,18 +298,18 @@ pub(crate) async fn look_up(peer: &PeerId) -> Result<Vec<SocketAddr>, PeerError>
         .map_err(|error| PeerError::Address(peer.to_string(), error.to_string()))
 }
 
-/// The addresses that a member's name stands for, at least one. May block for as long as the system looks for them.
+/// Resolves a member's host name to at least one address. Blocks during the lookup.
 pub(crate) fn resolve(peer: &PeerId) -> io::Result<Vec<SocketAddr>> {
     let host = peer.host().trim_matches(['[', ']']);
     let found: Vec<SocketAddr> = (host, peer.port()).to_socket_addrs()?.collect();
     if found.is_empty() {
-        Err(io::Error::other("no address has this name"))
+        Err(io::Error::other("the host name has no addresses"))
     } else {
         Ok(found)
     }
 }
 
-/// Waits for the answer to a call, whatever is in it.
+/// Waits for the response frame of a call and checks its status.
 pub(crate) async fn answered(call: Call) -> Result<OwnedFrame, PeerError> {
     let owned = call.await?;
     match owned.frame().head.kind {
@@ -313,7 +320,7 @@ pub(crate) async fn answered(call: Call) -> Result<OwnedFrame, PeerError> {
     }
 }
 
-/// Waits for the message that answers a call.
+/// Waits for the response to a call and decodes it as a JRaft message.
 pub(crate) async fn answer(call: Call) -> Result<Message, PeerError> {
     let owned = answered(call).await?;
     let frame = owned.frame();
@@ -351,7 +358,7 @@ mod tests {
                 let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
                 assert!(!peers.found(&peer, &[old]));
                 assert_eq!(call(&mut peers), Ok(()));
-                // A name with several addresses has them in any order.
+                // The addresses of a name may be returned in any order.
                 assert!(!peers.found(&peer, &[new, old]));
                 assert!(peers.found(&peer, &[new]));
             })

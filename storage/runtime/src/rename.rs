@@ -1,4 +1,5 @@
-//! Gives a node another name, which is its address: one that was tried on loopback first, or that moves to another machine.
+//! Renaming of a node, whose name is its address. This is needed when a node moves from loopback or
+//! to another host.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,10 +10,15 @@ use crate::directory::{DirectoryError, node_of};
 use crate::error::StartError;
 use crate::stopped::Stopped;
 
-/// Names the node whose data lie at `path` as `to`, if it is alone in all of `logs`. Nothing is done where there is no node, or if that is
-/// its name. After a crash it is to be called again: each log names the node by one of both names.
+/// Renames the node whose data directory is `path` to `to`. The node must be the only member of all
+/// `logs`.
+///
+/// Does nothing if the directory has no node or already has that name. After a crash, call it
+/// again: each log then contains either the old or the new name.
+///
 /// # Errors
-/// It has other members, another process uses it, or it is damaged.
+///
+/// Fails if a log has other members, or if the directory is in use or corrupt.
 pub fn rename<'a>(
     path: &Path,
     to: &PeerId,

@@ -1,57 +1,60 @@
-//! Which snapshots of a group stay, and up to where its log may go.
+//! Retention of a group's snapshots, and the point up to which its log may be compacted.
 
 use std::path::PathBuf;
 
 use diwan_raft::SnapshotMeta;
 
-/// Is told that a snapshot was taken, or why not.
+/// Callback for the result of taking a snapshot.
 pub(crate) type SnapshotCallback = Box<dyn FnOnce(Result<(), String>)>;
 
-/// What a group knows of its snapshots.
+/// Snapshot state of one group.
 pub(crate) struct Snapshots {
     pub(crate) directory: PathBuf,
-    /// The newest one.
+    /// Metadata of the newest snapshot.
     pub(crate) newest: Option<SnapshotMeta>,
-    /// Of a group that keeps its entries: those before the newest. The log begins behind the first one, which is for members that need one.
+    /// Earlier snapshots of a group that retains its entries. The log starts after the first, which
+    /// is the one offered to other members.
     pub(crate) older: Vec<SnapshotMeta>,
     pub(crate) keeps_entries: bool,
-    /// Bytes of its state.
+    /// Size of the newest snapshot.
     pub(crate) newest_bytes: u64,
-    /// One is being written.
+    /// Whether a snapshot is being written.
     pub(crate) busy: bool,
-    /// The state machine is away, to load one.
+    /// Whether the state machine is detached to load a snapshot.
     pub(crate) loading: bool,
-    /// How many were written here.
+    /// Number of snapshots taken on this node.
     pub(crate) taken: u64,
-    /// Bytes of the one that is being fetched.
+    /// Bytes downloaded of the snapshot being fetched.
     pub(crate) fetched_bytes: u64,
-    /// Bytes in the log of the entries applied since the newest one.
+    /// Size of the log entries applied since the newest snapshot.
     pub(crate) log_bytes: u64,
     pub(crate) log_bytes_max: u64,
     pub(crate) keep_entries: u64,
-    /// Its snapshots are files with names of the application's own.
+    /// Whether snapshots consist of files named by the application.
     pub(crate) has_files: bool,
-    /// Who wants to know of the next one.
+    /// Callbacks waiting for the next snapshot.
     pub(crate) waiting: Vec<SnapshotCallback>,
-    /// Copies of the log that are being read: no entry leaves it meanwhile.
+    /// Number of log copies being read. The log is not compacted while there are any.
     pub(crate) copies: usize,
 }
 
-/// Snapshots between the oldest and the newest one. The log is longer than it has to be by one of so many parts at most.
+/// Maximum number of earlier snapshots. They divide the log into parts, and at most one part is
+/// retained unnecessarily.
 const OLDER_MAX: usize = 8;
 
 impl Snapshots {
-    /// The one for members that cannot go on with the log.
+    /// Returns the snapshot to offer to members that cannot catch up from the log.
     pub(crate) fn offered(&self) -> Option<&SnapshotMeta> {
         self.older.first().or(self.newest.as_ref())
     }
 
-    /// There is a newer one. Up to where the log is not needed any more, and how many entries before that stay for slow followers; `needed`
-    /// is the oldest entry that the state refers to.
+    /// Records a new snapshot. Returns the index up to which the log may be compacted, and the
+    /// number of entries before it to keep for slow followers. `needed` is the oldest entry that
+    /// the state refers to.
     pub(crate) fn add(&mut self, meta: SnapshotMeta, needed: Option<u64>) -> Option<(u64, u64)> {
         let before = self.newest.replace(meta.clone());
         if !self.keeps_entries {
-            // While a copy is read the log stays as it is: the next snapshot shortens it.
+            // Do not compact while a copy is being read. The next snapshot will compact the log.
             return (self.copies == 0).then_some((meta.last.index, self.keep_entries));
         }
         self.older.extend(before);
@@ -67,7 +70,7 @@ impl Snapshots {
         };
         self.older.drain(..begin.unwrap_or(0));
         while self.older.len() > OLDER_MAX {
-            // What is left out is what makes the least difference.
+            // Drop the snapshot whose neighbors are closest together.
             let gaps = self
                 .older
                 .windows(3)
@@ -80,7 +83,7 @@ impl Snapshots {
         self.offered().map(|meta| (meta.last.index, 0))
     }
 
-    /// The last entry that the newest one holds; 0 without one.
+    /// Returns the last index in the newest snapshot, or 0 if there is none.
     pub(crate) fn index(&self) -> u64 {
         self.newest.as_ref().map_or(0, |meta| meta.last.index)
     }
@@ -92,7 +95,8 @@ mod tests {
 
     use super::*;
 
-    /// Snapshots of a group that keeps its entries, each with the oldest entry that is needed then; up to where the log goes at each.
+    /// Adds snapshots, each given as its index and the oldest needed entry. Returns the compaction
+    /// index after each.
     fn shortened(snapshots: &mut Snapshots, all: impl IntoIterator<Item = (u64, u64)>) -> Vec<u64> {
         let add = |(index, needed)| {
             let last = LogId { term: 1, index };
@@ -148,7 +152,7 @@ mod tests {
         let all = (1..=1_000).map(|number| (number * 10, 1));
         assert!(shortened(&mut snapshots, all).iter().all(|to| *to == 0));
         assert_eq!(snapshots.older.len(), OLDER_MAX);
-        // They are spread over the log, so that much of it can go soon.
+        // The kept snapshots are spread over the log, so that much of it can be compacted early.
         let half = shortened(&mut snapshots, [(10_010, 5_001)])[0];
         assert!((1_000..=5_000).contains(&half), "{half}");
     }

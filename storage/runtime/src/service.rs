@@ -1,4 +1,5 @@
-//! What else the nodes of a cluster say to each other, over the connections that members use: under the same token and TLS.
+//! Service requests and forwarded proposals between nodes. They share the Raft connections,
+//! including the token and TLS.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -20,13 +21,14 @@ use crate::peers::{self, PeerError};
 use crate::start::NodeHandle;
 use crate::version::VERSION;
 
-/// Is given what another node sends, on the node's thread: it must not block. The answer may come later, from anywhere.
+/// Handler for a service request from another node. It runs on the node's thread and must not
+/// block. The response may be sent later from any thread.
 pub type ServiceHandler = Arc<dyn Fn(Bytes, ServiceReply) + Send + Sync>;
 
-/// Handlers by the class of the frames that are theirs.
+/// Service handlers by frame class.
 pub(crate) type Services = HashMap<&'static str, ServiceHandler>;
 
-/// How another node is answered. If it is dropped, the other one is told that there was a failure.
+/// Handle for responding to a service request. Dropping it sends an error status.
 #[derive(Debug)]
 pub struct ServiceReply {
     tasks: mpsc::UnboundedSender<Task>,
@@ -34,14 +36,14 @@ pub struct ServiceReply {
 }
 
 impl ServiceReply {
-    /// Answers.
+    /// Sends the response.
     pub fn send(mut self, content: Bytes) {
         self.finish(Some(content));
     }
 
     fn finish(&mut self, content: Option<Bytes>) {
         let Some(slot) = self.slot.take() else { return };
-        // The node's thread is gone only when the process ends.
+        // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(move |node| {
             let Some(mut responder) = node.unpark(slot) else {
                 return;
@@ -53,7 +55,7 @@ impl ServiceReply {
                 writer.content().extend_from_slice(&content);
             });
             if let Err(error) = sent {
-                tracing::warn!(%error, "an answer does not fit into a frame");
+                tracing::warn!(%error, "a response does not fit in a frame");
             }
         }));
     }
@@ -65,16 +67,16 @@ impl Drop for ServiceReply {
     }
 }
 
-/// Why another node gave no answer.
+/// Error from a service request to another node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
-    /// It was never sent: another time it may be.
+    /// The request was not sent. A retry may succeed.
     #[error("{0}")]
     NotSent(String),
-    /// It was never sent, and would not be another time: it does not fit into a frame.
+    /// The request does not fit in a frame, so it was not sent and a retry would also fail.
     #[error("{0}")]
     Unsendable(String),
-    /// It was sent, or may have been.
+    /// The request may have been received, but no valid response arrived.
     #[error("{0}")]
     NoAnswer(String),
 }
@@ -96,12 +98,12 @@ pub(crate) fn respond_text(mut responder: Responder, text: &str) {
         writer.content().extend_from_slice(text.as_bytes());
     });
     if let Err(error) = sent {
-        tracing::warn!(%error, "a response does not fit into a frame");
+        tracing::warn!(%error, "a response does not fit in a frame");
     }
 }
 
 impl Node {
-    /// A request of another node, if it is of a service.
+    /// Dispatches a service request from another node.
     pub(crate) fn serve_service(
         self: &Rc<Self>,
         class: &[u8],
@@ -124,7 +126,7 @@ impl Node {
         let handler = std::str::from_utf8(class).ok();
         let handler = handler.and_then(|class| self.services.borrow().get(class).cloned());
         let Some(handler) = handler else {
-            // Not yet, perhaps.
+            // The service may not have registered its handler yet.
             return responder.send_status(Status::NoProcessor);
         };
         responder.connection().set_may_end_any_time();
@@ -135,7 +137,8 @@ impl Node {
         handler(Bytes::copy_from_slice(content), reply);
     }
 
-    /// Sends another node what its handler for `class` is to be given. Whoever waits for the answer does not hold this node.
+    /// Sends `content` to another node's handler for `class`. The returned future does not keep
+    /// this node alive.
     pub(crate) fn call(
         &self,
         to: &PeerId,
@@ -150,10 +153,10 @@ impl Node {
         }
     }
 
-    /// Another node proposes to a group that this one leads.
+    /// Handles a proposal that another node forwarded to this node as the leader.
     fn proposed_elsewhere(self: &Rc<Self>, content: &[u8], mut responder: Responder) {
         let Some((group, command)) = read_proposal(content) else {
-            self.malformed("a proposal of another node");
+            self.malformed("invalid forwarded proposal");
             return responder.send_status(Status::ServerDeserialException);
         };
         let reply = ServiceReply {
@@ -166,15 +169,16 @@ impl Node {
     }
 }
 
-/// The class of a proposal that goes to the leader: u16 length of the group's name, the name, the command.
+/// Class of a forwarded proposal. The content is the `u16` length of the group name, the name and
+/// the command.
 const PROPOSE: &str = "diwan.Propose";
-/// A proposal is tried so often, and so long each time, while leaders change.
+/// Maximum number of attempts for a proposal while no leader accepts it.
 const PROPOSE_TRIES: u32 = 20;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROPOSE_PAUSE: Duration = Duration::from_millis(100);
 
-const NO_OUTCOME: &str = "the leader changed or the write timed out";
-const DISK_FULL: &str = "the disk is full, and the write may be applied when space is freed";
+const NO_OUTCOME: &str = "the leader changed or the request timed out";
+const DISK_FULL: &str = "the disk is full and the entry is waiting for free space";
 
 fn write_proposal(group: &str, command: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(2 + group.len() + command.len());
@@ -196,7 +200,8 @@ const NOT_CARRIED_OUT: u8 = 1;
 const UNKNOWN: u8 = 2;
 const FINAL: u8 = 3;
 
-/// The answer to a proposal: u8 outcome; of a committed one, u64 index and what the state machine answered.
+/// Encodes the response to a forwarded proposal: a `u8` outcome, followed for a committed one by
+/// the `u64` index and the state machine's response.
 fn write_outcome(result: Result<Committed, ProposalError>) -> Bytes {
     let mut out = BytesMut::new();
     match result {
@@ -216,7 +221,7 @@ fn write_outcome(result: Result<Committed, ProposalError>) -> Bytes {
 }
 
 fn read_outcome(mut content: Bytes) -> Result<Committed, ProposeError> {
-    let damaged = ProposeError::Unknown("an answer that cannot be read".into());
+    let damaged = ProposeError::Unknown("the leader sent a malformed response".into());
     match content.try_get_u8() {
         Ok(COMMITTED) => {
             let index = content.try_get_u64().map_err(|_| damaged)?;
@@ -234,29 +239,33 @@ fn read_outcome(mut content: Bytes) -> Result<Committed, ProposeError> {
     }
 }
 
-/// Why a proposal from any node brought no answer.
+/// Error from a proposal that may have been forwarded to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was not carried out: nobody leads, or who leads has too much to do.
-    #[error("not carried out: no leader takes it now")]
+    /// There is no leader, or the leader is overloaded. The command was not applied.
+    #[error("write rejected: no leader is available")]
     NoLeader,
-    /// It was not carried out, and would not be another time.
+    /// The command was not applied, and an immediate retry would also fail.
     #[error("{0}")]
     Refused(String),
-    /// It may or may not have been carried out.
-    #[error("outcome unknown: {0}")]
+    /// The command may or may not have been applied.
+    #[error("{0}; the write may or may not have been applied")]
     Unknown(String),
 }
 
 impl NodeHandle {
-    /// From now on what other nodes send under `class` is given to `handler`. Classes begin with `diwan.`.
+    /// Registers `handler` for requests of `class` from other nodes. The class must start with
+    /// `diwan.`.
     pub fn serve(&self, class: &'static str, handler: ServiceHandler) {
         self.run(move |node| drop(node.services.borrow_mut().insert(class, handler)));
     }
 
-    /// Proposes a command to a group, wherever its leader is; tries again while there is none.
+    /// Proposes a command to a group, forwarding it to the leader if necessary. Retries for a
+    /// limited time while there is no leader.
+    ///
     /// # Errors
-    /// It was not carried out, or that is unknown.
+    ///
+    /// The command was not applied, or its outcome is unknown.
     pub async fn propose(
         &self,
         group: &'static str,
@@ -265,9 +274,12 @@ impl NodeHandle {
         self.propose_telling(group, command, None).await
     }
 
-    /// The same. `taken` is called if this node leads, as soon as it has the command, which may still be lost with it.
+    /// Proposes a command and, if this node is the leader, calls `taken` as soon as it is appended.
+    /// The command may still be lost after that.
+    ///
     /// # Errors
-    /// Those of [`propose`](Self::propose).
+    ///
+    /// Fails in the same cases as [`propose`](Self::propose).
     pub async fn propose_telling(
         &self,
         group: &'static str,
@@ -326,16 +338,18 @@ impl NodeHandle {
         let content = write_proposal(group, &command);
         match self.call(leader, PROPOSE, content, PROPOSE_TIMEOUT).await {
             Ok(answer) => read_outcome(answer),
-            // A leader that is not to be reached will not be one for long.
+            // An unreachable leader will soon be replaced, so treat this as having no leader.
             Err(ServiceError::NotSent(_)) => Err(ProposeError::NoLeader),
             Err(ServiceError::Unsendable(why)) => Err(ProposeError::Refused(why)),
             Err(ServiceError::NoAnswer(why)) => Err(ProposeError::Unknown(why)),
         }
     }
 
-    /// Sends another node what its handler for `class` is to be given, and waits for the answer.
+    /// Sends `content` to another node's handler for `class` and waits for the response.
+    ///
     /// # Errors
-    /// There was none in time.
+    ///
+    /// Fails if the request cannot be sent or no response arrives within `timeout`.
     pub async fn call(
         &self,
         to: PeerId,

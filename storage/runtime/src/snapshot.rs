@@ -1,5 +1,8 @@
-//! Snapshots in files: `snapshot-INDEX/` holds `data` and the list of files; it is written beside, synced and renamed, so that a
-//! crash leaves the old one or the new one. The list is JRaft's, behind a checksum of our own.
+//! Snapshot files.
+//!
+//! `snapshot-INDEX/` contains `data` and a file list. A snapshot is written to a temporary
+//! directory, synced and renamed, so a crash leaves either the old or the new one. The list uses
+//! JRaft's format, preceded by a checksum.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -15,19 +18,20 @@ use diwan_replica::wire;
 use crate::directory::create_durably;
 use crate::error::StartError;
 
-/// The one file of our snapshots.
+/// Name of the state file in a single-file snapshot.
 pub(crate) const DATA_FILE: &str = "data";
-/// Where the files of a snapshot lie whose names are the application's.
+/// Subdirectory for snapshot files named by the application.
 const FILES: &str = "files";
 const LIST_FILE: &str = "list";
-/// How our checksums begin.
+/// Prefix of checksums written by Diwan.
 const CHECKSUM: &str = "crc32c:";
 
 pub(crate) fn path_of(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}"))
 }
 
-/// Finds the snapshots in a group's directory, the newest at last. Unless `keeps` says so, older ones are removed.
+/// Lists the snapshots in a group's directory, oldest first. Unless `keeps` is set, all but the
+/// newest are deleted.
 pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta>, StartError> {
     let at = |error: io::Error| StartError::Snapshot {
         path: directory.to_owned(),
@@ -71,7 +75,7 @@ pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta
     Ok(found)
 }
 
-/// Opens the state in a snapshot.
+/// Opens the state file of a single-file snapshot.
 pub(crate) fn open(directory: &Path, index: u64) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(
         1 << 20,
@@ -79,7 +83,7 @@ pub(crate) fn open(directory: &Path, index: u64) -> io::Result<BufReader<File>> 
     ))
 }
 
-/// Opens the state in a snapshot, whatever files it has.
+/// Opens the state of a snapshot as one stream, whether it has one file or several.
 pub(crate) fn open_any(directory: &Path, index: u64) -> io::Result<Box<dyn Read + Send>> {
     let path = path_of(directory, index);
     Ok(if path.join(FILES).is_dir() {
@@ -89,7 +93,8 @@ pub(crate) fn open_any(directory: &Path, index: u64) -> io::Result<Box<dyn Read 
     })
 }
 
-/// Opens the state in a snapshot to be read once: what is damaged ends in an error.
+/// Opens the state of a snapshot with checksum verification. Corruption is reported at the end of
+/// the stream.
 pub(crate) fn open_checked(directory: &Path, index: u64) -> io::Result<Box<dyn Read + Send>> {
     if path_of(directory, index).join(FILES).is_dir() {
         return open_any(directory, index);
@@ -103,7 +108,7 @@ pub(crate) fn open_checked(directory: &Path, index: u64) -> io::Result<Box<dyn R
     }))
 }
 
-/// Compares checksums at the end.
+/// Reader that verifies the checksum at the end of the stream.
 struct Checked {
     data: Summed,
     wanted: Option<String>,
@@ -123,7 +128,7 @@ impl Read for Checked {
     }
 }
 
-/// Bytes of the state in a snapshot; 0 if they cannot be told.
+/// Returns the total size of a snapshot's files. Unreadable files count as 0.
 pub(crate) fn bytes_of(directory: &Path, index: u64) -> u64 {
     let path = path_of(directory, index);
     let names = list_names(&path).unwrap_or_default();
@@ -131,7 +136,7 @@ pub(crate) fn bytes_of(directory: &Path, index: u64) -> u64 {
     bytes.map(|data| data.map_or(0, |data| data.len())).sum()
 }
 
-/// Where a file of a snapshot lies.
+/// Returns the path of a file in a snapshot.
 pub(crate) fn file_in(path: &Path, name: &str) -> PathBuf {
     let files = path.join(FILES);
     if files.is_dir() {
@@ -141,13 +146,13 @@ pub(crate) fn file_in(path: &Path, name: &str) -> PathBuf {
     }
 }
 
-/// Loads a snapshot into a state machine. It is read once: its checksum grows with what is read and is compared at the end, so
-/// that a machine may have seen damaged bytes, but an error follows and nothing it holds is used.
+/// Loads a snapshot into a state machine in one pass. The checksum is verified at the end, so the
+/// machine may have read corrupt data. An error is then returned, and its state must not be used.
 pub(crate) fn restore(directory: &Path, index: u64, machine: &mut Applier) -> io::Result<()> {
     read_through(directory, index, |data| machine.restore(data))
 }
 
-/// Reads the state in a snapshot only to see whether its checksum is right.
+/// Verifies the checksum of a snapshot without loading it.
 pub(crate) fn check(directory: &Path, index: u64) -> io::Result<()> {
     read_through(directory, index, |_| Ok(()))
 }
@@ -158,7 +163,7 @@ fn read_through(
     read: impl FnOnce(&mut dyn Read) -> io::Result<()>,
 ) -> io::Result<()> {
     if path_of(directory, index).join(FILES).is_dir() {
-        // They are compared with their checksums one by one.
+        // The reader verifies each file's checksum itself.
         let mut files = open_any(directory, index)?;
         let done = read(&mut files);
         return io::copy(&mut files, &mut io::sink()).and(done);
@@ -169,7 +174,8 @@ fn read_through(
         sum: 0,
     };
     let done = read(&mut data);
-    // What the reader did not want counts, too, and damage explains best why it could not go on.
+    // Read the rest to complete the checksum. A mismatch takes precedence, because it best explains
+    // a failed restore.
     io::copy(&mut data, &mut io::sink())?;
     let found = text_of(data.sum);
     match wanted {
@@ -181,7 +187,7 @@ fn read_through(
     }
 }
 
-/// Reads and sums up.
+/// Reader that computes a running CRC-32C.
 struct Summed {
     file: BufReader<File>,
     sum: u32,
@@ -195,12 +201,12 @@ impl io::Read for Summed {
     }
 }
 
-/// The files of a snapshot as their state machine reads them.
+/// Reader that presents the files of a snapshot as one stream.
 struct Files {
     path: PathBuf,
-    /// Those to come.
+    /// Files not yet read.
     left: std::vec::IntoIter<FileEntry>,
-    /// What stands before the current one.
+    /// Stream header of the current file.
     head: io::Cursor<Vec<u8>>,
     current: Option<(FileEntry, Summed)>,
 }
@@ -248,25 +254,28 @@ impl Read for Files {
     }
 }
 
-/// The checksum of a file in a list, if it is one of ours.
+/// Returns the checksum of a listed file if it is in Diwan's format.
 pub(crate) fn checksum_of(entry: &FileEntry) -> Option<String> {
     let checksum = entry.meta.as_ref()?.checksum.as_ref()?;
     checksum.starts_with(CHECKSUM).then(|| checksum.clone())
 }
 
-/// The checksum of the state in a list, if it is one of ours. JRaft's lists have what the application gave, mostly nothing;
-/// RheaKV's is a CRC-64 of what it has compressed (sofa-jraft:jraft-rheakv/.../storage/AbstractKVStoreSnapshotFile.java), and
-/// JRaft itself only compares two of them (sofa-jraft:jraft-core/.../storage/snapshot/local/LocalSnapshotCopier.java).
+/// Returns the checksum of the `data` file if it is in Diwan's format.
+///
+/// In JRaft, the application supplies the checksum and usually omits it. RheaKV uses a CRC-64 of
+/// its compressed data (sofa-jraft:jraft-rheakv/.../storage/AbstractKVStoreSnapshotFile.java).
+/// JRaft itself only compares two checksums for equality
+/// (sofa-jraft:jraft-core/.../storage/snapshot/local/LocalSnapshotCopier.java).
 pub(crate) fn our_checksum(list: &SnapshotFiles) -> Option<String> {
     checksum_of(list.files.iter().find(|file| file.name == DATA_FILE)?)
 }
 
-/// The list of files as another member pulls it.
+/// Returns the file list in the form that other members fetch.
 pub(crate) fn list_bytes(path: &Path) -> io::Result<Bytes> {
     Ok(read_list(path)?.write())
 }
 
-/// The names of a snapshot's files.
+/// Returns the names of a snapshot's files.
 pub(crate) fn list_names(path: &Path) -> io::Result<Vec<String>> {
     Ok(read_list(path)?
         .files
@@ -280,19 +289,22 @@ fn read_list(path: &Path) -> io::Result<SnapshotFiles> {
     let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     let (sum, list) = bytes
         .split_first_chunk::<4>()
-        .ok_or_else(|| wrong("the list is too short".into()))?;
+        .ok_or_else(|| wrong("the snapshot's file list is truncated".into()))?;
     if crc32c::crc32c(list) != u32::from_le_bytes(*sum) {
-        return Err(wrong("the list has a wrong checksum".into()));
+        return Err(wrong(
+            "the snapshot's file list has a wrong checksum".into(),
+        ));
     }
     SnapshotFiles::read(bytes.slice(4..)).map_err(|error| wrong(error.to_string()))
 }
 
-/// A checksum as the list has it.
+/// Formats a checksum for the file list.
 pub(crate) fn text_of(sum: u32) -> String {
     format!("{CHECKSUM}{sum:08x}")
 }
 
-/// The state in a snapshot that is being written. Its checksum grows with it: what was written is not read again.
+/// A snapshot file being written. Its checksum is computed on the fly, so the data is not read
+/// again.
 pub(crate) struct DataFile {
     file: BufWriter<File>,
     sum: u32,
@@ -303,7 +315,7 @@ impl DataFile {
         Self::at(&temporary.join(DATA_FILE))
     }
 
-    /// A file with a name of the application's own.
+    /// Creates a file named by the application.
     pub(crate) fn named(temporary: &Path, name: &str) -> io::Result<Self> {
         let path = temporary.join(FILES).join(name);
         if let Some(folder) = path.parent() {
@@ -318,7 +330,7 @@ impl DataFile {
         Ok(Self { file, sum: 0 })
     }
 
-    /// Makes it durable and returns its checksum.
+    /// Syncs the file and returns its checksum.
     pub(crate) fn sync(self) -> io::Result<u32> {
         let file = self.file.into_inner();
         file.map_err(io::IntoInnerError::into_error)?.sync_all()?;
@@ -338,14 +350,14 @@ impl io::Write for DataFile {
     }
 }
 
-/// Where a snapshot comes from. One of each may be on its way.
+/// Origin of a snapshot. One snapshot of each origin may be in progress at a time.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
     Taken,
     Fetched,
 }
 
-/// Writes a frozen state, durably.
+/// Writes a captured state as a durable snapshot.
 pub(crate) fn write(
     directory: &Path,
     meta: &SnapshotMeta,
@@ -368,19 +380,19 @@ pub(crate) fn write(
     match written {
         Ok(files) => finish(directory, meta, files, Source::Taken),
         Err(error) => {
-            // On a full disk a half snapshot is in the way of everything else.
+            // Delete the partial snapshot, which would otherwise keep a full disk full.
             let _ = fs::remove_dir_all(&temporary);
             Err(error)
         }
     }
 }
 
-/// Takes a stream of files apart.
+/// Writer that splits a snapshot stream into separate files.
 struct Splitter {
     temporary: PathBuf,
-    /// The beginning of a file's head.
+    /// Bytes of the next file header received so far.
     head: Vec<u8>,
-    /// The file that is being written, and how much of it is to come.
+    /// The file being written, with its name and the number of bytes remaining.
     current: Option<(String, DataFile, u64)>,
     done: Vec<FileEntry>,
 }
@@ -425,7 +437,7 @@ impl Write for Splitter {
             self.end_file()?;
             return Ok(taken);
         }
-        // Heads are short, and come rarely.
+        // Headers are short and rare, so read them byte by byte.
         let Some((first, _)) = bytes.split_first() else {
             return Ok(0);
         };
@@ -453,7 +465,7 @@ impl Write for Splitter {
     }
 }
 
-/// A file of a snapshot with its checksum.
+/// Builds the list entry for a snapshot file.
 pub(crate) fn entry(name: &str, sum: u32) -> FileEntry {
     FileEntry {
         name: name.to_owned(),
@@ -464,12 +476,12 @@ pub(crate) fn entry(name: &str, sum: u32) -> FileEntry {
     }
 }
 
-/// There may be no file at all.
+/// Creates the subdirectory for application files, which must exist even if there are none.
 pub(crate) fn begin_files(temporary: &Path) -> io::Result<()> {
     fs::create_dir_all(temporary.join(FILES))
 }
 
-/// An empty directory for a snapshot that is about to be written.
+/// Creates an empty temporary directory for a new snapshot.
 pub(crate) fn begin(directory: &Path, index: u64, source: Source) -> io::Result<PathBuf> {
     create_durably(directory)?;
     let temporary = temporary(directory, index, source);
@@ -488,7 +500,7 @@ pub(crate) fn temporary(directory: &Path, index: u64, source: Source) -> PathBuf
     directory.join(format!("snapshot-{index:020}.{source}.tmp"))
 }
 
-/// The state is written and synced into one file, with this checksum.
+/// Completes a single-file snapshot whose data is synced and has the checksum `sum`.
 pub(crate) fn finish_data(
     directory: &Path,
     meta: &SnapshotMeta,
@@ -498,7 +510,7 @@ pub(crate) fn finish_data(
     finish(directory, meta, vec![entry(DATA_FILE, sum)], source)
 }
 
-/// The files of a snapshot are written and synced: it gets its list and its name.
+/// Completes a snapshot whose files are synced: writes the file list and renames the directory.
 pub(crate) fn finish(
     directory: &Path,
     meta: &SnapshotMeta,
@@ -521,7 +533,8 @@ pub(crate) fn finish(
     let path = path_of(directory, index);
     if path.exists() {
         if let Source::Fetched = source {
-            // The node has taken it itself, and its log may begin behind it already: it must not be away for a moment.
+            // This node has taken the same snapshot itself and may have compacted its log. Keep
+            // that one, because it must never be missing.
             return fs::remove_dir_all(&temporary);
         }
         fs::remove_dir_all(&path)?;
@@ -530,7 +543,7 @@ pub(crate) fn finish(
     File::open(directory)?.sync_all()
 }
 
-/// Makes the names of files in a folder durable, and those of folders in it; there may be none.
+/// Syncs a directory and its subdirectories. Does nothing if it does not exist.
 fn sync_folders(folder: &Path) -> io::Result<()> {
     if !folder.is_dir() {
         return Ok(());
@@ -541,7 +554,7 @@ fn sync_folders(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Removes snapshots older than `index`, except those that are being pulled.
+/// Deletes the snapshots older than `index`, except those in `pinned`.
 pub(crate) fn remove_older(directory: &Path, index: u64, pinned: &[u64]) -> io::Result<()> {
     for entry in fs::read_dir(directory)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

@@ -1,4 +1,4 @@
-//! Starting a node, and the handle by which other threads reach it.
+//! Node startup, and the handle through which other threads reach a node.
 
 use std::collections::HashMap;
 use std::io;
@@ -26,42 +26,45 @@ use crate::handler::{AppHandler, NodeHandler};
 use crate::node::{Node, Task};
 use crate::{clock_exchange, peers, snapshot};
 
-/// A machine's name may be known only a while after the machine has started.
+/// Maximum time to wait for the node's own host name to resolve. DNS records may appear only after
+/// a host has started.
 const NAMED_WITHIN: Duration = Duration::from_secs(30);
 
-/// How a node runs.
+/// Settings of a node.
 pub struct NodeOptions {
-    /// Its name among the members, and unless `listen` says otherwise the address it listens on.
+    /// ID of the node. It is also the listen address unless `listen` is set.
     pub id: PeerId,
-    /// Where its log and snapshots lie.
+    /// Data directory for the log and the snapshots.
     pub data: PathBuf,
-    /// The address to listen on.
+    /// Address to listen on, if it differs from the one in `id`.
     pub listen: Option<SocketAddr>,
-    /// Limits of its connections. It always runs on one worker thread.
+    /// Connection limits. The server always uses one worker thread.
     pub server: ServerOptions,
-    /// Layout of its write-ahead log.
+    /// Settings of the write-ahead log.
     pub wal: diwan_wal::Options,
-    /// What members must prove to know; without one everybody may speak as a member. See also [`GroupOptions::jraft`].
+    /// Token that members must authenticate with. Without one, any peer may act as a member. See
+    /// also [`GroupOptions::jraft`].
     pub token: Option<ClusterToken>,
     /// Without a token, serves only loopback, the members' addresses and [`GroupOptions::jraft`].
     /// Requests for [`NodeOptions::app`] are not restricted.
     pub members_only: bool,
-    /// TLS of all connections, in place of `server.tls`.
+    /// TLS settings for all connections. They override `server.tls`.
     pub tls: Option<NodeTls>,
-    /// Bytes per second of snapshots that others pull here, and as many that are pulled here; None for no limit.
+    /// Rate limit for snapshot transfers, applied separately to sending and fetching. `None` means
+    /// unlimited.
     pub snapshot_bytes_per_second: Option<u64>,
-    /// What its groups may hold in memory together.
+    /// Memory limits for all groups together.
     pub limits: diwan_replica::Limits,
-    /// Serves requests that are not between members.
+    /// Handler for application requests on the node port.
     pub app: Option<AppHandler>,
-    /// Another one for each start: spreads timers.
+    /// Seed for timer jitter. It must differ between restarts.
     pub seed: u64,
     /// The wall clock for log entries. Only a [guarded](NodeClock::guarded) one is compared with the other nodes.
     pub clock: NodeClock,
 }
 
 impl NodeOptions {
-    /// The usual options.
+    /// Returns the default options for a node.
     pub fn new(id: PeerId, data: PathBuf) -> Self {
         Self {
             id,
@@ -93,10 +96,10 @@ pub fn random() -> u64 {
     u64::from_ne_bytes(bytes.expect("the system's random source failed").expose())
 }
 
-/// A node that stops waits so long at most for the next leaders of its groups.
+/// Maximum time that a stopping node waits for its groups to elect new leaders.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A node as other threads see it. The node stops when `stop` is called.
+/// Thread-safe handle to a node. The node runs until `stop` is called.
 #[derive(Clone)]
 pub struct NodeHandle {
     tasks: mpsc::UnboundedSender<Task>,
@@ -106,18 +109,19 @@ pub struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// Whether the data directory had something of a group at the start, be the group here now or not.
+    /// Returns whether the data directory contained data for `group` at startup, even if the group
+    /// is no longer hosted.
     pub fn has_stored(&self, group: &str) -> bool {
         self.stored.contains(&group_id(group))
     }
 
-    /// Runs something on the node's thread, soon.
+    /// Queues `task` to run on the node's thread.
     pub fn run(&self, task: impl FnOnce(&Rc<Node>) + Send + 'static) {
-        // The node's thread is gone only when the process ends.
+        // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(task));
     }
 
-    /// Runs something on the node's thread and waits for what it returns. None if the node is gone.
+    /// Runs `task` on the node's thread and returns its result, or `None` if the node has stopped.
     pub async fn ask<T: Send + 'static>(
         &self,
         task: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
@@ -134,7 +138,8 @@ impl NodeHandle {
         self.ask(move |node| node.entries(group)).await?
     }
 
-    /// The counters of the node's own port and the connections open on it, until it stops.
+    /// Returns the statistics and the number of open connections of the node port, or `None` after
+    /// `stop`.
     pub fn connections(&self) -> Option<(Arc<diwan_net::Stats>, usize)> {
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
         server
@@ -142,24 +147,25 @@ impl NodeHandle {
             .map(|server| (server.stats().clone(), server.connections()))
     }
 
-    /// Why the node had to stop, if it had to.
+    /// Returns the reason for the node's fatal failure, if any.
     pub fn failure(&self) -> Option<String> {
         self.failed.borrow().clone()
     }
 
-    /// Waits until the node has to stop, and says why.
+    /// Waits until the node fails and returns the reason.
     pub async fn failed(&self) -> String {
         match self.failed.clone().wait_for(Option::is_some).await {
             Ok(why) => why.clone().unwrap_or_default(),
-            Err(_) => "the node's thread is gone".to_owned(),
+            Err(_) => "the node's thread has exited".to_owned(),
         }
     }
 
-    /// Hands leadership on, then ends connections and stops. When it returns, the data's directory is free.
+    /// Hands over leadership, closes all connections and stops the node. The data directory is then
+    /// unlocked.
     pub async fn stop(&self) {
         let began = Instant::now();
         let mut waiting = self.ask(|node| node.hand_over_all()).await;
-        // The others may need this node's vote. Where nobody takes over, nobody is waited for any longer.
+        // Keep running for a limited time, because the other members may need this node's vote.
         while let Some(groups) = waiting.filter(|groups| !groups.is_empty())
             && began.elapsed() < HAND_OVER_TIMEOUT
         {
@@ -175,28 +181,31 @@ impl NodeHandle {
             server.stop(Duration::from_secs(1)).await;
         }
         self.ask(|node| node.stop()).await;
-        // The sender is the node's own: it is gone with it. A file that is being read may hold it for a while.
+        // The channel closes when the node is dropped. A file read in progress may delay that.
         let mut failed = self.failed.clone();
         let gone = async { while failed.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(Duration::from_secs(2), gone).await;
     }
 }
 
-/// What a node is made of, on its own thread.
+/// Resources from which a node is constructed on its own thread.
 pub(crate) struct Seed {
     pub(crate) options: NodeOptions,
     pub(crate) directory: DataDirectory,
-    /// That of the node, and that of the groups that keep their entries, if there is one.
+    /// The main write-ahead log, and the one for groups that retain their entries, if any.
     pub(crate) wals: Vec<Wal<OsDirectory>>,
-    /// Each with its snapshots before the newest one.
+    /// Options, recovered state, snapshot directory and earlier snapshots of each group.
     pub(crate) groups: Vec<(GroupOptions, Start, PathBuf, Vec<SnapshotMeta>)>,
     pub(crate) tasks: mpsc::UnboundedSender<Task>,
     pub(crate) failed: watch::Sender<Option<String>>,
 }
 
 /// Starts a node with its groups.
+///
 /// # Errors
-/// Its data, its address or its threads are not to be had. Nothing runs then.
+///
+/// Fails if the data cannot be opened, the address cannot be bound or a thread cannot be started.
+/// Nothing keeps running after an error.
 pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHandle, StartError> {
     tell_apart(groups.iter().map(|group| group.name.as_str()), group_id)?;
     let mut directory = DataDirectory::take(&options.data, &options.id.to_string())?;
@@ -207,12 +216,13 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let (path, wal) = (directory.path().join("wal"), options.wal);
     let keeps_entries = groups.iter().any(|group| group.keeps_entries);
     let entries = keeps_entries.then(|| directory.entries()).transpose()?;
-    // Opening reads whole files: both at once.
+    // Recovery reads whole files, so open both logs concurrently.
     let logs = std::thread::scope(|scope| {
         let entries = entries.map(|path| scope.spawn(move || open_log(path, wal)));
         let mut logs = vec![open_log(path, wal)?];
         if let Some(entries) = entries {
-            let ended = |_| io("a log's thread")(std::io::Error::other("it ended"));
+            let ended =
+                |_| io("the log recovery thread")(std::io::Error::other("exited unexpectedly"));
             let (mut wal, recovery) = entries.join().map_err(ended)??;
             wal.delete_free_segments();
             logs.push((wal, recovery));
@@ -245,7 +255,8 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
                     error,
                 }
             })?;
-        // The files of snapshots from before the log's beginning go with the next one; a member that loaded one could not go on from there.
+        // Ignore snapshots from before the start of the log, because a member could not catch up
+        // from them. The next snapshot deletes their files.
         older.retain(|meta| meta.last.index >= start.log.compacted.index);
         ready.push((group, start, path, older));
     }
@@ -260,7 +271,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     clock_exchange::resume_hold(&options.clock, directory.path());
     let addr = match options.listen {
         Some(addr) => addr,
-        None => own_address(&options.id).map_err(io("the node's own address"))?,
+        None => own_address(&options.id).map_err(io("cannot resolve this node's own address"))?,
     };
     let mut server_options = options.server.clone();
     server_options.workers = Some(1);
@@ -295,7 +306,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let factory: HandlerFactory = Arc::new(move || {
         let Some((seed, todo, tell)) = once.lock().unwrap_or_else(PoisonError::into_inner).take()
         else {
-            // There is one worker, and it asks once.
+            // The factory is called only once, because there is one worker.
             return Rc::new(NodeHandler::none());
         };
         let app = seed.options.app.clone();
@@ -315,7 +326,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let server = Server::start(addr, vec![Bolt::new(factory, session)], server_options)
         .map_err(io(&addr.to_string()))?;
     told.recv()
-        .map_err(|_| io("the node's thread")(std::io::Error::other("it ended")))??;
+        .map_err(|_| io("the node's thread")(std::io::Error::other("exited unexpectedly")))??;
     let workers = server.workers().clone();
     let handle = NodeHandle {
         tasks,
@@ -327,7 +338,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     Ok(handle)
 }
 
-/// The address that this node's own name stands for.
+/// Resolves this node's own name, retrying for a limited time.
 fn own_address(node: &PeerId) -> io::Result<SocketAddr> {
     let began = Instant::now();
     let mut first = true;
@@ -337,7 +348,7 @@ fn own_address(node: &PeerId) -> io::Result<SocketAddr> {
             resolved => return resolved.map(|addrs| addrs[0]),
         };
         if std::mem::take(&mut first) {
-            tracing::warn!(%node, %error, within = ?NAMED_WITHIN, "this node's name is not known yet: waiting for it");
+            tracing::warn!(%node, %error, within = ?NAMED_WITHIN, "this node's host name does not resolve yet; retrying");
         }
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -348,7 +359,7 @@ fn open_log(
     options: diwan_wal::Options,
 ) -> Result<(Wal<OsDirectory>, Recovery), StartError> {
     let directory = OsDirectory::open(path).map_err(|error| StartError::Io {
-        what: "the log's directory".to_owned(),
+        what: "cannot open the write-ahead log directory".to_owned(),
         error,
     })?;
     let (wal, recovery) = Wal::open(directory, options)?;
@@ -356,13 +367,14 @@ fn open_log(
         tracing::info!(
             file = torn.file,
             bytes = torn.bytes,
-            "cut writes that were not synced when the node stopped"
+            "discarded writes that were not synced before the node stopped"
         );
     }
     Ok((wal, recovery))
 }
 
-/// A group's number in the write-ahead log follows from its name (FNV-1a), so that it needs no table.
+/// Derives a group's ID in the write-ahead log from its name with FNV-1a, so that no mapping needs
+/// to be stored.
 pub(crate) fn group_id(name: &str) -> GroupId {
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -370,7 +382,7 @@ pub(crate) fn group_id(name: &str) -> GroupId {
     GroupId(hash)
 }
 
-/// Each group needs a number of its own.
+/// Checks that all group names map to distinct IDs.
 fn tell_apart<'a>(
     names: impl Iterator<Item = &'a str>,
     id_of: impl Fn(&str) -> GroupId,
@@ -389,7 +401,7 @@ fn tell_apart<'a>(
     Ok(())
 }
 
-/// A directory's name for a group's name, which may hold anything.
+/// Percent-encodes a group name for use as a directory name.
 pub(crate) fn file_name(group: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     group
@@ -416,7 +428,7 @@ mod tests {
         let error = tell_apart(names.into_iter(), by_length).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "groups `stock` and `users` have the same number 0000000000000005 in the write-ahead log: give one of them another name"
+            "groups `stock` and `users` have the same ID 0000000000000005 in the write-ahead log; rename one of them"
         );
         assert!(matches!(
             tell_apart(["a", "b", "a"].into_iter(), group_id),
@@ -424,7 +436,7 @@ mod tests {
         ));
     }
 
-    /// FNV-1a of 64 bits: the numbers lie on disks and must not change.
+    /// Group IDs are 64-bit FNV-1a hashes. They are stored on disk and must never change.
     #[test]
     fn a_groups_number() {
         assert_eq!(group_id("").0, 0xcbf2_9ce4_8422_2325);

@@ -1,4 +1,4 @@
-//! The logs of a node that has been stopped, for those who move them elsewhere or bring them here.
+//! Offline access to the logs of a stopped node, for copying, restoring and renaming.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,15 +15,15 @@ use crate::error::StartError;
 use crate::snapshot::{self, DATA_FILE, Source};
 use crate::start::{file_name, group_id, random};
 
-/// The data directory of a node that does not run. As long as this lives, none starts with it.
+/// The locked data directory of a stopped node. No node can start from it while this value exists.
 pub struct Stopped {
     directory: DataDirectory,
     logs: Logs,
-    /// Those of groups that keep their entries, if there are any.
+    /// Write-ahead log of the groups that retain their entries, if any.
     entries: Option<Logs>,
 }
 
-/// A write-ahead log, and what was in it when it was opened.
+/// A write-ahead log and the group states recovered from it.
 struct Logs {
     wal: Wal<OsDirectory>,
     groups: BTreeMap<GroupId, RecoveredGroup>,
@@ -33,7 +33,7 @@ impl Logs {
     fn open(path: PathBuf) -> Result<Self, StartError> {
         let files = OsDirectory::open(path);
         let files = files.map_err(|error| StartError::Io {
-            what: "the log's directory".to_owned(),
+            what: "cannot open the write-ahead log directory".to_owned(),
             error,
         })?;
         let options = diwan_wal::Options {
@@ -48,7 +48,7 @@ impl Logs {
     }
 }
 
-/// The log of one group there.
+/// The log of one group in a stopped node's data directory.
 pub struct StoppedLog {
     name: String,
     id: GroupId,
@@ -57,7 +57,8 @@ pub struct StoppedLog {
     directory: PathBuf,
 }
 
-/// The state in a snapshot that is written to a directory. It counts once it is finished.
+/// Writer for a snapshot in a stopped node's directory. The snapshot takes effect when `finish` is
+/// called.
 pub struct NewSnapshot {
     file: snapshot::DataFile,
     meta: SnapshotMeta,
@@ -65,18 +66,22 @@ pub struct NewSnapshot {
 }
 
 impl Stopped {
-    /// Takes the directory of a node that ran.
+    /// Opens and locks the data directory of an existing node.
+    ///
     /// # Errors
-    /// It is none, another process uses it, or it is damaged.
+    ///
+    /// Fails if `path` is not a data directory, is in use or is corrupt.
     pub fn open(path: &Path) -> Result<Self, StartError> {
         let node = DataDirectory::node_of(path)?;
         Self::of(DataDirectory::take(path, &node)?)
     }
 
-    /// Takes or makes a directory for logs of `node`. No node starts with it before it is [`Stopped::finish`]ed; what an earlier try
-    /// left is removed.
+    /// Opens or creates a directory that will receive logs for `node`, deleting the remains of an
+    /// earlier attempt. No node can start from it until [`Stopped::finish`] is called.
+    ///
     /// # Errors
-    /// There are logs already, it belongs to another node, or another process uses it.
+    ///
+    /// Fails if the directory already has logs, belongs to another node or is in use.
     pub fn begin(path: &Path, node: &PeerId) -> Result<Self, StartError> {
         let owner = crate::node_of(path);
         let is_new = owner.is_none();
@@ -84,7 +89,7 @@ impl Stopped {
         let name = tried.unwrap_or_else(|| node.to_string());
         let mut directory = DataDirectory::take_half_copied(path, &name)?;
         if is_new {
-            // Before the log's files, for which there may be no room.
+            // Mark the copy first, because creating the log's files may fail on a full disk.
             directory.copy_begun()?;
         }
         let (wal, groups) = (path.join("wal"), path.join("groups"));
@@ -113,9 +118,11 @@ impl Stopped {
         Ok(taken)
     }
 
-    /// Takes a directory that was begun and is not finished.
+    /// Opens a directory that contains an unfinished copy.
+    ///
     /// # Errors
-    /// As with [`Stopped::open`].
+    ///
+    /// Fails in the same cases as [`Stopped::open`].
     pub fn half_copied(path: &Path, node: &PeerId) -> Result<Self, StartError> {
         Self::of(DataDirectory::take_half_copied(path, &node.to_string())?)
     }
@@ -133,9 +140,11 @@ impl Stopped {
         })
     }
 
-    /// The log of this group is to be written where those lie that keep their entries.
+    /// Directs this group's writes to the write-ahead log for groups that retain their entries.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if that log cannot be opened.
     pub fn keep_entries(&mut self, group: &str) -> Result<(), StartError> {
         let entries = match &mut self.entries {
             Some(entries) => entries,
@@ -145,28 +154,30 @@ impl Stopped {
         Ok(())
     }
 
-    /// The write-ahead log that has a group.
+    /// Returns the write-ahead log that stores a group.
     fn lane(&self, id: GroupId) -> &Logs {
         let entries = self.entries.as_ref();
         let entries = entries.filter(|entries| entries.groups.contains_key(&id));
         entries.unwrap_or(&self.logs)
     }
 
-    /// Whether it is the directory of this member.
+    /// Returns whether the directory belongs to `peer`.
     pub fn is(&self, peer: &PeerId) -> bool {
         self.directory.node().parse().as_ref() == Ok(peer)
     }
 
-    /// Whether there are logs of other groups than these.
+    /// Returns whether the directory has logs of any group outside `groups`.
     pub fn has_others(&self, groups: &[String]) -> bool {
         let known: Vec<GroupId> = groups.iter().map(|group| group_id(group)).collect();
         let is_known = |id: &GroupId| known.contains(id) || known.contains(&companion(*id));
         !self.logs.groups.keys().all(is_known)
     }
 
-    /// What was there of a group's log when the directory was opened.
+    /// Returns a group's log as it was when the directory was opened.
+    ///
     /// # Errors
-    /// It is damaged.
+    ///
+    /// Fails if the log or its snapshot is corrupt.
     pub fn log(&self, group: &str) -> Result<StoppedLog, StartError> {
         let directory = self.group_directory(group);
         let id = group_id(group);
@@ -185,9 +196,11 @@ impl Stopped {
         })
     }
 
-    /// Begins to write a group's snapshot.
+    /// Starts writing a snapshot for a group.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if the snapshot file cannot be created.
     pub fn snapshot(&self, group: &str, meta: SnapshotMeta) -> io::Result<NewSnapshot> {
         let directory = self.group_directory(group);
         let temporary = snapshot::begin(&directory, meta.last.index, Source::Taken)?;
@@ -198,9 +211,12 @@ impl Stopped {
         })
     }
 
-    /// Begins a group's log after the entry `after`, which its snapshot holds, in a term.
+    /// Initializes a group's log in `term`, starting after the entry `after` that its snapshot
+    /// covers.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if the write-ahead log cannot be written.
     pub fn begin_log(&mut self, group: &str, term: u64, after: LogId) -> Result<(), StartError> {
         self.write(
             group,
@@ -215,9 +231,11 @@ impl Stopped {
         )
     }
 
-    /// Writes entries that follow those that are there.
+    /// Appends entries to a group's log.
+    ///
     /// # Errors
-    /// They do not follow, or the disk.
+    ///
+    /// Fails if the entries would leave a gap or cannot be written.
     pub fn append(&mut self, group: &str, entries: Vec<Entry>) -> Result<(), StartError> {
         self.write(
             group,
@@ -238,9 +256,11 @@ impl Stopped {
         Ok(())
     }
 
-    /// Makes all of it durable.
+    /// Syncs all writes to disk.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if the sync fails.
     pub fn synced(&mut self) -> Result<(), StartError> {
         for logs in std::iter::once(&mut self.logs).chain(&mut self.entries) {
             logs.wal.sync()?;
@@ -248,16 +268,21 @@ impl Stopped {
         Ok(())
     }
 
-    /// Its node begins a cluster of its own: members of another one do not take part, whatever logs and names they have.
+    /// Assigns a new random cluster name, so that members of any other cluster are rejected
+    /// regardless of their logs and names.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if the `node` file cannot be written.
     pub fn begin_cluster(&mut self) -> Result<(), StartError> {
         Ok(self.directory.set_cluster(&format!("{:016x}", random()))?)
     }
 
-    /// Makes all of it durable: a node may start with it.
+    /// Syncs all writes and marks the directory as complete, so that a node can start from it.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if a write or sync fails.
     pub fn finish(mut self) -> Result<(), StartError> {
         self.synced()?;
         if self.entries.is_some() {
@@ -266,7 +291,7 @@ impl Stopped {
         Ok(self.directory.log_begun()?)
     }
 
-    /// Gives the directory to a node of another name.
+    /// Syncs all writes and changes the node name stored in the directory.
     pub(crate) fn rename(mut self, node: &PeerId) -> Result<(), StartError> {
         self.synced()?;
         Ok(self.directory.rename(&node.to_string())?)
@@ -286,12 +311,12 @@ impl Stopped {
 }
 
 impl StoppedLog {
-    /// The highest term that the node knows.
+    /// Returns the node's stored term.
     pub fn term(&self) -> u64 {
         self.start.hard_state.term
     }
 
-    /// Its last entry; zero if there is none.
+    /// Returns the ID of the last entry, or zero if there is none.
     pub fn last(&self) -> LogId {
         let last = self.start.log.last.max(self.after());
         match self.reader.term(self.id, last) {
@@ -304,20 +329,22 @@ impl StoppedLog {
         }
     }
 
-    /// The members as the log names them last; None in a log that nobody has led.
+    /// Returns the latest configuration, or `None` if the log has never had a leader.
     pub fn members(&self) -> Option<&Configuration> {
         self.start.members()
     }
 
-    /// The index of the last entry that the newest snapshot holds; 0 if there is none.
+    /// Returns the last index in the newest snapshot, or 0 if there is none.
     pub fn after(&self) -> u64 {
         let snapshot = self.start.snapshot.as_ref();
         snapshot.map_or(0, |snapshot| snapshot.last.index)
     }
 
-    /// The newest snapshot, and its state, whose checksum is right.
+    /// Returns the metadata and state of the newest snapshot, after verifying its checksum.
+    ///
     /// # Errors
-    /// It is damaged.
+    ///
+    /// Fails if the snapshot is corrupt or unreadable.
     pub fn snapshot(&self) -> Result<Option<(&SnapshotMeta, BufReader<fs::File>)>, StartError> {
         let Some(meta) = &self.start.snapshot else {
             return Ok(None);
@@ -334,9 +361,12 @@ impl StoppedLog {
         }
     }
 
-    /// Entries from index `from` on, about so many bytes of them and at least one; none after the last one.
+    /// Reads entries from index `from`, up to about `bytes_max` bytes but at least one. Returns no
+    /// entries past the end.
+    ///
     /// # Errors
-    /// They are damaged.
+    ///
+    /// Fails if the entries are corrupt or unreadable.
     pub fn entries(&self, from: u64, bytes_max: u64) -> Result<Vec<Entry>, StartError> {
         if from > self.start.log.last {
             return Ok(Vec::new());
@@ -364,9 +394,11 @@ impl io::Write for NewSnapshot {
 }
 
 impl NewSnapshot {
-    /// Makes it durable, and the group's snapshot.
+    /// Syncs the snapshot and makes it the group's current one.
+    ///
     /// # Errors
-    /// The disk.
+    ///
+    /// Fails if a write or sync fails.
     pub fn finish(self) -> io::Result<()> {
         let sum = self.file.sync()?;
         snapshot::finish_data(&self.directory, &self.meta, sum, Source::Taken)
@@ -442,7 +474,7 @@ mod tests {
             Err(StartError::Directory(DirectoryError::HasLogs(_)))
         ));
 
-        // A snapshot that was changed is not copied.
+        // A corrupt snapshot must not be copied.
         let data = path
             .join("groups")
             .join(GROUP)

@@ -1,5 +1,5 @@
-//! Messages to nodes of ours travel in batches: what all groups have to say to a node in one turn is one frame. Answers go back
-//! on the connection on which their requests came.
+//! Message batching between Diwan nodes. All messages for one node in one round of the event loop
+//! share a frame. Responses use the connection on which their requests arrived.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use diwan_wal::GroupId;
 
 use crate::peers::{CODEC, node_of};
 
-/// A batch leaves before its turn ends once it has so many bytes.
+/// Size at which a batch is sent without waiting for the end of the round.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Batches that gather in this turn, by the connection on which they will leave.
+/// Batches being accumulated in this round, by destination.
 #[derive(Default)]
 pub(crate) struct Outboxes {
     open: HashMap<SocketAddr, (Peer, Vec<u8>)>,
-    /// Batches that were sent, and messages in them.
+    /// Number of batches sent, and number of messages in them.
     pub(crate) sent: (u64, u64),
 }
 
@@ -32,7 +32,7 @@ impl Outboxes {
             .open
             .entry(addr)
             .or_insert_with(|| (peer.clone(), Vec::new()));
-        // All messages between members have their number.
+        // This cannot fail, because every Raft message has a class number.
         batch::push(content, token, group, message);
         self.sent.1 += 1;
         if content.len() >= BATCH_BYTES
@@ -51,7 +51,7 @@ impl Outboxes {
     }
 }
 
-/// What cannot be sent is lost: whoever waits for an answer finds out.
+/// Sends a batch. If that fails, the batch is dropped and its requests time out.
 fn send(peer: &Peer, content: &[u8]) {
     let sent = peer.oneway(|frame, id| {
         let mut writer =
@@ -62,11 +62,11 @@ fn send(peer: &Peer, content: &[u8]) {
             .map_err(|error| CallError::Unsendable(error.to_string()))
     });
     if let Err(error) = sent {
-        tracing::debug!(%error, "a batch was not sent");
+        tracing::debug!(%error, "failed to send a message batch");
     }
 }
 
-/// A request in a batch that has no answer yet.
+/// A batched request that has no response yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Open {
     pub(crate) place: usize,
@@ -74,11 +74,11 @@ pub(crate) struct Open {
     pub(crate) to: PeerId,
 }
 
-/// Requests in batches that wait for their answers.
+/// Batched requests that are waiting for responses.
 #[derive(Default)]
 pub(crate) struct OpenRequests {
     open: HashMap<(usize, Token), PeerId>,
-    /// By how long their senders wait, in the order in which they left.
+    /// Deadline queues by timeout duration, each in send order.
     queues: BTreeMap<Duration, VecDeque<(Time, usize, Token)>>,
 }
 
@@ -90,12 +90,13 @@ impl OpenRequests {
         queue.push_back((now + timeout, place, token));
     }
 
-    /// An answer has come. To whom the request went, if it is open.
+    /// Removes a pending request when its response arrives. Returns the recipient if the request
+    /// was pending.
     pub(crate) fn take(&mut self, place: usize, token: Token) -> Option<PeerId> {
         self.open.remove(&(place, token))
     }
 
-    /// Requests that waited too long.
+    /// Removes and returns the requests that have timed out.
     pub(crate) fn expire(&mut self, now: Time) -> Vec<Open> {
         let mut expired = Vec::new();
         for queue in self.queues.values_mut() {
@@ -112,7 +113,7 @@ impl OpenRequests {
         expired
     }
 
-    /// When `expire` has something to do at the latest.
+    /// Returns the latest time at which `expire` must be called next.
     pub(crate) fn next_deadline(&self) -> Time {
         let fronts = self.queues.values().filter_map(VecDeque::front);
         fronts
@@ -121,7 +122,7 @@ impl OpenRequests {
             .unwrap_or(Time::NEVER)
     }
 
-    /// Requests to a node whose connection broke.
+    /// Removes and returns the requests to a node whose connection broke.
     pub(crate) fn lost(&mut self, node: &PeerId) -> Vec<Open> {
         let lost = self.open.extract_if(|_, to| node_of(to) == *node);
         lost.map(|((place, token), to)| Open { place, token, to })
@@ -129,7 +130,7 @@ impl OpenRequests {
     }
 }
 
-/// Reads a batch; what is damaged ends it.
+/// Iterates over the items of a batch, stopping after the first corrupt one.
 pub(crate) fn read(content: &[u8]) -> impl Iterator<Item = Result<batch::Item, batch::BatchError>> {
     batch::read(content)
 }

@@ -1,5 +1,7 @@
-//! What a new release changes in a log's commands counts once the programs of all members know it. The leader asks them, and raises
-//! the log's version by an entry, so that it counts from one place on everywhere.
+//! Command version upgrades.
+//!
+//! A new command version takes effect once all members support it. The leader queries them and then
+//! raises the version with a log entry, so all replicas switch at the same index.
 
 use std::collections::HashMap;
 use std::rc::Weak;
@@ -14,19 +16,19 @@ use tokio::task::JoinSet;
 
 use crate::node::Node;
 
-/// What a leader asks the other members: the name of a log; the answer is the newest version of its commands that their program
-/// carries out, as u32.
+/// Class of the version query. The request is a log name, and the response is the highest supported
+/// command version as a `u32`.
 pub(crate) const VERSION: &str = "diwan.Version";
-/// So often members are asked, until the version is this program's newest. A node that has just started asks sooner, so that a new log is of
-/// the newest version before much is done with it.
+/// Interval between version queries while a log is below this binary's version. The interval starts
+/// shorter, so that a new log is upgraded before it is used much.
 const PAUSE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// An answer that takes longer is none.
+/// Timeout of a version query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Raises the versions of the logs that a node leads, for as long as there is the node.
+/// Upgrades the command version of the logs that this node leads, until the node stops.
 pub(crate) async fn raise_all(node: Weak<Node>) {
-    // Logs that stay at an older version, and for whom: told once.
+    // The member that blocks each log's upgrade, so that the warning is logged only once.
     let mut held_back = HashMap::new();
     let mut pause = FIRST_PAUSE;
     loop {
@@ -45,7 +47,7 @@ pub(crate) async fn raise_all(node: Weak<Node>) {
                 continue;
             };
             if held_back.get(&log) != Some(&member) {
-                tracing::warn!(log, %member, "a newer version of the log's commands waits for this member: upgrade it, start it or remove it");
+                tracing::warn!(log, %member, "this member blocks the upgrade of the log's command version; upgrade, start or remove it");
             }
             still.insert(log, member);
         }
@@ -53,7 +55,8 @@ pub(crate) async fn raise_all(node: Weak<Node>) {
     }
 }
 
-/// Raises a log's version as far as all members know it. Otherwise returns who does not know a newer one, or does not say so.
+/// Raises a log's version to the highest that all members support. Returns the log and a member if
+/// that member is too old or does not respond.
 async fn raise(node: Weak<Node>, log: String, versions: Versions) -> Option<(String, PeerId)> {
     let mut newest = versions.program;
     for member in node.upgrade()?.members(&log) {
@@ -70,14 +73,15 @@ async fn raise(node: Weak<Node>, log: String, versions: Versions) -> Option<(Str
             return Some((log, member));
         }
     }
-    // Whatever comes of it is seen in a second.
+    // Ignore the outcome, because the next round checks again.
     node.upgrade()?
         .propose_as(&log, Kind::Version(newest), Bytes::new(), Box::new(drop));
     None
 }
 
 impl Node {
-    /// The logs that this node leads, and whose version is older than its program's.
+    /// Returns the logs that this node leads and whose version is below the one this binary
+    /// supports.
     fn behind(&self) -> Vec<(String, Versions)> {
         let mut behind = Vec::new();
         let mut look = |log: &String, leads: bool, versions: Versions| {
@@ -92,7 +96,7 @@ impl Node {
         behind
     }
 
-    /// Another node asks; 0 where there is no such log.
+    /// Responds to a version query. The version is 0 if this node does not have the log.
     pub(crate) fn tell_version(&self, log: &[u8], mut responder: Responder) {
         let versions = |log| match self.place_of(log) {
             Some(place) => Some(self.with_group(place, |hosted| hosted.machine.versions())),
@@ -100,7 +104,7 @@ impl Node {
         };
         let versions = std::str::from_utf8(log).ok().and_then(versions);
         let known = versions.map_or(0, |it| it.program).to_be_bytes();
-        // Four bytes always fit.
+        // Four bytes always fit in a frame.
         let _ = responder.send(Status::Success, &[], |writer| {
             writer.content().extend_from_slice(&known);
         });

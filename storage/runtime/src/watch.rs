@@ -1,6 +1,8 @@
-//! One ping between two nodes, however many groups they share: while all nodes of a group answer, the group may be silent.
-//! It is JRaft's own ping, whose answer says in its text which start of which program it comes from; a node of JRaft
-//! answers with no text.
+//! Liveness pings between nodes, shared by all their groups. A group may stay quiescent while all
+//! its nodes respond.
+//!
+//! The ping is JRaft's own. A Diwan node puts its incarnation in the response text, and a JRaft
+//! node sends no text.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,19 +18,21 @@ use crate::peers::node_of;
 
 const PROGRAM: &str = "diwan ";
 
-/// What a node knows of the others.
+/// Liveness state of the other nodes.
 pub(crate) struct Watch {
     liveness: Liveness<PeerId>,
-    /// When it is to be found out anew which nodes there are: never, unless members of a group changed.
+    /// Time at which the set of watched nodes is recomputed. `Time::NEVER` unless a membership has
+    /// changed.
     collect_at: Time,
     collected: Time,
-    /// Drawn at the start.
+    /// Random ID of this run of the node.
     incarnation: u64,
     timeout: Duration,
 }
 
 impl Watch {
-    /// A node is silent once no ping was answered for `timeout`.
+    /// Creates a tracker that considers a node unresponsive after `timeout` without a ping
+    /// response.
     pub(crate) fn new(timeout: Duration, incarnation: u64) -> Self {
         Self {
             liveness: Liveness::new(timeout),
@@ -39,7 +43,8 @@ impl Watch {
         }
     }
 
-    /// Members of a group changed. Where there are many groups this happens often, and all are looked at then: not at once.
+    /// Schedules recomputing the watched nodes. The work is rate-limited, because it visits all
+    /// groups.
     pub(crate) fn members_changed(&mut self) {
         self.collect_at = self.collected + self.timeout / 4;
     }
@@ -48,7 +53,7 @@ impl Watch {
         self.liveness.next_deadline().min(self.collect_at)
     }
 
-    /// The answer to a ping.
+    /// Returns the response to a ping.
     pub(crate) fn pong(&self) -> Message {
         Message::ErrorResponse(ErrorResponse {
             error_code: 0,
@@ -57,7 +62,7 @@ impl Watch {
     }
 }
 
-/// The incarnation in the answer to a ping, if it comes from a node of ours.
+/// Extracts the incarnation from a ping response. Returns `None` unless it comes from a Diwan node.
 fn incarnation_in(pong: &Message) -> Option<u64> {
     let Message::ErrorResponse(response) = pong else {
         return None;
@@ -67,7 +72,7 @@ fn incarnation_in(pong: &Message) -> Option<u64> {
 }
 
 impl Node {
-    /// Pings whom it is time to ping. Returns when to come again.
+    /// Sends the pings that are due. Returns the time of the next check.
     pub(crate) fn watch_nodes(self: &Rc<Self>, now: Time) -> Time {
         let mut watch = self.watch.borrow_mut();
         if now < watch.next_deadline() {
@@ -95,7 +100,7 @@ impl Node {
         drop(watch);
         if !silent.is_empty() {
             let names: Vec<String> = silent.iter().map(PeerId::to_string).collect();
-            tracing::info!(node = %self.id, silent = ?names, "nodes do not answer");
+            tracing::info!(node = %self.id, silent = ?names, "nodes are not responding to pings");
             self.tell_groups();
         }
         for node in ping {
@@ -123,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Tells every group whether all its nodes answer.
+    /// Notifies each group whether all of its nodes respond.
     fn tell_groups(&self) {
         let own = node_of(&self.id);
         let watch = self.watch.borrow();

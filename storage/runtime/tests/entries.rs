@@ -1,4 +1,5 @@
-//! Groups that keep their entries: what the state refers to is there to be read, on members that came late, too.
+//! Tests of groups that retain their entries. Entries that the state refers to must be readable,
+//! also on members that joined late.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::VecDeque;
@@ -15,7 +16,8 @@ use crate::support::{WAIT_TIMEOUT, group, names};
 
 const GROUP: &str = "kept";
 
-/// Refers to the newest entries, as many as the newest one says, and answers where they are.
+/// State machine that refers to the newest N entries, with N taken from the last command, and
+/// responds with their indexes.
 #[derive(Default)]
 struct Window(VecDeque<u64>);
 
@@ -71,7 +73,7 @@ fn start(root: &Path, id: &PeerId, ids: &[PeerId]) -> NodeHandle {
     diwan_runtime::start(options, vec![kept, group("other", ids)]).unwrap()
 }
 
-/// Commits an entry after which so many are referred to; where they are.
+/// Commits an entry that sets the window to `keep` entries. Returns their indexes.
 async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
     let data = Bytes::from([&[keep], text.as_bytes()].concat());
     let began = Instant::now();
@@ -81,7 +83,10 @@ async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
                 return indexes(&committed.answer);
             }
         }
-        assert!(began.elapsed() < WAIT_TIMEOUT, "nobody commits");
+        assert!(
+            began.elapsed() < WAIT_TIMEOUT,
+            "no node committed the command in time"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -130,12 +135,12 @@ async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
     }
     assert_eq!(kept.len(), 50);
     for node in &nodes {
-        // Not all that was written, and not less than what is needed.
+        // The log is compacted but still has all needed entries.
         let entries = snapshot(node).await;
         assert!((50..200).contains(&entries), "{entries}");
     }
 
-    // The third member has nothing, and one of the others begins again.
+    // Start the empty third member and restart one of the others.
     nodes.push(start(root.path(), &ids[2], &ids));
     nodes[0].stop().await;
     nodes[0] = start(root.path(), &ids[0], &ids);
@@ -150,7 +155,7 @@ async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
         assert!(node.entries("other").await.is_none());
     }
 
-    // What nobody needs goes.
+    // Entries that are no longer needed are deleted.
     commit(&nodes, 0, "").await;
     for node in &nodes {
         while snapshot(node).await > 1 {
@@ -175,7 +180,12 @@ async fn what_the_state_refers_to_outlives_snapshots_restarts_and_members() {
     let refused = diwan_runtime::start(options, vec![kept])
         .map(drop)
         .unwrap_err();
-    assert!(refused.to_string().contains("its log is gone"), "{refused}");
+    assert!(
+        refused
+            .to_string()
+            .contains("its write-ahead log is missing"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -227,7 +237,7 @@ async fn a_log_that_is_copied_loses_nothing() {
     let from = copy.after.index + 1;
     let copied = copy.entries(from, u64::MAX).unwrap();
     assert_eq!(copied.len() as u64, copy.last.index + 1 - from);
-    // Afterwards the log is shortened as before.
+    // After the copy is dropped, the log is compacted again.
     drop(copy);
     while snapshot(&node).await > 1 {
         commit(&nodes, 0, "").await;

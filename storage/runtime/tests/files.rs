@@ -1,4 +1,4 @@
-//! A group whose snapshots are files with names of the application's own, as JRaft's applications have them.
+//! Tests of snapshots that consist of files named by the application, as in JRaft.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read};
@@ -9,7 +9,8 @@ use diwan_runtime::GroupOptions;
 
 use crate::support::*;
 
-/// Counts its commands; its snapshot has the count in one file, as many bytes in another one, and one that is empty.
+/// State machine that counts commands. Its snapshot has a file with the count, a file with that
+/// many bytes, and an empty file.
 #[derive(Default)]
 struct TwoFiles(u64);
 
@@ -81,7 +82,7 @@ async fn a_member_takes_a_snapshot_of_several_files() {
     let installed = nodes[2].metrics().await.groups[0].status.counters;
     assert_eq!(installed.snapshots_installed, 1);
     assert_eq!(commit(&nodes, "files").await, 6);
-    // What came is what it starts with.
+    // After a restart, the node recovers from the fetched snapshot.
     nodes.pop().unwrap().handle.stop().await;
     nodes.push(start());
     nodes[2]

@@ -1,4 +1,5 @@
-//! A member whose state machine takes long to load a snapshot: its node goes on meanwhile, and the state machine hears of it afterwards.
+//! Tests that a node keeps running while a state machine slowly loads a snapshot, and that the
+//! machine receives the missed events afterwards.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_log::Event;
@@ -38,7 +39,7 @@ async fn a_node_goes_on_while_a_state_machine_loads() {
     late.until("loading", |it| it.groups[1].snapshot_loading)
         .await;
 
-    // Another group's commands are carried out there, and another node leads the one that is away.
+    // Meanwhile the node applies another group's commands, and the loading group gets a new leader.
     let count = commit(&nodes, "other").await;
     late.until("the other group's commands", |it| {
         it.groups[0].status.applied > count

@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program: it links once.
+//! Integration tests of this crate, combined into one binary so that they link once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod entries;

@@ -1,4 +1,4 @@
-//! Nodes on loopback, and what other members may do to them.
+//! Tests of nodes on loopback, including invalid input from other members.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::RefCell;
@@ -22,7 +22,7 @@ use diwan_runtime::{GroupOptions, NodeHandle, NodeMetrics, NodeOptions, StartErr
 const GROUP: &str = "words";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// All that was said.
+/// State machine that concatenates all commands.
 #[derive(Default)]
 struct Words(Vec<u8>);
 
@@ -43,7 +43,7 @@ impl StateMachine for Words {
     }
 }
 
-/// A member on an address of loopback that nobody uses.
+/// Returns a peer ID with a free loopback port.
 fn free_peer() -> PeerId {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     PeerId::new("127.0.0.1", listener.local_addr().unwrap().port())
@@ -72,7 +72,7 @@ async fn status(node: &NodeHandle) -> Status {
     status_of(node, GROUP).await
 }
 
-/// Waits for what must come.
+/// Polls `look` until it returns a value. Panics on timeout.
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let begin = std::time::Instant::now();
     loop {
@@ -84,7 +84,7 @@ async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     }
 }
 
-/// The node that leads a group.
+/// Waits for a group to have a leader and returns that node.
 async fn leader<'a>(nodes: &[&'a NodeHandle], group: &'static str) -> &'a NodeHandle {
     until("a leader", async || {
         for node in nodes {
@@ -116,7 +116,7 @@ async fn metrics(node: &NodeHandle) -> NodeMetrics {
     node.ask(|node| node.metrics()).await.unwrap()
 }
 
-/// Sends a message as JRaft does and waits for the answer.
+/// Sends a message with JRaft's framing and waits for the response.
 async fn ask(client: &Client, message: &Message) -> Result<Message, CallError> {
     let call = client.peer().call(WAIT_TIMEOUT, |frame, id| {
         let head = Head::request(id, 1, 20_000);
@@ -131,7 +131,7 @@ async fn ask(client: &Client, message: &Message) -> Result<Message, CallError> {
     Ok(Message::decode(frame.class, Bytes::copy_from_slice(frame.content)).unwrap())
 }
 
-/// Hands on the items of batches.
+/// Handler that forwards the items of received batches to a channel.
 struct Answers(tokio::sync::mpsc::UnboundedSender<batch::Item>);
 
 impl Handler for Answers {
@@ -174,7 +174,7 @@ async fn an_entry_with_a_wrong_checksum_is_refused_and_taken_when_it_comes_again
     assert_eq!(error.error_code, 1015);
     let message = error.error_message.unwrap();
     assert!(
-        message.contains("entry 1 of term 1 is damaged"),
+        message.contains("entry 1 of term 1 is corrupt"),
         "{message}"
     );
     assert_eq!(status(&node).await.last.index, 0);
@@ -189,7 +189,7 @@ async fn an_entry_with_a_wrong_checksum_is_refused_and_taken_when_it_comes_again
     assert!(answer.success);
     assert_eq!(status(&node).await.last.index, 1);
 
-    // The same in a batch, as nodes of ours speak: its sender is told, too.
+    // Send the corrupt entry in a batch, as Diwan nodes do. The sender also gets an error.
     let (told, mut answers) = tokio::sync::mpsc::unbounded_channel();
     let handler: HandlerFactory = Arc::new(move || Rc::new(Answers(told.clone())));
     let options = ClientOptions {
@@ -252,7 +252,7 @@ async fn all_groups_together_keep_to_the_nodes_memory_and_a_late_member_gets_all
         }
     }
     for node in [&one, &two] {
-        // 1.9 MB were said, and the last entry of a group may not be applied yet.
+        // 1.9 MB were proposed, and a group's last entry may not be applied yet.
         let counted = metrics(node).await;
         let held = counted.held.cache_bytes;
         assert!(held <= CACHE_BYTES_MAX, "{held} bytes");
@@ -288,7 +288,7 @@ async fn what_is_proposed_in_all_groups_is_bounded() {
     for group in ["one", "two"] {
         leader(&[&node], group).await;
     }
-    // All in one turn, before the disk can be done.
+    // Propose all commands in one round, before any disk write can finish.
     let outcomes = node
         .ask(|node| {
             let outcomes = Rc::new(RefCell::new(Vec::new()));
@@ -316,7 +316,7 @@ async fn what_is_proposed_in_all_groups_is_bounded() {
     node.stop().await;
 }
 
-/// Flips a bit of each newest snapshot of a member; flipping it again mends it.
+/// Flips a bit in each snapshot of a member. A second call undoes the corruption.
 fn flip(root: &Path, peer: &PeerId) {
     let group = root
         .join(peer.port().to_string())
@@ -330,7 +330,7 @@ fn flip(root: &Path, peer: &PeerId) {
     }
 }
 
-/// The names of what lies in a group's directory.
+/// Returns the names of the entries in a group's directory.
 fn snapshots(group: &Path) -> Vec<String> {
     let Ok(found) = std::fs::read_dir(group) else {
         return Vec::new();
@@ -339,7 +339,8 @@ fn snapshots(group: &Path) -> Vec<String> {
     names.collect()
 }
 
-/// What is kept of an entry besides its command counts, or a log of small commands would be many times as large as was said.
+/// The per-entry overhead counts towards the snapshot threshold. Otherwise a log of small commands
+/// would grow to many times the configured size.
 #[tokio::test]
 async fn small_commands_are_worth_their_place_in_the_log() {
     let root = tempfile::tempdir().unwrap();
@@ -368,7 +369,7 @@ async fn a_damaged_snapshot_is_not_installed_and_not_kept_and_pulled_again() {
         let mut group = group(&[&peers[0], &peers[1], &peers[2]]);
         group.snapshot_keep_entries = 0;
         let mut options = NodeOptions::new(id.clone(), root.path().join(id.port().to_string()));
-        // A piece has 128 KiB, and a tenth of this goes at once.
+        // A chunk has 128 KiB, and the burst size is a tenth of this rate.
         options.snapshot_bytes_per_second = (*id != peers[2]).then_some(2 << 20);
         start(options, vec![group]).unwrap()
     };
@@ -412,7 +413,7 @@ async fn a_damaged_snapshot_is_not_installed_and_not_kept_and_pulled_again() {
         node.stop().await;
     }
 
-    // A node that starts compares the checksum while it loads.
+    // A starting node verifies the checksum while it loads the snapshot.
     let copy = root.path().join("copy").join(peers[2].port().to_string());
     copy_all(&root.path().join(peers[2].port().to_string()), &copy);
     let begin = || {

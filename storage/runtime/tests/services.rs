@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
-//! What nodes say to each other beside Raft: services of any kind, and proposals that find their leader.
+//! Tests of service requests and forwarded proposals between nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn a_service_answers_other_nodes_at_once_or_later_and_strangers_not_at_all
         one.handle
             .call(ids[1].clone(), CLASS, content, WAIT_TIMEOUT)
     };
-    // There is the other node, and there is no such service.
+    // Wait until the other node is reachable and reports that it has no such service.
     while !call("too early")
         .await
         .unwrap_err()

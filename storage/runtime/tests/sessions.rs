@@ -1,5 +1,5 @@
-//! A client of three real nodes, whose leader stops again and again, adds each number once however often it has to ask; and the
-//! log's time goes on where it was.
+//! Tests that a retrying client's commands are applied once, and that log time is continuous, while
+//! the leader of three nodes restarts repeatedly.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read, Write};
@@ -69,7 +69,7 @@ async fn add(node: &NodeHandle, once: Once, number: u8) -> Result<Committed, Pro
             let _ = tell.send(result);
         });
     });
-    // A node that stops tells nobody.
+    // A stopping node may never respond.
     match tokio::time::timeout(Duration::from_secs(2), told).await {
         Ok(Ok(result)) => result,
         _ => Err(ProposalError::Unknown),
@@ -126,7 +126,7 @@ async fn each_command_is_carried_out_once() {
         if round % 40 == 20
             && let Some(at) = leader(&nodes).await
         {
-            // It stops with the command on its way, and comes back.
+            // Stop the leader while the command is in flight, then restart it.
             let node = nodes[at].0.clone();
             let (_, result) = tokio::join!(
                 node.stop(),
@@ -135,7 +135,7 @@ async fn each_command_is_carried_out_once() {
             answer = result.ok();
             nodes[at] = start(&members[at], &members, data.path());
         }
-        // Asks once more even when it has the answer.
+        // Retry once more even after receiving the response.
         let mut again = true;
         for (node, _) in nodes.clone().iter().cycle() {
             tries += 1;
@@ -162,7 +162,7 @@ async fn each_command_is_carried_out_once() {
     let metrics = nodes[leading].0.ask(|node| node.metrics()).await.unwrap();
     assert_eq!(metrics.groups[0].sessions, 1);
     assert_ne!(metrics.groups[0].time, LogTime(0));
-    // What is settled is forgotten: it can be told from what was never carried out.
+    // The response to a settled command is discarded, but its retry gets a distinct error.
     let old = Once {
         sequence: 3,
         ..numbers.again(0)

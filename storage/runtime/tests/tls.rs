@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
-//! Nodes with mutual TLS, with certificates made on the spot.
+//! Tests of mutual TLS between nodes, with generated certificates.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +12,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::support::*;
 
-/// An authority and a certificate of it for `name`, as files.
+/// Writes a CA and a certificate for `name` signed by it to files.
 fn make(folder: &Path, name: &str) -> (PathBuf, PathBuf, PathBuf) {
     std::fs::create_dir_all(folder).unwrap();
     let key = KeyPair::generate().unwrap();

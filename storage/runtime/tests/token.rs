@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
-//! The cluster token on real sockets: who knows it takes part, who does not is refused and counted.
+//! Tests of the cluster token on real sockets. Peers without the token are rejected and counted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +26,7 @@ fn leader_of(group: &str) -> Message {
     })
 }
 
-/// What another member could say about a group, and what anybody could ask.
+/// Returns sample Raft and CLI requests for a group.
 fn requests(group: &str, to: &PeerId) -> Vec<Message> {
     let (group_id, server_id, peer_id) =
         (group.to_owned(), "127.0.0.1:9".to_owned(), to.to_string());
@@ -76,7 +76,7 @@ fn requests(group: &str, to: &PeerId) -> Vec<Message> {
 
 #[tokio::test]
 async fn nodes_with_one_token_commit() {
-    // By address, and by a name that must be looked up.
+    // Test with an IP address and with a host name.
     for host in ["127.0.0.1", "localhost"] {
         let ids = names(host, 3);
         let nodes: Vec<Node> = ids
@@ -97,7 +97,7 @@ async fn nodes_with_one_token_commit() {
                 (0, 0, 0)
             );
         }
-        // Operators are held to the same.
+        // Operators also need the token.
         let mut operator = CliClient::new(WAIT_TIMEOUT, token(SECRET), None).unwrap();
         operator.leader("g", &ids[..1]).await.unwrap();
         let mut stranger = CliClient::new(WAIT_TIMEOUT, None, None).unwrap();
@@ -111,7 +111,7 @@ async fn nodes_with_one_token_commit() {
     }
 }
 
-/// A third member that does not know the token stays outside, and the other two go on without it.
+/// A third member without the right token is excluded, and the other two continue without it.
 async fn third_member_with(other: Option<ClusterToken>) {
     let ids = names("127.0.0.1", 3);
     let start = |id, token| Node::start(id, vec![group("g", &ids)], |it| it.token = token);
@@ -130,7 +130,7 @@ async fn third_member_with(other: Option<ClusterToken>) {
         .await;
     }
     third
-        .until("refuses, too", |it| {
+        .until("a rejected handshake", |it| {
             it.hellos_refused > 0 && (!has_token || it.hellos_failed > 0)
         })
         .await;
@@ -162,7 +162,7 @@ async fn a_listed_member_without_a_token_takes_part() {
         Node::start(&ids[0], listed(&ids), |it| it.token = token(SECRET)),
         Node::start(&ids[1], vec![group("g", &ids)], |_| {}),
     ];
-    // Both are needed for a majority.
+    // Both nodes are needed for a majority.
     assert_eq!(commit(&nodes, "g").await, 1);
     for node in &nodes {
         let it = node.metrics().await;
@@ -217,7 +217,7 @@ async fn what_jraft_says_is_taken_for_groups_that_list_its_address() {
     assert_eq!(metrics.untokened, refused.len() as u64);
     let closed = metrics.groups.iter().find(|it| it.name == "closed");
     assert!(closed.unwrap().status.term < 1_000);
-    // The application's own requests are its own matter.
+    // Application requests do not require the token.
     let answer = call(&client, "application", b"").await.unwrap();
     assert!(answer.frame().class.is_empty());
     assert_eq!(nodes[0].metrics().await.untokened, refused.len() as u64);
@@ -235,7 +235,7 @@ async fn a_stranger_may_say_nothing_that_a_member_may() {
     for message in &requests {
         assert_eq!(code(&ask(&client, message).await), EACCES, "{message:?}");
     }
-    // A batch is refused before it is read: this one holds nothing.
+    // A batch is rejected before it is decoded, so even an empty one fails.
     let refused = call(&client, batch::CLASS, b"").await.unwrap();
     assert_eq!(
         refused.frame().class,
@@ -274,7 +274,7 @@ async fn a_recorded_handshake_is_worth_nothing_on_another_connection() {
         "{answer:?}"
     );
 
-    // The same two requests again, from somebody who only heard them.
+    // An eavesdropper replays the same two requests.
     let thief = raw(nodes[0].addr(), ClientOptions::default());
     assert!(matches!(
         greet(&thief, &first).await,
@@ -285,9 +285,9 @@ async fn a_recorded_handshake_is_worth_nothing_on_another_connection() {
         Ok(hello::Message::Refused(hello::Reason::OtherToken))
     );
     let metrics = nodes[0].metrics().await;
-    // The one request that is counted came before the proof.
+    // The one rejected request was sent before the handshake.
     assert_eq!((metrics.hellos_refused, metrics.untokened), (1, 1));
-    // There is no second try on a connection: it ends.
+    // The connection is closed after a failed handshake.
     let began = std::time::Instant::now();
     while thief.stats().connections_closed.load(Relaxed) == 0 {
         assert!(began.elapsed() < WAIT_TIMEOUT, "the connection lives on");

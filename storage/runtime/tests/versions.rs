@@ -1,5 +1,5 @@
-//! Nodes get a newer program one by one, while commands are proposed: what it changes counts on all replicas from the same command on,
-//! and not before the last one has it.
+//! Tests of a rolling upgrade under load. The new command version takes effect at the same index on
+//! all replicas, and only after the last node is upgraded.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read};
@@ -18,7 +18,7 @@ use crate::support::*;
 
 const GROUP: &str = "sum";
 
-/// The sum of its commands, and what each adds: 1, and 1000 from version 2 on.
+/// State machine that adds 1 per command in version 1, and 1000 from version 2 on.
 struct Sum {
     program: u32,
     sum: Arc<AtomicU64>,
@@ -31,7 +31,7 @@ impl StateMachine for Sum {
 
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         let adds = match (self.program, command.version) {
-            // It has never heard of anything else.
+            // A version 1 binary always uses the old behavior.
             (1, _) | (_, 1) => 1,
             _ => 1000,
         };
@@ -52,7 +52,7 @@ impl StateMachine for Sum {
     }
 }
 
-/// A log in an engine that waits for version 2 and never comes to it; it tells of each try.
+/// An external log that never reaches version 2 and reports each upgrade attempt.
 struct Waiting(mpsc::UnboundedSender<Kind>);
 
 impl ExternalLog for Waiting {
@@ -75,18 +75,19 @@ impl ExternalLog for Waiting {
     }
 }
 
-/// Waits until a node has asked the members of all logs that it leads.
+/// Waits until a node has queried the members' versions for all logs that it leads.
 async fn has_asked(node: &Node) {
     let (tell, mut told) = mpsc::unbounded_channel();
     node.handle
         .run(|node| node.host("waiting", std::rc::Rc::new(Waiting(tell))));
-    // Members are asked for all logs together: before the second try here they were for the others.
+    // All logs are queried in each round, so a second attempt here shows that a full round has
+    // finished.
     for _ in 0..2 {
         assert_eq!(told.recv().await, Some(Kind::Version(2)));
     }
 }
 
-/// Waits until `id` leads.
+/// Transfers leadership until `id` is the leader.
 async fn lead(nodes: &[Node], id: &PeerId) {
     let leads = |it: &NodeMetrics| it.id == *id && it.groups[0].leading;
     while !leads(&nodes[2].metrics().await) {
@@ -145,11 +146,11 @@ async fn what_a_program_changes_counts_once_the_last_node_has_it() {
     let sums: Vec<u64> = sums.iter().map(|sum| sum.load(Relaxed)).collect();
     assert_eq!(sums, [sums[0]; 3]);
 
-    // The program of before comes back, to the log and to a snapshot of it.
+    // Restart the old release, first on the upgraded log and then on a snapshot of it.
     nodes[0].handle.stop().await;
     let failed = start(0, 1).handle.failed().await;
     assert!(
-        failed.contains("start one that knows version 2"),
+        failed.contains("start a release that supports version 2"),
         "{failed}"
     );
     nodes[1].handle.run(|node| node.snapshot(GROUP));

@@ -1,12 +1,13 @@
-//! The log's time between its entries.
+//! Estimate of the log time between entries.
 
 use diwan_log::LogTime;
 use tokio::time::Instant;
 
-/// Tells when the leader has to say that time has passed. A log's time stands still between its entries; this one goes on with the node's.
+/// Estimates the current log time, so that the leader knows when to propose a tick. Log time
+/// advances only with entries, so this extrapolates it with the local clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// The time of the last entry, and when this node learnt of it.
+    /// Log time of the last entry, and the instant at which this node saw it.
     last: (LogTime, Instant),
 }
 
@@ -19,21 +20,22 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// Takes note of the time of the last entry.
+    /// Records the log time of the last entry.
     pub fn update(&mut self, last: LogTime) {
         if last != self.last.0 {
             self.last = (last, Instant::now());
         }
     }
 
-    /// The log's time now.
+    /// Returns the estimated current log time.
     pub fn now(&self) -> LogTime {
         let (last, at) = self.last;
         let passed_us = u64::try_from(at.elapsed().as_micros()).unwrap_or(u64::MAX);
         LogTime(last.0.saturating_add(passed_us))
     }
 
-    /// Whether `due` has come. Of a log whose time is not known, because all there is of it is a snapshot, the next entry will tell.
+    /// Returns whether `due` has been reached. Also returns true if the log time is unknown because
+    /// only a snapshot was loaded; the next entry provides it.
     pub fn is_due(&self, due: LogTime) -> bool {
         self.last.0.0 == 0 || self.now() >= due
     }
@@ -48,7 +50,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn time_goes_on_between_entries() {
         let mut clock = Clock::default();
-        assert!(clock.is_due(LogTime(9_000_000)), "nobody knows");
+        assert!(
+            clock.is_due(LogTime(9_000_000)),
+            "an unknown log time counts as due"
+        );
         clock.update(LogTime(5_000_000));
         tokio::time::advance(Duration::from_secs(3)).await;
         clock.update(LogTime(5_000_000));

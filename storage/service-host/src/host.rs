@@ -1,4 +1,5 @@
-//! The tasks next to a service's state: submitting commands, executing effects and keeping time.
+//! The tasks that run alongside a service's state: submitting commands, executing effects and
+//! keeping time.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -223,6 +224,11 @@ impl<S: Service> Host<S> {
             tokio::task::yield_now().await;
         }
         let service = std::any::type_name::<S>();
-        tracing::info!(service, epoch, outstanding = count, "this node leads");
+        tracing::info!(
+            service,
+            epoch,
+            outstanding = count,
+            "this node is now the leader"
+        );
     }
 }

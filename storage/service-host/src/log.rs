@@ -28,8 +28,15 @@ pub enum AttemptError {
     #[error("{0}")]
     Rejected(String),
     /// The entry may have been applied, or may be applied later.
-    #[error("outcome unknown: {0}")]
+    #[error("{}", unknown_outcome(.0))]
     Unknown(String),
+}
+
+/// Formats the message for an unknown outcome. `why` may be the log's own message, which already
+/// has the suffix.
+pub(crate) fn unknown_outcome(why: &str) -> String {
+    const SUFFIX: &str = "; the write may or may not have been applied";
+    format!("{}{SUFFIX}", why.trim_end_matches(SUFFIX))
 }
 
 /// Appends entries to one replicated log.

@@ -1,4 +1,4 @@
-//! A service's state between the log that changes it and those who look at it.
+//! A service's state on one node, shared between the log that changes it and its readers.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -13,31 +13,31 @@ use tokio::sync::{Notify, mpsc};
 use crate::clock::Clock;
 use crate::service::{Context, Output, Service};
 
-/// What a replica tells its host, on the log's thread.
+/// Notification from a replica to its host, sent on the log's thread.
 pub enum Signal<S: Service> {
-    /// This node leads.
+    /// This node became the leader.
     Leads {
-        /// Its leadership.
+        /// The new leader epoch.
         epoch: u64,
     },
-    /// It does not: another one does, if one is known.
+    /// This node is a follower. The value is the leader, if known.
     Follows(Option<Leader>),
-    /// Work for the leader: other nodes are not told.
+    /// Effects to execute. Sent only on the leader.
     Effects(Vec<S::Effect>),
-    /// What every node is told.
+    /// Events for local waiters. Sent on every node.
     Events(Vec<S::Event>),
 }
 
-/// The node that leads a log.
+/// The current leader of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its name.
+    /// Name of the leader's node.
     pub node: String,
-    /// Its leadership.
+    /// Epoch of the leader.
     pub epoch: u64,
 }
 
-/// The signals of one replica.
+/// Receiver of a replica's signals.
 pub type Signals<S> = mpsc::UnboundedReceiver<Signal<S>>;
 
 struct Shared<S: Service> {
@@ -54,7 +54,7 @@ struct Shared<S: Service> {
     archive: Option<Archive>,
 }
 
-/// The state of a service on this node. Cheap to clone.
+/// Handle to a service's state on this node. Cloning is cheap.
 pub struct State<S: Service>(Arc<Shared<S>>);
 
 impl<S: Service> Clone for State<S> {
@@ -64,15 +64,17 @@ impl<S: Service> Clone for State<S> {
 }
 
 impl<S: Service> State<S> {
-    /// A service that begins with `state`. What has ended goes to the archive, if there is one.
+    /// Creates a replica with the initial `state`. Finished items are written to `archive`, if
+    /// given.
     pub fn new(state: S, archive: Option<Archive>) -> (Self, Signals<S>) {
         let (signals, receiver) = mpsc::unbounded_channel();
-        // Nobody listens once the node stops.
+        // The receiver is dropped when the node stops.
         let signal = move |signal| drop(signals.send(signal));
         (Self::with_signals(state, archive, signal), receiver)
     }
 
-    /// The same for a host that is told in another way, on the log's thread: `signal` must not wait.
+    /// Creates a replica that delivers signals to a callback. `signal` runs on the log's thread and
+    /// must not block.
     pub fn with_signals(
         state: S,
         archive: Option<Archive>,
@@ -91,17 +93,20 @@ impl<S: Service> State<S> {
         }))
     }
 
-    /// The state as of the last entry. The log waits as long as this is held.
+    /// Locks the state as of the last applied entry. No entries are applied while the guard is
+    /// held.
     pub fn lock(&self) -> MutexGuard<'_, S> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The log's time as of the last entry; 0 until there is one, and after a snapshot was loaded.
+    /// Returns the log time of the last applied entry. It is 0 before the first entry and right
+    /// after a snapshot was loaded.
     pub fn now(&self) -> LogTime {
         LogTime(self.0.now_us.load(Relaxed))
     }
 
-    /// The log's time, which goes on while nothing is written. It learns of entries here, off the log's thread: a timer has to ask often.
+    /// Returns an estimate of the log time that keeps advancing between entries. The estimate is
+    /// updated only by this call, so a timer must call it frequently.
     pub fn clock(&self) -> Clock {
         let mut clock = self.0.clock.lock().unwrap_or_else(PoisonError::into_inner);
         clock.update(self.now());
@@ -128,12 +133,12 @@ impl<S: Service> State<S> {
         self.0.changed.notified()
     }
 
-    /// Where that is which has ended.
+    /// Returns the archive of finished items, if any.
     pub fn archive(&self) -> Option<&Archive> {
         self.0.archive.as_ref()
     }
 
-    /// The replica that the log drives.
+    /// Returns the state machine to which the log applies entries.
     pub fn machine(&self) -> Box<dyn StateMachine> {
         Box::new(Replica {
             state: self.clone(),
@@ -169,7 +174,8 @@ impl<S: Service> Replica<S> {
         let mut state = self.state.lock();
         let apply = |command| state.apply(context, command, &mut output);
         let answers: Vec<S::Response> = commands.into_iter().map(apply).collect();
-        // Before anybody can look: what is not in the state any more is there.
+        // Archive while holding the lock, so that a reader finds each item either in the state or
+        // in the archive.
         if let Some(archive) = self.state.archive() {
             for (number, ended) in (0..).zip(output.ended) {
                 archive.add(Entry {
@@ -233,7 +239,8 @@ impl<S: Service> StateMachine for Replica<S> {
         let write = S::snapshot(&self.state);
         let archive = self.state.archive().cloned();
         Box::new(move |out: &mut dyn Write| {
-            // The log that could fill the archive again may go once there is a snapshot.
+            // After a snapshot, the log can no longer be replayed to refill the archive, so sync
+            // the archive first.
             if let Some(archive) = archive {
                 archive.settle();
             }
@@ -257,7 +264,7 @@ impl<S: Service> StateMachine for Replica<S> {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut events = Vec::new();
         let state = S::restore(&self.state, snapshot, &mut events)?;
-        // The old one is dropped after the lock.
+        // Drop the old state after releasing the lock.
         let _old = std::mem::replace(&mut *self.state.lock(), state);
         self.state.0.now_us.store(0, Relaxed);
         self.state.0.changed.notify_waiters();

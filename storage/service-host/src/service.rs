@@ -1,4 +1,4 @@
-//! What a service gives.
+//! The `Service` trait and the types passed to it.
 
 use std::io;
 use std::time::Duration;
@@ -8,21 +8,25 @@ use diwan_log::{LogTime, SnapshotWriter, WallTime};
 
 use crate::State;
 
-/// The state of a replicated service, and what its commands do to it. It is deterministic: it reads no clock, draws nothing at random
-/// and depends on no hash order.
+/// The state of a replicated service and the effect of its commands.
+///
+/// An implementation must be deterministic: it must not read a clock, use randomness or depend on
+/// hash iteration order.
 pub trait Service: Sized + Send + 'static {
-    /// A change that somebody asks for.
+    /// A requested change to the state.
     type Command: Send + 'static;
-    /// What it came to.
+    /// Result of a command.
     type Response: Send + 'static;
-    /// Work for the node that leads. It is outstanding until a command says what came of it.
+    /// A side effect for the leader to execute. It is outstanding until a command reports its
+    /// outcome.
     type Effect: Send + 'static;
-    /// Something that every node is told, for those who wait there.
+    /// A notification delivered on every node, for clients that wait there.
     type Event: Send + 'static;
 
-    /// Commands that one entry of the log holds at most, unless more came together.
+    /// Maximum number of commands per log entry, unless a single request has more.
     const BATCH_MAX: usize = 1_000;
-    /// Bytes of commands that an entry holds at most, as far as [`Service::bytes`] counts them, unless more came together.
+    /// Maximum size of the commands in one log entry, as measured by [`Service::bytes`], unless a
+    /// single request is larger.
     const BATCH_BYTES_MAX: usize = 2 << 20;
 
     /// The first log version whose entries have a [`Context::wall`], if the service needs one.
@@ -30,27 +34,28 @@ pub trait Service: Sized + Send + 'static {
     /// The interval at which the leader checks [`Service::due`].
     const TIMER_INTERVAL: Duration = Duration::from_millis(50);
 
-    /// The bytes of a command that may have many: the log has a limit for an entry.
+    /// Returns the approximate size of a command. Override this if commands can be large, because
+    /// the log limits the size of an entry.
     fn bytes(command: &Self::Command) -> usize {
         let _ = command;
         0
     }
 
-    /// Commands that came together, as one entry of the log.
+    /// Encodes a batch of commands as one log entry.
     fn encode(commands: &[Self::Command]) -> Bytes;
-    /// The commands of an entry.
+    /// Decodes the commands of a log entry.
     fn decode(entry: &[u8]) -> Vec<Self::Command>;
-    /// The answers to the commands of an entry.
+    /// Encodes the responses to the commands of an entry.
     fn encode_answers(answers: &[Self::Response]) -> Bytes;
-    /// What [`Service::encode_answers`] wrote.
+    /// Decodes the output of [`Service::encode_answers`].
     fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
 
-    /// The newest version of its commands, see [`diwan_log::StateMachine::version`].
+    /// Returns the highest supported command version. See [`diwan_log::StateMachine::version`].
     fn version() -> u32 {
         1
     }
 
-    /// Carries a command out. It never fails: what a command may not do is an answer.
+    /// Applies a command. This cannot fail: an invalid command is reported in the response.
     fn apply(
         &mut self,
         context: Context,
@@ -58,10 +63,11 @@ pub trait Service: Sized + Send + 'static {
         output: &mut Output<Self>,
     ) -> Self::Response;
 
-    /// When time makes a difference next, without any other command.
+    /// Returns the log time at which the next timer of the service is due, if any.
     fn due(&self) -> Option<LogTime>;
 
-    /// The oldest entry that the state refers to, see [`diwan_log::StateMachine::oldest_needed`].
+    /// Returns the oldest entry that the state refers to. See
+    /// [`diwan_log::StateMachine::oldest_needed`].
     fn oldest_needed(&self) -> Option<u64> {
         None
     }
@@ -73,20 +79,25 @@ pub trait Service: Sized + Send + 'static {
         None
     }
 
-    /// The command that only says that time has passed.
+    /// Returns a command that only advances the time.
     fn tick() -> Self::Command;
 
-    /// Effects of leaderships before `epoch` that have no outcome, for a new leader to repeat. They are asked for in pieces, 0 first, until
-    /// there is none: others get at the state in between.
+    /// Returns effects from before `epoch` that have no outcome, for a new leader to repeat.
+    ///
+    /// The host calls this with `piece` counting up from 0 until it returns `None`, and releases
+    /// the state lock between calls.
     fn outstanding(&self, epoch: u64, piece: usize) -> Option<Vec<Self::Effect>>;
 
-    /// Freezes the state within 10 ms; the writer may come back to `state` for a piece at a time.
+    /// Captures the state for a snapshot, within 10 ms. The returned writer may lock `state` again
+    /// to read it in parts.
     fn snapshot(state: &State<Self>) -> SnapshotWriter;
 
-    /// The state that a snapshot holds, to replace the one in `state`, which is as it was until then. Who waits on this node may be told
-    /// events of it.
+    /// Decodes a snapshot into a new state. `state` still holds the old one during this call. The
+    /// implementation may push `events` for clients that wait on this node.
+    ///
     /// # Errors
-    /// It is none, or cannot be read.
+    ///
+    /// Fails if the snapshot is invalid or unreadable.
     fn restore(
         state: &State<Self>,
         snapshot: &mut dyn io::Read,
@@ -94,18 +105,18 @@ pub trait Service: Sized + Send + 'static {
     ) -> io::Result<Self>;
 }
 
-/// Where in the log a command stands.
+/// Position and time of a command in the log.
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
-    /// The entry's place in the log.
+    /// Index of the log entry.
     pub index: u64,
-    /// The log's time: it grows, and never jumps.
+    /// Log time of the entry. It never decreases or jumps.
     pub now: LogTime,
     /// The wall time, from [`Service::WALL_TIME_VERSION`] on.
     pub wall: Option<WallTime>,
-    /// The leadership in which the command was proposed.
+    /// Leader epoch in which the command was proposed.
     pub epoch: u64,
-    /// The log's version there.
+    /// Command version of the log at this entry.
     pub version: u32,
 }
 
@@ -122,33 +133,33 @@ impl Context {
     }
 }
 
-/// What a command leads to beside its answer.
+/// Effects, events and finished items that a command produces in addition to its response.
 pub struct Output<S: Service> {
     pub(crate) effects: Vec<S::Effect>,
     pub(crate) events: Vec<S::Event>,
     pub(crate) ended: Vec<Ended>,
 }
 
-/// Something that has left the state, for the archive.
+/// A finished item that was removed from the state and goes to the archive.
 pub struct Ended {
-    /// Its name there.
+    /// ID of the item in the archive.
     pub id: String,
-    /// Makes what is kept of it, on the archive's thread.
+    /// Serializer of the item, called on the archive's thread.
     pub value: diwan_archive::Value,
 }
 
 impl<S: Service> Output<S> {
-    /// The leader is to do something.
+    /// Adds an effect for the leader to execute.
     pub fn effect(&mut self, effect: S::Effect) {
         self.effects.push(effect);
     }
 
-    /// Every node is to be told something.
+    /// Adds an event to deliver on every node.
     pub fn event(&mut self, event: S::Event) {
         self.events.push(event);
     }
 
-    /// The same, unless it is what they are told just before.
+    /// Adds an event unless it equals the previous one.
     pub fn event_once(&mut self, event: S::Event)
     where
         S::Event: PartialEq,
@@ -158,7 +169,7 @@ impl<S: Service> Output<S> {
         }
     }
 
-    /// Something has left the state.
+    /// Adds a finished item for the archive.
     pub fn ended(&mut self, ended: Ended) {
         self.ended.push(ended);
     }

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::batch::{Batch, Batcher};
-use crate::log::{AttemptError, OnAccepted, Proposal, Proposer};
+use crate::log::{AttemptError, OnAccepted, Proposal, Proposer, unknown_outcome};
 use crate::service::Service;
 
 /// The time for which a submission without a timeout of its own waits for a leader.
@@ -32,7 +32,7 @@ pub enum SubmitError {
     #[error("{0}")]
     NotDone(String),
     /// The command may have been applied, or may be applied later.
-    #[error("outcome unknown: {0}")]
+    #[error("{}", unknown_outcome(.0))]
     Unknown(String),
 }
 
@@ -123,7 +123,7 @@ impl<S: Service> Submitter<S> {
             if retry == Retry::Always
                 && (has_expired || !matches!(error, AttemptError::Unavailable(_)))
             {
-                tracing::warn!(why = %error, has_expired, "a command is not in the log yet");
+                tracing::warn!(why = %error, has_expired, "failed to commit a command");
             }
             let pause = match (&error, retry) {
                 _ if has_expired => return Err(error.into()),
@@ -194,5 +194,5 @@ async fn respond<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
 
 /// A state machine returns no response for a command that it cannot decode.
 pub(crate) fn unknown_command() -> AttemptError {
-    AttemptError::Rejected("the log does not know this command".into())
+    AttemptError::Rejected("the state machine does not support this command".into())
 }

@@ -1,5 +1,6 @@
-//! A small real service, written against the host alone: reminders that ring when they are due, at least once, until somebody has heard
-//! them. Three real nodes lose their leader; simulated ones lose everything that can be lost.
+//! Tests of the host with a small service: reminders that ring at least once when due, until they
+//! are acknowledged. It runs on three real nodes with a leader failure, and in the simulator with
+//! all faults.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 use serde::{Deserialize, Serialize};
 
-/// Reminders by name: when each is due, and in which leadership it rang.
+/// Reminders by name, each with its due time and the leader epoch in which it rang.
 #[derive(Default, Serialize, Deserialize)]
 struct Reminders(BTreeMap<String, (u64, Option<u64>)>);
 
@@ -96,12 +97,12 @@ impl Service for Reminders {
     }
 }
 
-/// Clients that want to be reminded, and what they have heard.
+/// Workload that creates reminders and records which ones rang.
 #[derive(Clone, Default)]
 struct Clients {
     promised: BTreeSet<String>,
     heard: BTreeSet<String>,
-    /// A flaw: effects are taken for done without being made.
+    /// Seeded bug: effects are reported as done without being executed.
     is_deaf: bool,
 }
 
@@ -133,7 +134,7 @@ impl Script for Clients {
 
     fn check(&self, state: &Reminders) -> Result<(), String> {
         match self.promised.difference(&self.heard).next() {
-            Some(name) => Err(format!("nobody heard {name}")),
+            Some(name) => Err(format!("reminder {name} never rang")),
             None if !state.0.is_empty() => Err("reminders are left".into()),
             None => Ok(()),
         }
@@ -145,7 +146,7 @@ fn every_reminder_is_heard_whatever_happens() {
     for seed in 0..200 {
         let report = live(seed, Clients::default());
         assert!(report.violation.is_none(), "{report}");
-        assert!(report.counts.get("leaders dead") > 0);
+        assert!(report.counts.get("leaders crashed") > 0);
     }
     let is_deaf = true;
     let deaf = Clients {
@@ -155,7 +156,7 @@ fn every_reminder_is_heard_whatever_happens() {
     assert!(live(1, deaf).violation.is_some());
 }
 
-/// Nobody waits before it reads.
+/// Returns host options whose read barrier always succeeds immediately.
 fn options(
     state: State<Reminders>,
     signals: diwan_service_host::Signals<Reminders>,
@@ -245,7 +246,7 @@ async fn reminders_survive_the_node_that_leads() {
     while heard.recv_timeout(timeout).unwrap() != "later" {}
 }
 
-/// All that a node has of a log may be a snapshot: nothing in it says what time it is.
+/// A reminder must ring even if the node has only a snapshot, which does not contain the log time.
 #[tokio::test]
 async fn what_a_snapshot_holds_rings_though_nobody_asks() {
     let (state, signals) = State::new(Reminders::default(), None);
@@ -298,7 +299,7 @@ async fn what_comes_together_makes_no_entry_too_large_for_others() {
 async fn a_command_that_may_be_lost_waits_for_no_disk() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-    // A leader whose disk is slow: it says what has become of an entry when it is asked to.
+    // Simulate a leader with a slow disk: the test decides when each entry completes.
     let propose = proposer_fn(move |_: Bytes, taken| {
         let (durable, answer) = tokio::sync::oneshot::channel::<Bytes>();
         tell.send(durable).unwrap();

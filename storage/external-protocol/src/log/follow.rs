@@ -1,4 +1,5 @@
-//! Looking at the log, reading what others appended, and taking it when its owner shows no sign of life.
+//! Follower logic: polling the log head, reading new blocks and taking over when the owner's lease
+//! expires.
 
 use std::time::Duration;
 
@@ -10,19 +11,20 @@ use crate::block::Block;
 use crate::record::{Owner, Position, RecordError, Snapshot};
 use crate::{Head, Request};
 
-/// About how many bytes of blocks are read at a time.
+/// Approximate maximum number of bytes read per request.
 const READ_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
 pub(super) struct Follow {
-    /// The log is to be looked at, now.
+    /// Whether the log head must be polled immediately.
     pub(super) look: bool,
     looked: Duration,
-    /// How much was applied then.
+    /// Number of the next block to apply at the time of the last poll.
     looked_from: u64,
-    /// A block was not there when this was the next request, although the log is longer: a later look must show a snapshot.
+    /// Set when a block before the end of the log was missing. A poll with at least this request ID
+    /// must show a snapshot that covers the block.
     gap: Option<u64>,
-    /// The first block that was last asked for.
+    /// First block number of the last read request.
     tail_from: u64,
     restore: Option<Restore>,
 }
@@ -113,7 +115,7 @@ impl Log {
         }
     }
 
-    /// Whether there is something to read that this node did not append itself.
+    /// Returns whether the store has blocks from other nodes that this node has not read.
     fn reads_tail(&self) -> bool {
         let behind = self
             .head
@@ -122,7 +124,8 @@ impl Log {
         behind && !matches!(&self.role, Role::Leading(lead) if lead.knows_the_end())
     }
 
-    /// When this node may take the log, if it wants it.
+    /// Returns the earliest time at which this node may take over the log, or `None` if it will not
+    /// try.
     pub(super) fn take_at(&self) -> Option<Duration> {
         let Role::Following = self.role else {
             return None;
@@ -132,7 +135,7 @@ impl Log {
         }
         let wait = match &self.owner {
             None => self.config.wait_max,
-            // It was this node's: before it started again, or before it lost sight of the engine.
+            // This node was the owner before it restarted or lost contact with the store.
             Some(owner) if owner.name == self.config.node => Duration::ZERO,
             Some(owner) => owner.lease.max(self.config.lease) + self.config.wait_max,
         };
@@ -182,13 +185,13 @@ impl Log {
         Ok(())
     }
 
-    /// Tells whom this node follows, if that is news.
+    /// Reports the current leader to the state machine if it has changed.
     pub(super) fn tell_leader(&mut self) {
         let Some(head) = self.head.as_ref().filter(|_| self.term() == 0) else {
             return;
         };
         let leadership = match &self.owner {
-            // It was, or will soon be, this node.
+            // The owner record names this node, which has lost or is about to regain leadership.
             Some(owner) if owner.name == self.config.node => return,
             Some(owner) => Leadership::Following {
                 leader: owner.name.clone(),
@@ -209,7 +212,7 @@ impl Log {
         }
     }
 
-    /// Where blocks that this node wants are gone, a snapshot must hold them.
+    /// Starts restoring a snapshot if this node is empty or needs blocks that have been deleted.
     fn look_for_snapshot(&mut self, id: u64, next: u64) {
         let applied = self.position.next;
         let newer = self.newest.filter(|it| it.position.next > applied);
@@ -221,7 +224,7 @@ impl Log {
         match newer {
             Some(snapshot) if snapshot.bytes > self.config.snapshot_bytes_max => {
                 let what = format!(
-                    "it has {} bytes, this node takes {}",
+                    "its size of {} bytes exceeds this node's limit of {} bytes",
                     snapshot.bytes, self.config.snapshot_bytes_max
                 );
                 self.fail(LogError::Snapshot {
@@ -233,14 +236,14 @@ impl Log {
                 if position.next > next || position.index >= u64::MAX / 2 =>
             {
                 let what = format!(
-                    "it goes up to block {} and command {}, the log to block {next}",
+                    "it extends to block {} and command {}, but the log ends at block {next}",
                     position.next, position.index
                 );
                 self.fail(LogError::Snapshot { id, what });
             }
             Some(snapshot) if snapshot.pieces == 0 => self.fail(LogError::Snapshot {
                 id: snapshot.id,
-                what: "it has no pieces".to_owned(),
+                what: "it has no chunks".to_owned(),
             }),
             Some(snapshot) => {
                 self.follow.restore = Some(Restore {
@@ -262,7 +265,7 @@ impl Log {
             return;
         };
         let Some(piece) = piece else {
-            // A newer snapshot has taken its place: a look shows it.
+            // A newer snapshot has replaced this one. The next poll will show it.
             self.follow.restore = None;
             self.follow.gap = Some(self.next_ask);
             self.follow.look = true;
@@ -279,7 +282,7 @@ impl Log {
         } = restore.snapshot;
         let wrong = |what: String| LogError::Snapshot { id, what };
         if restore.bytes > bytes {
-            let what = format!("its pieces have more than its {bytes} bytes");
+            let what = format!("its chunks exceed the recorded size of {bytes} bytes");
             return self.fail(wrong(what));
         }
         if restore.pieces.len() as u64 != u64::from(pieces) {
@@ -293,7 +296,7 @@ impl Log {
         };
         let computed = checksum_of(&pieces);
         if computed != checksum {
-            let what = format!("its checksum is {checksum:08x}, its pieces' {computed:08x}");
+            let what = format!("stored checksum {checksum:08x}, computed {computed:08x}");
             return self.fail(wrong(what));
         }
         self.position = position;
@@ -306,7 +309,7 @@ impl Log {
     pub(super) fn tail(&mut self, blocks: &[Bytes]) {
         if blocks.is_empty() {
             if self.follow.tail_from != self.position.next {
-                // A snapshot was restored since.
+                // A snapshot was restored after this read was sent.
                 return;
             }
             self.follow.gap = Some(self.next_ask);
@@ -314,7 +317,7 @@ impl Log {
             return;
         }
         self.follow.gap = None;
-        // What this node appended itself since it asked, it has applied.
+        // This node has become the leader since the request and has already applied these blocks.
         if matches!(&self.role, Role::Leading(lead) if lead.knows_the_end()) {
             return;
         }
@@ -343,7 +346,7 @@ impl Log {
     }
 }
 
-/// CRC-32C of pieces in order.
+/// Returns the CRC-32C of the concatenated chunks.
 pub(super) fn checksum_of(pieces: &[Bytes]) -> u32 {
     let begin = crc32c::crc32c(&[]);
     pieces

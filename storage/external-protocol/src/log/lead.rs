@@ -1,4 +1,5 @@
-//! Owning the log: one block on its way to the engine at a time, while the next one gathers.
+//! Leader logic. One block is in flight to the store at a time, while commands for the next block
+//! accumulate.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,20 +10,21 @@ use super::{Leadership, Log, Outcome, Rejection, RequestKind, Role, Step};
 use crate::block::{BLOCK_BYTES, Block, COMMAND_BYTES};
 use crate::{Failure, Request, Seen};
 
-/// The engine is asked again for space after so long.
+/// Delay before writes are retried after the store reported that it is full.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
-/// This node owns the log.
+/// State of a node that owns the log.
 #[derive(Debug)]
 pub(super) struct Lead {
     nonce: u64,
     pub(super) term: u64,
     stage: Stage,
-    /// The first request asked for after the log was taken.
+    /// ID of the first request sent after taking ownership.
     after: u64,
-    /// When it last asked for what others see as a sign of life, and the engine did it: a take, a beat, an append.
+    /// Send time of the last successful request that renews the lease: a take, a beat or an append.
     signed: Duration,
-    /// When the engine last had no space for a sign of life. It has none for another owner either.
+    /// Time at which a beat last failed because the store was full. No other node can take over a
+    /// full store either.
     no_space: Duration,
     queue: VecDeque<(u64, Bytes)>,
     queue_bytes: usize,
@@ -32,14 +34,14 @@ pub(super) struct Lead {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Reads what others appended, up to the end if it is known.
+    /// The owner is catching up on earlier blocks. The value is the end of the log, once known.
     Arriving(Option<u64>),
     Serving,
-    /// Another node owns the log; what happened to the last block is to be found out.
+    /// Another node owns the log, and the outcome of the last append is still being determined.
     Deposed,
 }
 
-/// A block on its way.
+/// A block whose append is in flight.
 #[derive(Debug)]
 struct Flight {
     block: Block,
@@ -47,21 +49,22 @@ struct Flight {
     checksum: u32,
     tickets: Vec<u64>,
     want: Want,
-    /// It may have been appended by an earlier try, or may be later.
+    /// Whether an earlier attempt may have appended the block or may still do so.
     doubt: bool,
-    /// The engine said that it has no space for it.
+    /// Whether the store reported that it has no space for the block.
     no_space: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Want {
     Append,
-    /// To see who owns the log, no earlier than by this request.
+    /// Check who owns the log, using a poll whose request ID is at least `after`.
     Look {
         after: u64,
     },
-    /// To see what stands in its place. `lost`: another node owns the log, which is longer than up to this place; if nothing
-    /// stands there any more, a snapshot has taken it in.
+    /// Read the block number back to see what is stored there. `lost` means that another node owns
+    /// the log and it extends past this block. If the block is then missing, a snapshot has
+    /// absorbed it.
     Verify {
         lost: bool,
     },
@@ -83,8 +86,8 @@ impl Lead {
         }
     }
 
-    /// A number for a snapshot, higher than those of all earlier ones. That of an earlier try is not used again: its pieces
-    /// may still come.
+    /// Returns a snapshot ID higher than all earlier ones. The ID of a failed attempt is never
+    /// reused, because its chunks may still arrive.
     pub(super) fn next_snapshot(&mut self) -> u64 {
         self.snapshots += 1;
         (self.term << 20) + self.snapshots
@@ -94,7 +97,7 @@ impl Lead {
         self.stage == Stage::Serving
     }
 
-    /// Whether nobody else can have appended what this node has not read.
+    /// Returns whether this node has read everything that earlier owners appended.
     pub(super) fn knows_the_end(&self) -> bool {
         !matches!(self.stage, Stage::Arriving(_))
     }
@@ -103,7 +106,7 @@ impl Lead {
         self.signed + lease / 3
     }
 
-    /// When it is no more to be expected that the log is still this node's.
+    /// Returns the time after which this node assumes that it has lost ownership.
     pub(super) fn hopeless_at(&self, lease: Duration) -> Duration {
         self.signed.max(self.no_space) + lease * 2
     }
@@ -112,21 +115,24 @@ impl Lead {
         (self.queue.len(), self.queue_bytes)
     }
 
-    /// The block after the last one that may stand in the engine already.
+    /// Returns the number after the in-flight block, which may already be stored.
     pub(super) fn end(&self) -> Option<u64> {
         self.flight.as_ref().map(|flight| flight.block.number + 1)
     }
 
-    /// Whether others wait out the lease that this node has: less a tenth for clocks that run at other rates.
+    /// Returns whether this node's lease is still valid. A tenth of the lease is subtracted to
+    /// allow for clock drift.
     pub(super) fn holds(&self, lease: Duration, now: Duration) -> bool {
         self.serves() && now < self.signed + lease * 9 / 10
     }
 }
 
 impl Log {
-    /// Proposes a command; a [`Step`] with its `ticket` tells how it ended.
+    /// Proposes a command. A later [`Step`] with the same `ticket` reports the outcome.
+    ///
     /// # Errors
-    /// It was not carried out and never will be.
+    ///
+    /// A rejected command was not applied and never will be.
     pub fn propose(&mut self, ticket: u64, data: Bytes) -> Result<(), Rejection> {
         let limit = self.command_bytes_max();
         let bytes = data.len();
@@ -156,14 +162,15 @@ impl Log {
         }
     }
 
-    /// Leaves the log to others, for good: what was proposed is appended, nothing more is taken.
+    /// Gives up the log permanently. Commands already proposed are appended, and new ones are
+    /// rejected.
     pub fn retire(&mut self, now: Duration) {
         self.retired = true;
         self.advance(now);
     }
 
-    /// Leaves the log to others, if it is this node's: what was proposed is appended, and the log is not taken again before `pause` has
-    /// passed.
+    /// Gives up the log if this node owns it. Commands already proposed are appended, and the node
+    /// does not take the log again for `pause`.
     pub fn rest(&mut self, pause: Duration, now: Duration) {
         if let Role::Leading(_) = self.role {
             self.resting = Some(now + pause);
@@ -171,13 +178,14 @@ impl Log {
         self.advance(now);
     }
 
-    /// Whether it gives the log back. It may have done so already, as long as it does not know: nothing changes its mind.
+    /// Returns whether this node is resigning. The decision is final, because the store may already
+    /// have executed the resignation.
     pub(super) fn leaves(&self) -> bool {
         let leads = matches!(self.role, Role::Leading(_));
         self.retired || leads && self.resting.is_some()
     }
 
-    /// Whether it is known that the log is not this node's.
+    /// Returns whether this node has no ownership of the log, as far as it knows.
     pub fn is_free(&self) -> bool {
         self.term() == 0
     }
@@ -255,7 +263,7 @@ impl Log {
                 Want::Look { after } if id >= after && owned => {
                     flight.want = Want::Verify { lost: false };
                 }
-                // Nothing of this leadership can be appended any more, and nothing was.
+                // The term is over and the block was not appended, so it never will be.
                 Want::Look { .. } if !owned && seen.next <= number => {
                     return self.go(Outcome::NotCarriedOut);
                 }
@@ -278,7 +286,7 @@ impl Log {
         }
     }
 
-    /// The engine had no space for a sign of life.
+    /// Handles a beat that failed because the store is full.
     pub(super) fn not_signed(&mut self) {
         self.no_space_until = Some(self.now + NO_SPACE_PAUSE);
         if let Role::Leading(lead) = &mut self.role {
@@ -312,7 +320,7 @@ impl Log {
         }
     }
 
-    /// The engine refused the block on its way: because it stands there already, or the log is another node's.
+    /// Handles a rejected append. Either the block is already stored or another node owns the log.
     pub(super) fn append_refused(&mut self) {
         let after = self.next_ask;
         self.want(Want::Look { after });
@@ -331,7 +339,8 @@ impl Log {
             return self.want(Want::Verify { lost: false });
         }
         match (&mut lead.flight, no_space) {
-            // The engine may say so although it has appended the block; later it will not.
+            // The store may report "no space" although it appended the block, so verify. It will
+            // not append the block later.
             (Some(flight), true) => {
                 flight.no_space = true;
                 flight.want = Want::Verify { lost: false };
@@ -354,7 +363,7 @@ impl Log {
         }
     }
 
-    /// What stands in the engine in the place of the block on its way.
+    /// Resolves the in-flight block, given what the store holds under its number.
     pub(super) fn verified(&mut self, found: Option<&Bytes>) {
         let Role::Leading(lead) = &mut self.role else {
             return;
@@ -369,18 +378,18 @@ impl Log {
             (None, Want::Verify { lost: true }) => self.go(Outcome::Unknown),
             (None, _) if deposed => self.append_refused(),
             (None, _) if flight.no_space && !flight.doubt => self.refuse_for_space(),
-            // The same bytes again: whichever try comes first, there is one block.
+            // Resend the same bytes. Whichever attempt arrives first, only one block is stored.
             (None, _) => flight.want = Want::Append,
         }
     }
 
-    /// The log is another node's.
+    /// Handles the discovery that another node owns the log.
     pub(super) fn deposed(&mut self) {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
         if !lead.knows_the_end() {
-            // It never began to lead, and has appended nothing.
+            // This node never started to serve, so it has appended nothing.
             return self.go(Outcome::NotCarriedOut);
         }
         lead.stage = Stage::Deposed;
@@ -394,7 +403,7 @@ impl Log {
         self.go(Outcome::NotCarriedOut);
     }
 
-    /// Nobody knows whether the log is still this node's.
+    /// Steps down without knowing whether this node still owns the log.
     pub(super) fn give_up(&mut self) {
         self.go(Outcome::Unknown);
     }
@@ -405,7 +414,7 @@ impl Log {
         }
     }
 
-    /// Ends a leadership; `flying`: what became of the block on its way.
+    /// Ends this node's leadership. `flying` is the outcome reported for the in-flight block.
     pub(super) fn leave(&mut self, lead: Lead, flying: Outcome) {
         let flight = lead.flight.into_iter();
         let flight = flight

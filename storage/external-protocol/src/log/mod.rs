@@ -1,4 +1,5 @@
-//! One node's part in one log: it follows, takes the log when its owner shows no sign of life, appends, and serves reads.
+//! One node's replica of an external log. It follows the owner, takes over when the lease expires,
+//! appends and serves reads.
 
 mod follow;
 mod lead;
@@ -19,39 +20,41 @@ use lead::Lead;
 use read::Reads;
 use snapshot::Upload;
 
-/// How a node takes part in a log.
+/// Settings of one node for one log.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The log's name.
+    /// Name of the log.
     pub log: String,
-    /// The node's name, without line breaks.
+    /// Name of the node. It must not contain line breaks.
     pub node: String,
-    /// Other nodes leave this one the log as long as it shows a sign of life this often.
+    /// Lease duration. Other nodes do not take over while the owner writes at least once per lease.
     pub lease: Duration,
-    /// How often the log is looked at where nothing tells that it changed.
+    /// Interval at which the log is polled in the absence of change notifications.
     pub poll: Duration,
-    /// How much longer than the lease this node leaves a log to others: so that they do not all take it at once.
+    /// Extra time that this node waits before taking over, so that nodes do not all try
+    /// simultaneously.
     pub wait_max: Duration,
-    /// Whether this node answers reads without asking the engine while it owns the log and nobody can have taken it.
+    /// Whether the owner serves reads without contacting the store while its lease is valid.
     pub lease_reads: bool,
-    /// The most bytes of a block.
+    /// Maximum size of a block.
     pub block_bytes_max: usize,
-    /// The most bytes of commands that wait.
+    /// Maximum total size of queued commands.
     pub queue_bytes_max: usize,
-    /// The most reads that wait.
+    /// Maximum number of pending reads.
     pub reads_max: usize,
-    /// A snapshot is taken when so many bytes of blocks were appended since the last one, or as many as it has.
+    /// Number of appended bytes that triggers a snapshot. The size of the last snapshot applies
+    /// instead if it is larger.
     pub snapshot_log_bytes: u64,
-    /// Larger snapshots are not read.
+    /// Maximum size of a snapshot that this node restores.
     pub snapshot_bytes_max: u64,
-    /// Blocks that stay behind a snapshot, for slow followers.
+    /// Number of blocks retained for slow followers although a snapshot covers them.
     pub keep_blocks: u64,
-    /// Another one for each start of each node.
+    /// Random seed. It must differ between nodes and between restarts.
     pub seed: u64,
 }
 
 impl Config {
-    /// The usual one.
+    /// Returns the default settings.
     pub fn new(log: &str, node: &str, seed: u64) -> Self {
         Self {
             log: log.to_owned(),
@@ -71,190 +74,196 @@ impl Config {
     }
 }
 
-/// What is to be done, in this order.
+/// An action that the host must perform. Steps must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Apply a block. If this node proposed it, `tickets` are those of its commands; otherwise there are none.
+    /// Apply a block to the state machine.
     Apply {
-        /// The block.
+        /// Block to apply.
         block: Block,
-        /// A ticket for each command, or none at all.
+        /// Ticket of each command if this node proposed the block. Empty otherwise.
         tickets: Vec<u64>,
     },
-    /// Replace the state by what a snapshot holds.
+    /// Replace the state with a snapshot.
     Restore {
-        /// The snapshot.
+        /// Metadata of the snapshot.
         snapshot: Snapshot,
-        /// Its pieces, in order.
+        /// Chunks of the snapshot, in order.
         pieces: Vec<Bytes>,
     },
-    /// Tell a proposer that its command is not applied here as its own.
+    /// Fail a proposal, because no `Apply` step will carry its ticket.
     Ended {
-        /// The proposal.
+        /// Ticket of the proposal.
         ticket: u64,
-        /// What is known of it.
+        /// Whether the command may still be applied.
         outcome: Outcome,
     },
-    /// Answer a read from the state as it is now, or refuse it.
+    /// Serve a read from the current state, or fail it.
     Read {
-        /// The read.
+        /// Ticket of the read.
         ticket: u64,
-        /// Whether the state is recent enough.
+        /// Whether the state is recent enough to serve the read.
         confirmed: bool,
     },
-    /// Who leads.
+    /// The leader has changed.
     Leadership(Leadership),
-    /// Freeze the state, whose position this is, and give it to [`Log::snapshot_written`].
+    /// Take a snapshot of the state, which is at this position, and pass it to
+    /// [`Log::snapshot_written`].
     Snapshot(Position),
-    /// Stop: this replica can keep its promises no longer.
+    /// Stop this replica because of an unrecoverable error.
     Failed(LogError),
 }
 
-/// How a command ended that was not applied as its proposer's.
+/// Outcome of a proposal that did not complete normally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was not carried out and never will be.
+    /// The command was not applied and never will be.
     NotCarriedOut,
-    /// It was not carried out and never will be: the engine has no space.
+    /// The command was not applied and never will be, because the store is full.
     NoSpace,
-    /// It may have been carried out, or may be later.
+    /// The command may have been applied or may be applied later.
     Unknown,
 }
 
-/// Who leads a log.
+/// A change of a log's leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leadership {
-    /// This node, from now on: everything appended in earlier terms is applied.
+    /// This node became the leader and has applied all blocks of earlier terms.
     Start {
-        /// Its term.
+        /// Term of the new leadership.
         epoch: u64,
     },
-    /// This node no more.
+    /// This node is no longer the leader.
     Stop {
-        /// Its term.
+        /// Term of the leadership that ended.
         epoch: u64,
     },
-    /// Another node.
+    /// Another node is the leader.
     Following {
-        /// Its name.
+        /// Name of the leader.
         leader: String,
-        /// Its term.
+        /// Term of the leader.
         epoch: u64,
     },
-    /// Nobody.
+    /// The log has no leader.
     Nobody,
 }
 
-/// Why a proposal is not taken. Nothing was carried out.
+/// Reason why a proposal was rejected. The command was not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader {
-        /// Who does, as far as it knows.
+        /// Name of the leader, if known.
         leader: Option<String>,
     },
-    /// Too much is waiting.
+    /// The queue of pending commands is full.
     Busy,
-    /// The engine has no space.
+    /// The store is full.
     NoSpace,
-    /// The command does not fit into a block.
+    /// The command does not fit in a block.
     TooLarge {
-        /// Its bytes.
+        /// Size of the command.
         bytes: usize,
-        /// The most bytes.
+        /// Maximum size of a command, in bytes.
         limit: usize,
     },
 }
 
-/// Why a replica must stop.
+/// Unrecoverable error that stops a replica.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// A block cannot be read.
-    #[error("block {number}: {error}; restore the engine from a backup of one moment")]
+    /// A block cannot be decoded.
+    #[error("block {number}: {error}; restore the external log store from a consistent backup")]
     Block {
-        /// Its number.
+        /// Block number.
         number: u64,
-        /// What is wrong.
+        /// Decoding error.
         error: BlockError,
     },
-    /// A block does not follow the one before it.
+    /// A block does not continue the previous block.
     #[error(
-        "block {number} is not the one that follows: {what}; restore the engine from a backup of one moment"
+        "block {number} does not continue the log: {what}; restore the external log store \
+         from a consistent backup"
     )]
     Chain {
-        /// Its number.
+        /// Block number.
         number: u64,
-        /// What is wrong.
+        /// Description of the mismatch.
         what: String,
     },
-    /// A block is gone and no snapshot holds it.
+    /// A block is missing and no snapshot covers it.
     #[error(
-        "block {number} is missing, the log goes on to block {next}: restore the engine from a backup of one moment"
+        "block {number} is missing, but the log continues to block {next}; restore the \
+         external log store from a consistent backup"
     )]
     Missing {
-        /// Its number.
+        /// Number of the missing block.
         number: u64,
-        /// The number of the block that comes next.
+        /// Number of the block after the end of the log.
         next: u64,
     },
-    /// The engine lost blocks that were acknowledged.
+    /// The store has lost acknowledged blocks.
     #[error(
-        "the engine's log ends before block {next}, this node has applied what came before block {applied}: acknowledged writes \
-         are lost there, most often by a failover to an asynchronous replica or by an old backup"
+        "the stored log ends before block {next}, but this node has applied all blocks before \
+         {applied}: the external log store has lost acknowledged writes, usually through a \
+         failover to an asynchronous replica or a restore of an old backup"
     )]
     Rewound {
-        /// The number of the engine's next block.
+        /// Number of the next block according to the store.
         next: u64,
-        /// The number of this node's.
+        /// Number of the next block according to this node.
         applied: u64,
     },
-    /// A snapshot is not what its record says.
-    #[error("the log's snapshot {id:016x}: {what}; restore the engine from a backup of one moment")]
+    /// A snapshot is too large or does not match its metadata.
+    #[error(
+        "cannot restore snapshot {id:016x}: {what}; restore the external log store from a consistent backup"
+    )]
     Snapshot {
-        /// Which.
+        /// Snapshot ID.
         id: u64,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
-    /// A record of the log cannot be read.
-    #[error("{0}: run the version that wrote it, or take another prefix or schema")]
+    /// The owner record or snapshot record cannot be parsed.
+    #[error("{0}; run the release that wrote it, or use another prefix or schema")]
     Record(#[from] RecordError),
-    /// It was copied here from elsewhere, and not to its end.
-    #[error("it was copied here, and not all of it is there: delete it, and copy it again")]
+    /// Copying the log into this store did not finish.
+    #[error("the log is an incomplete copy; delete it and copy it again")]
     HalfCopied,
-    /// The engine's client says that this is no log.
+    /// The store's client found data that is not a log of this version.
     #[error("{0}")]
     Foreign(String),
 }
 
-/// A log as its operators see it.
+/// Status of a log, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
-    /// The owner's term, as far as this node knows.
+    /// Last known term of the owner.
     pub term: u64,
-    /// The owner, as far as this node knows.
+    /// Last known owner.
     pub owner: Option<String>,
-    /// The number of the engine's next block, as far as this node knows.
+    /// Last known number of the next block in the store.
     pub next: u64,
-    /// What this node has applied.
+    /// Position up to which this node has applied the log.
     pub position: Position,
-    /// The log's snapshot, as far as this node knows.
+    /// Last known snapshot of the log.
     pub snapshot: Option<Snapshot>,
-    /// Bytes of blocks that were applied since the last snapshot.
+    /// Total size of the blocks applied since the last snapshot, in bytes.
     pub since_snapshot: u64,
-    /// Commands and bytes that wait to be appended.
+    /// Number and total size in bytes of the queued commands.
     pub waiting: (usize, usize),
-    /// Whether the engine had no space when something was last to be appended.
+    /// Whether a recent write failed because the store was full.
     pub no_space: bool,
-    /// Whether the engine refuses what an owner writes, or does not answer.
+    /// Whether this node's appends or beats are failing or timing out.
     pub is_refused: bool,
-    /// What the engine last said in place of a reply.
+    /// Last error from the store or from taking a snapshot.
     pub trouble: Option<String>,
 }
 
-/// What is asked of the engine. At most one of each kind is under way.
+/// Kind of request to the store. At most one request of each kind is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RequestKind {
     Look,
@@ -273,12 +282,13 @@ enum RequestKind {
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
     ask: RequestKind,
-    /// The term in which it was asked; 0 if none.
+    /// Term in which this node sent the request, or 0 if it was not the owner.
     term: u64,
     at: Duration,
 }
 
-/// After a failure a kind of request rests for so long, and twice as long after each further one.
+/// Initial backoff after a failed request. It doubles with each further failure of the same request
+/// kind.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -291,8 +301,8 @@ struct Pause {
 #[derive(Debug)]
 enum Role {
     Following,
-    /// Wants the log, since it asked for it; `looking` once it is not known how that ended: a look that is no older than this
-    /// request tells.
+    /// This node has sent a `Take` request at time `asked`. `looking` is set if the outcome is
+    /// unknown; a poll sent after that request ID resolves it.
     Taking {
         nonce: u64,
         asked: Duration,
@@ -301,28 +311,28 @@ enum Role {
     Leading(Box<Lead>),
 }
 
-/// One node's part in one log. It is given what happens and the time since some beginning, and tells what to ask the engine and
-/// what to do.
+/// Protocol state of one node for one external log. It receives events and a monotonic time, and
+/// produces requests to the store and steps for the host.
 #[derive(Debug)]
 pub struct Log {
     config: Config,
     now: Duration,
     role: Role,
     position: Position,
-    /// How the log stood when it was last looked at, and since when it stands so, as far as is known.
+    /// Log head from the last poll. `changed` is the time at which this node first saw that state.
     head: Option<Head>,
     changed: Duration,
     owner: Option<Owner>,
-    /// What was last told of other leaders.
+    /// Last leadership of another node that was reported to the host.
     told: Option<Leadership>,
     newest: Option<Snapshot>,
     follow: Follow,
     reads: Reads,
     upload: Option<Upload>,
     since_snapshot: u64,
-    /// It takes no log any more.
+    /// Whether this node has permanently stopped taking over the log.
     retired: bool,
-    /// It leaves the log to others, and does not take it before then.
+    /// Time before which this node does not take the log again after giving it up.
     resting: Option<Duration>,
     failed: bool,
     no_space_until: Option<Duration>,
@@ -336,7 +346,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// A node that knows nothing of the log yet.
+    /// Creates a follower that has not read the log yet.
     pub fn new(config: Config, now: Duration) -> Self {
         Self {
             position: Position::beginning(&config.log),
@@ -366,29 +376,32 @@ impl Log {
         }
     }
 
-    /// What to ask the engine. Each request wants one [`Log::reply`], at the latest when its time is up.
+    /// Takes the requests to send to the store. The host must call [`Log::reply`] for each, at the
+    /// latest when it times out.
     pub fn requests(&mut self) -> Vec<(u64, Request)> {
         std::mem::take(&mut self.requests)
     }
 
-    /// What to do, in order.
+    /// Takes the steps that the host must perform, in order.
     pub fn steps(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.steps)
     }
 
-    /// Time has passed.
+    /// Advances the clock and runs any work that is due.
     pub fn advance(&mut self, now: Duration) {
         self.now = self.now.max(now);
         self.drive();
     }
 
-    /// Something may have changed in the engine. Who owns the log has most likely done it itself.
+    /// Reports that the log may have changed in the store. The owner ignores the hint, because it
+    /// most likely made the change itself.
     pub fn hint(&mut self, now: Duration) {
         self.follow.look |= self.term() == 0;
         self.advance(now);
     }
 
-    /// What the engine said to a request. A second reply to the same request changes nothing.
+    /// Delivers the store's response to a request. A second response to the same request is
+    /// ignored.
     pub fn reply(&mut self, id: u64, reply: Result<Reply, Failure>, now: Duration) {
         self.now = self.now.max(now);
         let Some(asked) = self.asked.remove(&id).filter(|_| !self.failed) else {
@@ -423,7 +436,7 @@ impl Log {
             (RequestKind::Tail, Reply::Blocks(blocks)) => self.tail(&blocks),
             (RequestKind::GetPiece, Reply::Piece(piece)) => self.piece(piece),
             (RequestKind::Resign, Reply::Done | Reply::Refused) if leads => self.resigned(),
-            // What an earlier leadership asked for.
+            // Ignore responses to requests from an earlier term.
             _ if !leads => {}
             (RequestKind::Append, Reply::Done) => self.appended(asked.at),
             (RequestKind::Append, Reply::Refused) => self.append_refused(),
@@ -436,7 +449,9 @@ impl Log {
             (RequestKind::Beat, Reply::Done) => self.signed(asked.at),
             (_, Reply::Refused) => self.deposed(),
             (ask, reply) => {
-                let what = format!("the engine's client answered {reply:?} to {ask:?}");
+                let what = format!(
+                    "unexpected response {reply:?} from the external log store to request {ask:?}"
+                );
                 self.fail(LogError::Foreign(what));
             }
         }
@@ -465,7 +480,7 @@ impl Log {
         }
     }
 
-    /// The term in which this node owns the log; 0 if it does not.
+    /// Returns the term in which this node owns the log, or 0 if it is not the owner.
     fn term(&self) -> u64 {
         match &self.role {
             Role::Leading(lead) => lead.term,
@@ -473,7 +488,7 @@ impl Log {
         }
     }
 
-    /// When [`Log::advance`] wants to be called.
+    /// Returns the time at which [`Log::advance`] must be called next.
     pub fn next_deadline(&self) -> Duration {
         if self.failed {
             return Duration::MAX;
@@ -495,7 +510,8 @@ impl Log {
                 next = next.min(self.take_at().unwrap_or(Duration::MAX));
             }
         }
-        // Whatever could be asked for has been asked for: an earlier time means that a reply is awaited.
+        // All due requests have been sent, so a deadline in the past means that a response is
+        // pending.
         if next > self.now {
             next
         } else {
@@ -503,7 +519,7 @@ impl Log {
         }
     }
 
-    /// How the log stands.
+    /// Returns the status of the log.
     pub fn status(&self) -> Status {
         let lead = match &self.role {
             Role::Leading(lead) => Some(lead),
@@ -527,7 +543,7 @@ impl Log {
         }
     }
 
-    /// Asks for what is wanted now.
+    /// Issues all requests that are due.
     fn drive(&mut self) {
         if self.failed {
             return;
@@ -546,7 +562,8 @@ impl Log {
         self.drive_snapshot();
     }
 
-    /// Asks the engine, unless something of the kind is under way or rests.
+    /// Issues a request unless one of the same kind is in flight or in backoff. Returns the request
+    /// ID.
     fn ask(&mut self, ask: RequestKind, request: impl FnOnce(u64) -> Request) -> Option<u64> {
         if !self.may_ask(ask) {
             return None;
@@ -594,7 +611,7 @@ impl Log {
         self.random.next_u64()
     }
 
-    /// The most bytes of a command.
+    /// Returns the maximum size of a command.
     pub fn command_bytes_max(&self) -> usize {
         self.config.block_bytes_max - BLOCK_BYTES - crate::block::COMMAND_BYTES
     }

@@ -1,6 +1,8 @@
-//! Reads: the engine tells where the log ends, and a read is answered once this node has applied as much. That holds on every
-//! node alike: an owner that answered from what it knows might not have heard yet that its last block stands there, although
-//! another node has shown it to a reader.
+//! Linearizable reads. A node asks the store where the log ends and serves the read once it has
+//! applied that much.
+//!
+//! The owner does the same. It may not know yet that its last block was stored, while another node
+//! has already shown that block to a reader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,11 +11,12 @@ use super::{Log, Role, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// For the next look.
+    /// Reads waiting for the next poll.
     waiting: Vec<u64>,
-    /// Asked for by the look that is under way.
+    /// Reads covered by the poll in flight.
     flying: Vec<u64>,
-    /// Block that must be next, when to give up, ticket.
+    /// Reads waiting for blocks to be applied: the required next block number, the deadline and the
+    /// ticket.
     barriers: VecDeque<(u64, Duration, u64)>,
 }
 
@@ -26,7 +29,7 @@ impl Reads {
         !self.waiting.is_empty()
     }
 
-    /// A look was asked for.
+    /// Records that a poll was sent for the waiting reads.
     pub(super) fn sent(&mut self) {
         self.flying.append(&mut self.waiting);
     }
@@ -44,7 +47,8 @@ impl Reads {
 }
 
 impl Log {
-    /// Wants to read; [`Step::Read`] with the `ticket` tells when the state is recent enough.
+    /// Starts a read. A [`Step::Read`] with the same `ticket` reports when the state is recent
+    /// enough.
     pub fn read(&mut self, ticket: u64) {
         if self.failed || self.reads.len() >= self.config.reads_max {
             self.steps.push(Step::Read {
@@ -59,7 +63,7 @@ impl Log {
     pub(super) fn drive_reads(&mut self) {
         if let Role::Leading(lead) = &self.role
             && self.config.lease_reads
-            // Others take at once what is resigned.
+            // Other nodes take over a resigned log without waiting for the lease.
             && !self.leaves()
             && lead.holds(self.config.lease, self.now)
         {
@@ -91,7 +95,7 @@ impl Log {
         self.release_reads();
     }
 
-    /// Answers the reads for which enough is applied.
+    /// Releases the reads whose required blocks have been applied.
     pub(super) fn release_reads(&mut self) {
         while let Some((_, _, ticket)) = self
             .reads

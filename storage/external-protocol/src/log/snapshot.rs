@@ -1,4 +1,5 @@
-//! Snapshots: written by the owner beside the blocks, piece by piece; what they hold is then deleted.
+//! Snapshots. The owner uploads a snapshot in chunks while it continues to append, then deletes the
+//! blocks that the snapshot covers.
 
 use bytes::Bytes;
 
@@ -7,17 +8,18 @@ use super::{Log, RequestKind, Role, Step};
 use crate::Request;
 use crate::record::{Position, Snapshot};
 
-/// A snapshot on its way into the engine.
+/// Stage of a snapshot upload.
 #[derive(Debug)]
 pub(super) enum Upload {
-    /// The state machine writes it.
+    /// The state machine is serializing its state.
     Writing(Position),
     Putting {
         snapshot: Snapshot,
         pieces: Vec<Bytes>,
         done: u32,
     },
-    /// `after`: whether it was sealed is not known; a look that is no older than this request tells.
+    /// The snapshot is being sealed. `after` is set if the outcome is unknown; a poll with at least
+    /// that request ID resolves it.
     Sealing {
         snapshot: Snapshot,
         over: Option<String>,
@@ -27,20 +29,22 @@ pub(super) enum Upload {
 }
 
 impl Log {
-    /// Takes a snapshot as soon as it can, if this node leads and anything was applied since the last one.
+    /// Requests a snapshot as soon as possible. It is taken only if this node is the leader and has
+    /// applied blocks since the last snapshot.
     pub fn take_snapshot(&mut self) {
         self.since_snapshot = self
             .since_snapshot
             .max(u64::from(self.since_snapshot > 0) << 62);
     }
 
-    /// The state at `position` as pieces of at most [`crate::VALUE_BYTES_MAX`] bytes each, or why there are none.
+    /// Delivers the serialized state at `position` as chunks of at most [`crate::VALUE_BYTES_MAX`]
+    /// bytes, or the error that prevented it.
     pub fn snapshot_written(&mut self, position: Position, pieces: Result<Vec<Bytes>, String>) {
         if !matches!(self.upload, Some(Upload::Writing(writing)) if writing == position) {
             return;
         }
         self.upload = None;
-        // Whatever becomes of it, the next one is taken when as much was appended again.
+        // Whether or not this snapshot succeeds, the next one waits for another full interval.
         self.since_snapshot = 0;
         match pieces {
             Ok(mut pieces) => {
@@ -63,7 +67,7 @@ impl Log {
                     done: 0,
                 });
             }
-            Err(why) => self.trouble = Some(format!("no snapshot was taken: {why}")),
+            Err(why) => self.trouble = Some(format!("snapshot failed: {why}")),
         }
     }
 
@@ -134,7 +138,8 @@ impl Log {
         }
     }
 
-    /// What an earlier owner did not come to delete.
+    /// Starts deleting the blocks and chunks that the latest snapshot makes obsolete. This also
+    /// finishes the cleanup of an earlier owner.
     pub(super) fn clean(&mut self) {
         self.upload = self.newest.map(Upload::Cleaning);
     }
@@ -177,7 +182,7 @@ impl Log {
         match found {
             Some(found) if found == snapshot.to_string() => self.clean(),
             found if found == *over => {
-                // Not sealed, or not yet.
+                // The seal has not been executed so far, so send it again.
                 if let Some(Upload::Sealing { after, .. }) = &mut self.upload {
                     *after = None;
                 }

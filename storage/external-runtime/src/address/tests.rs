@@ -48,8 +48,8 @@ fn what_is_left_out_is_filled_in_and_passwords_are_not_shown() {
 #[test]
 fn a_wrong_address_says_what_is_wrong() {
     let cases = [
-        ("", "begins with"),
-        ("me:secret@etcd", "begins with"),
+        ("", "must start with"),
+        ("me:secret@etcd", "must start with"),
         ("mysql://a", "\"mysql\""),
         ("etcd://", "no host"),
         ("etcd:///prefix", "no host"),
@@ -65,9 +65,12 @@ fn a_wrong_address_says_what_is_wrong() {
         ("etcd://:secret@a", "USER:PASSWORD"),
         ("etcd://a:%ff@b", "percent-encoded"),
         ("etcd://a/x//y", "prefix \"x//y\""),
-        ("etcd://a?ca=/x", "write etcds://"),
+        ("etcd://a?ca=/x", "use etcds://"),
         ("etcds://a", "needs ca=FILE"),
-        ("etcds://a?ca=/x&cert=/y", "cert and key go together"),
+        (
+            "etcds://a?ca=/x&cert=/y",
+            "cert and key must be specified together",
+        ),
         ("etcd://a?x=y", "unknown parameter \"x\""),
         ("postgres://", "no host"),
         ("postgres:///db", "no host"),
@@ -75,9 +78,12 @@ fn a_wrong_address_says_what_is_wrong() {
         ("postgres://a?sslmode=verify-ca", "needs sslrootcert=FILE"),
         (
             "postgres://a?sslmode=disable&sslrootcert=/x",
-            "sslmode is disable",
+            "remove sslmode=disable",
         ),
-        ("postgres://a?sslkey=/x", "sslcert and sslkey go together"),
+        (
+            "postgres://a?sslkey=/x",
+            "sslcert and sslkey must be specified together",
+        ),
         ("postgres://a?schema=A", "lower-case"),
         ("postgres://a?schema=pg_x", "pg_"),
         ("postgres://a?nonsense=1", "nonsense"),

@@ -1,4 +1,4 @@
-//! Copies a log from one engine to another, or from nodes' own disks and back.
+//! Copies a log between external log stores, or between nodes' local disks and a store.
 
 mod own;
 
@@ -13,74 +13,81 @@ use diwan_runtime::StartError;
 
 use crate::client::{Client, Origin};
 
-/// How many bytes of blocks are read at a time.
+/// Maximum number of bytes read per request.
 const READ_BYTES: usize = 8 << 20;
 
 pub use own::{copy_to_engine, copy_to_node};
 
-/// What was copied, and read back from where it is now.
+/// Summary of a copied log, computed by reading the copy back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
-    /// Blocks behind the snapshot.
+    /// Number of blocks after the snapshot.
     pub blocks: u64,
-    /// Bytes of the snapshot and the blocks.
+    /// Total size of the snapshot and the blocks.
     pub bytes: u64,
     /// The index of the last command.
     pub index: u64,
-    /// CRC-32C of the snapshot and the blocks, or the commands with their indexes.
+    /// CRC-32C of the snapshot and the blocks. For copies to or from a local disk, it covers the
+    /// commands and their indexes instead of the blocks.
     pub digest: u32,
 }
 
-/// Why a log was not copied.
+/// Error from copying a log.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// An engine.
+    /// A request to a store failed.
     #[error("{0}")]
     Engine(#[from] Failure),
-    /// A node still works with it.
-    #[error("{owner} owns the log and shows signs of life: stop all nodes first")]
+    /// A running node still owns the log.
+    #[error("node {owner} owns the log and is still running; stop all nodes first")]
     Owned {
-        /// The node.
+        /// Name of the owning node.
         owner: String,
     },
-    /// There is such a log already.
-    #[error(
-        "there is such a log already where it is to be copied to: take another prefix or schema, or delete it"
-    )]
+    /// The log already exists at the destination.
+    #[error("the log already exists at the destination; delete it or use another prefix or schema")]
     Exists,
-    /// It is not what a log should be, or changed meanwhile.
+    /// The log is missing or corrupt, or it changed during the copy.
     #[error("{0}")]
     Log(String),
-    /// Members of its group are missing: what they acknowledged may be on no other disk.
+    /// Too few members' data directories were given. Acknowledged writes may exist only on the
+    /// missing ones.
     #[error(
-        "the disks of a majority of its members are needed, those of {missing} are not there: copy them here, or leave one member only while the nodes run (diwan raft remove-peer)"
+        "the data directories of a majority of the log's members are required, but those of \
+         {missing} are missing; copy them to this host, or reduce the group to one member \
+         while the nodes are running (diwan raft remove-peer)"
     )]
     Minority {
-        /// Whose.
+        /// Comma-separated list of the missing members.
         missing: String,
     },
-    /// A node's disk.
+    /// A node's data directory could not be opened or written.
     #[error(transparent)]
     Node(#[from] StartError),
-    /// A node's disk.
+    /// A file operation failed.
     #[error(transparent)]
     Disk(#[from] io::Error),
-    /// What was read back is not what was written.
+    /// The copy differs from the source when read back.
     #[error(
-        "what stands there now has digest {found:08x}, what was copied {wanted:08x}: delete it and copy again"
+        "the copy has digest {found:08x}, but the source has {wanted:08x}; delete the copy and try again"
     )]
     Digest {
-        /// Of what was copied.
+        /// Digest of the source.
         wanted: u32,
-        /// Of what stands there.
+        /// Digest of the copy.
         found: u32,
     },
 }
 
-/// Copies a log whose nodes have been stopped, with its terms, numbers and checksums, and reads it back. Whoever starts with the
-/// old one later goes on from there: two logs part.
+/// Copies a log between two stores and verifies the copy. Terms, block numbers and checksums are
+/// preserved.
+///
+/// All nodes must be stopped. A node that is later started on the source continues there, and the
+/// two logs diverge.
+///
 /// # Errors
-/// Nothing was copied, or it is not to be used.
+///
+/// After an error, the destination is either untouched or must not be used.
 pub async fn copy(from: &Client, to: &Client, log: &str) -> Result<Copied, CopyError> {
     let head = fenced(from, log).await?;
     let snapshot = snapshot_in(&head)?;
@@ -154,10 +161,13 @@ async fn look(client: &Client, log: &str) -> Result<Head, CopyError> {
     }
 }
 
-/// Takes the log, so that no node that still runs appends to it; waits out the lease of an owner that was killed.
+/// Takes ownership of the log so that no running node can append to it. Waits for the lease of a
+/// crashed owner to expire first.
 async fn fenced(client: &Client, log: &str) -> Result<Head, CopyError> {
     if !client.has(log).await? {
-        return Err(CopyError::Log("there is no such log".to_owned()));
+        return Err(CopyError::Log(
+            "the log does not exist in the source store".to_owned(),
+        ));
     }
     client.open(log).await?;
     let head = look(client, log).await?;
@@ -209,7 +219,7 @@ async fn piece_of(
     {
         Reply::Piece(Some(data)) => Ok(data),
         _ => Err(CopyError::Log(format!(
-            "piece {piece} of the snapshot is missing"
+            "chunk {piece} of the snapshot is missing"
         ))),
     }
 }
@@ -224,19 +234,19 @@ async fn blocks(client: &Client, log: &str, from: u64) -> Result<Vec<Bytes>, Cop
 
 fn unexpected(reply: &Reply) -> CopyError {
     CopyError::Log(format!(
-        "the log changed meanwhile ({reply:?}): is there a node that still runs?"
+        "the log changed during the copy ({reply:?}); check that all nodes are stopped"
     ))
 }
 
-/// What a log consists of.
+/// An item produced while reading a whole log.
 enum Part<'a> {
-    /// A part of the snapshot.
+    /// A snapshot chunk.
     State(&'a Bytes),
-    /// A block, and as it stands in the engine.
+    /// A decoded block and its stored bytes.
     Block(&'a Block, &'a Bytes),
 }
 
-/// Reads the whole log: every block must be one, and follow the one before it.
+/// Reads the whole log and checks that every block is valid and continues the previous one.
 async fn walk(
     client: &Client,
     log: &str,
@@ -252,7 +262,9 @@ async fn walk(
             on(Part::State(&data))?;
         }
         if checksum != snapshot.checksum {
-            return Err(CopyError::Log("the snapshot was changed".to_owned()));
+            return Err(CopyError::Log(
+                "the snapshot is corrupt: checksum mismatch".to_owned(),
+            ));
         }
         position = snapshot.position;
     }

@@ -1,5 +1,7 @@
-//! Copies logs between nodes' own disks and an engine. Entries keep their indexes and terms. What a Raft group's log holds beside
-//! commands is an empty command in an engine, and back.
+//! Copies logs between nodes' local disks and an external log store.
+//!
+//! Entries keep their indexes and terms. Raft entries other than commands become empty commands in
+//! the store, and empty commands become no-op entries on disk.
 
 use std::io::{Read, Write as _};
 use std::path::Path;
@@ -18,10 +20,14 @@ use super::{
 };
 use crate::client::{Client, Origin};
 
-/// Copies a log from the disks of the nodes that keep it to an engine, where there is none of this name yet, and reads it back.
-/// None if the nodes have no such log. Whoever starts with their disks later goes on from there: two logs part.
+/// Copies a log from the data directories of its members to a store and verifies the copy. The log
+/// must not exist in the store. Returns `None` if the nodes do not have the log.
+///
+/// Nodes that are later started on their local logs continue there, and the two logs diverge.
+///
 /// # Errors
-/// Nothing was copied, or it is not to be used.
+///
+/// After an error, the destination is either untouched or must not be used.
 pub async fn copy_to_engine(
     nodes: &[Stopped],
     to: &Client,
@@ -31,7 +37,7 @@ pub async fn copy_to_engine(
         return Ok(None);
     };
     let snapshot = own.snapshot()?;
-    // A snapshot counts as block 0: a node that has nothing must see that it lacks something.
+    // A snapshot takes the place of block 0, so that an empty node notices that it is behind.
     let next = u64::from(snapshot.is_some());
     if !to.open_at(log, Origin { term, next }).await? {
         return Err(CopyError::Exists);
@@ -63,9 +69,12 @@ pub async fn copy_to_engine(
     Ok(Some(copied))
 }
 
-/// Copies logs from an engine to the disk of a node, which is then their only member, and reads them back.
+/// Copies logs from a store to a node's data directory and verifies the copy. The node becomes the
+/// only member of each log.
+///
 /// # Errors
-/// No node starts with what was copied, if anything was.
+///
+/// After an error, the directory stays marked as incomplete and no node starts from it.
 pub async fn copy_to_node(
     from: &Client,
     path: &Path,
@@ -80,7 +89,7 @@ pub async fn copy_to_node(
     }
     own.synced()?;
     drop(own);
-    // What was copied must be what a node would find.
+    // Reopen the directory to verify what a starting node would find.
     let own = Stopped::half_copied(path, node)?;
     let mut copied = Vec::new();
     for log in logs {
@@ -149,11 +158,13 @@ async fn copy_in(
         payload: Payload::Configuration(Arc::new(members)),
     };
     own.append(log, vec![names_members])?;
-    // Last: a log without its snapshot is refused, and this directory is half copied until then in any case.
+    // Finishing the snapshot last is safe: a log without its snapshot is rejected, and the
+    // directory is still marked as incomplete.
     state.map_or(Ok(()), |state| Ok(state.finish()?))
 }
 
-/// The log that holds all that was committed, and the highest term that any of the nodes knows.
+/// Returns the most up-to-date copy of the log, which contains all committed entries, and the
+/// highest term of any node.
 fn newest(nodes: &[Stopped], log: &str) -> Result<Option<(StoppedLog, u64)>, CopyError> {
     let logs: Result<Vec<StoppedLog>, StartError> =
         nodes.iter().map(|node| node.log(log)).collect();
@@ -176,7 +187,7 @@ fn newest(nodes: &[Stopped], log: &str) -> Result<Option<(StoppedLog, u64)>, Cop
     Ok(Some((newest, term)))
 }
 
-/// An entry as a command of an engine's log.
+/// Converts a Raft entry to a command for an external log.
 fn command_of(entry: &Entry) -> Result<Bytes, CopyError> {
     let Payload::Data(command) = &entry.payload else {
         return Ok(Bytes::new());
@@ -187,20 +198,21 @@ fn command_of(entry: &Entry) -> Result<Bytes, CopyError> {
     let most = VALUE_BYTES_MAX - BLOCK_BYTES - COMMAND_BYTES;
     match command.len() {
         bytes if bytes > most => Err(wrong(format!(
-            "{bytes} bytes, {most} are the most in an engine: let its node take a snapshot first (diwan raft snapshot)"
+            "{bytes} bytes exceed the external log store's limit of {most}; take a snapshot \
+             on the node first (diwan raft snapshot)"
         ))),
         _ => Ok(command.clone()),
     }
 }
 
-/// Writes a log to an engine.
+/// Writer that packs commands into blocks and appends them to a store.
 struct Writer<'a> {
     to: &'a Client,
     log: &'a str,
     term: u64,
-    /// Behind what was written.
+    /// Position after the last written block.
     position: Position,
-    /// What is not written yet, bytes of its block, and its term.
+    /// Commands of the next block. `bytes` and `epoch` are that block's size and term.
     commands: Vec<Bytes>,
     bytes: usize,
     epoch: u64,
@@ -283,7 +295,8 @@ impl Writer<'_> {
     }
 }
 
-/// What both sides must agree on: the snapshot's state and the commands with their indexes.
+/// Digest of a log that is independent of its storage: the snapshot state and the commands with
+/// their indexes.
 #[derive(Default)]
 struct Sum(Copied);
 
@@ -344,7 +357,7 @@ fn sum_of_node(log: &StoppedLog) -> Result<Copied, CopyError> {
     Ok(sum.0)
 }
 
-/// Whether what was found is what was wanted; blocks are counted in an engine only.
+/// Checks that two summaries match. Block counts are ignored, because only a store has blocks.
 fn same(wanted: Copied, found: Copied) -> Result<Copied, CopyError> {
     let blocks = wanted.blocks.max(found.blocks);
     let (wanted, found) = (Copied { blocks, ..wanted }, Copied { blocks, ..found });

@@ -1,5 +1,5 @@
-//! The messages of etcd's gRPC interface that a log needs, field by field as in `etcd-io/etcd:api/etcdserverpb/rpc.proto` and
-//! `etcd-io/etcd:api/mvccpb/kv.proto`.
+//! The etcd gRPC messages that a log needs. The fields follow
+//! `etcd-io/etcd:api/etcdserverpb/rpc.proto` and `etcd-io/etcd:api/mvccpb/kv.proto`.
 
 use prost::{Message, Oneof};
 
@@ -53,7 +53,7 @@ pub(super) struct DeleteRangeRequest {
     pub range_end: Vec<u8>,
 }
 
-/// What a put or delete is answered: nothing that a log needs.
+/// Response to a put or delete. Its fields are not needed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Ignored {}
 
@@ -89,10 +89,11 @@ pub(super) enum Done {
     DeleteRange(Ignored),
 }
 
-/// `result` is 0 always: equal.
+/// A transaction precondition. The `result` field is omitted, so it is always 0 (equal).
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Compare {
-    /// 1 create revision, 2 modification revision, 3 value.
+    /// Field to compare: 1 for the create revision, 2 for the modification revision, 3 for the
+    /// value.
     #[prost(int32, tag = "2")]
     pub target: i32,
     #[prost(bytes = "vec", tag = "3")]
@@ -177,7 +178,7 @@ impl RequestOp {
         }))
     }
 
-    /// Writes a key as it is, so that its modification revision changes.
+    /// Rewrites a key with its current value, which updates its modification revision.
     pub(super) fn touch(key: Vec<u8>) -> Self {
         Self::of(Op::Put(PutRequest {
             key,
@@ -186,7 +187,7 @@ impl RequestOp {
         }))
     }
 
-    /// Deletes from `key` up to but not with `range_end`; just `key` if that is empty.
+    /// Deletes the keys in `key..range_end`, or only `key` if `range_end` is empty.
     pub(super) fn delete(key: Vec<u8>, range_end: Vec<u8>) -> Self {
         Self::of(Op::DeleteRange(DeleteRangeRequest { key, range_end }))
     }
@@ -197,7 +198,8 @@ impl RequestOp {
 }
 
 impl Compare {
-    /// The key was created by the transaction with this revision; 0: there is no such key.
+    /// Requires that the key was created at `revision`. A revision of 0 requires that the key does
+    /// not exist.
     pub(super) fn created(key: Vec<u8>, revision: i64) -> Self {
         Self {
             target: 1,
@@ -206,7 +208,7 @@ impl Compare {
         }
     }
 
-    /// The key was last written by the transaction with this revision.
+    /// Requires that the key was last modified at `revision`.
     pub(super) fn written(key: Vec<u8>, revision: i64) -> Self {
         Self {
             target: 2,
@@ -215,7 +217,7 @@ impl Compare {
         }
     }
 
-    /// The key has this value. It fails if there is no such key.
+    /// Requires that the key exists and has this value.
     pub(super) fn value(key: Vec<u8>, value: impl Into<Vec<u8>>) -> Self {
         Self {
             target: 3,

@@ -1,6 +1,10 @@
-//! Logs in etcd. Under `PREFIX/LOG/` stand `format`, `owner` (its create revision is the term, its modification revision the
-//! beat), `head` (the number of the next block), `block/NUMBER`, `snapshot` and `piece/SNAPSHOT/NUMBER`, numbers with leading
-//! zeros. Neither leases nor the cluster's compaction are used: both are the operator's.
+//! Log storage in etcd.
+//!
+//! The keys under `PREFIX/LOG/` are `format`, `owner`, `head`, `block/NUMBER`, `snapshot` and
+//! `piece/SNAPSHOT/NUMBER`. Numbers in keys are zero-padded. The create revision of `owner` is the
+//! term, and its modification revision is the beat. `head` holds the number of the next block.
+//!
+//! Diwan does not use etcd leases and leaves compaction to the operator.
 
 mod messages;
 mod wire;
@@ -20,25 +24,27 @@ use messages::{
 };
 use wire::Wire;
 
-/// What stands under `format`, before ` base=TERM` if the log was copied from elsewhere: its terms go on from there.
+/// Value of the `format` key. In a copied log it is followed by ` base=TERM`, the offset added to
+/// all terms.
 const FORMAT: &str = "diwan-log 1";
-/// Blocks and pieces that are deleted at a time. etcd carries a deletion out in one step of its log.
+/// Maximum number of blocks deleted per request. etcd executes a range deletion as a single log
+/// entry.
 const CLEAN_BLOCKS: u64 = 1000;
 const CLEAN_PIECES: i64 = 64;
-/// Blocks that are read at a time, at first and at most.
+/// Initial number of blocks per range request. It grows up to `READ_BLOCKS_MAX`.
 const READ_BLOCKS: i64 = 4;
 const READ_BLOCKS_MAX: i64 = 64;
 
-/// A client of etcd.
+/// Client for logs in etcd.
 #[derive(Clone)]
 pub(crate) struct Etcd {
     prefix: Arc<str>,
     wire: Arc<Wire>,
-    /// What is added to create revisions to give terms, by log.
+    /// Offset from create revisions to terms, by log name.
     bases: Arc<Mutex<HashMap<String, u64>>>,
 }
 
-/// The keys of one log, and what is added to create revisions to give its terms.
+/// Key prefix of one log, and its offset from create revisions to terms.
 struct Keys(String, u64);
 
 impl Keys {
@@ -54,12 +60,12 @@ impl Keys {
         format!("{}piece/{snapshot:020}/{piece:010}", self.0).into_bytes()
     }
 
-    /// The create revision of the owner in a term.
+    /// Converts a term to the create revision of the `owner` key.
     fn created(&self, term: u64) -> Option<i64> {
         revision(term.checked_sub(self.1)?)
     }
 
-    /// The term of an owner that was created by this revision.
+    /// Converts the create revision of the `owner` key to a term.
     fn term(&self, created: i64) -> Option<u64> {
         u64::try_from(created).ok()?.checked_add(self.1)
     }
@@ -88,7 +94,8 @@ impl Etcd {
         Keys(format!("{}/{log}/", self.prefix), base)
     }
 
-    /// Makes sure that there is such a log, of a format that this program knows; a new one begins at `origin`. Whether it is new.
+    /// Creates the log at `origin` if it does not exist, and checks its format. Returns whether the
+    /// log was created.
     pub(crate) async fn open(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
         let keys = self.keys(log);
         let format = keys.key("format");
@@ -121,8 +128,8 @@ impl Etcd {
         };
         let base = base.ok_or_else(|| {
             Failure::Foreign(format!(
-                "{}format in etcd is {found:?}, this program knows {FORMAT:?}: take another prefix, or the version of Diwan that \
-                 wrote it",
+                "etcd key {}format is {found:?}, expected {FORMAT:?}; use another prefix or \
+                 the Diwan release that wrote it",
                 keys.0,
             ))
         })?;
@@ -146,7 +153,8 @@ impl Etcd {
                 self.change(&keys, term, vec![], vec![touch]).await
             }
             Request::Resign { term } => {
-                // The head is written again, so that nobody who saw the log without an owner before takes it for that.
+                // Touch `head` so that a delayed takeover, based on an earlier state without an
+                // owner, fails.
                 let owner = RequestOp::delete(keys.key("owner"), vec![]);
                 let head = RequestOp::touch(keys.key("head"));
                 self.change(&keys, term, vec![], vec![owner, head]).await
@@ -197,17 +205,17 @@ impl Etcd {
         }
     }
 
-    /// Is told when the log changes, as long as it is held; sometimes for nothing.
+    /// Returns a receiver that is notified when the log changes. Notifications may be spurious.
     pub(crate) fn changes(&self, log: &str) -> watch::Receiver<()> {
         let keys = self.keys(log);
-        // `head` and `owner` are neighbours.
+        // `head` and `owner` are adjacent keys, so one range covers both.
         let (from, end) = (keys.key("head"), keys.key("owner\0"));
         let (tell, told) = watch::channel(());
         let wire = self.wire.clone();
         tokio::spawn(async move {
             while !tell.is_closed() {
                 if let Err(failure) = wire.watch(from.clone(), end.clone(), &tell).await {
-                    tracing::debug!(%failure, "etcd's watch ended");
+                    tracing::debug!(%failure, "etcd watch failed; retrying");
                 }
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
@@ -215,7 +223,8 @@ impl Etcd {
         told
     }
 
-    /// Changes what the owner of a term may change.
+    /// Applies `changes` in a transaction if `term` is the owner's term and the preconditions in
+    /// `stands` hold.
     async fn change(
         &self,
         keys: &Keys,
@@ -223,7 +232,7 @@ impl Etcd {
         mut stands: Vec<Compare>,
         changes: Vec<RequestOp>,
     ) -> Result<Reply, Failure> {
-        // Nobody's key was created by revision 0: etcd says so of keys that are not there.
+        // Reject revision 0, which etcd would match against a missing `owner` key.
         let Some(term) = keys.created(term).filter(|term| *term > 0) else {
             return Ok(Reply::Refused);
         };
@@ -247,7 +256,7 @@ impl Etcd {
         Ok(self.wire.range(range).await?.kvs.pop())
     }
 
-    /// Reads keys in one transaction. Without `serializable` etcd asks its quorum first
+    /// Reads keys in one transaction. Without `serializable`, etcd confirms the read with a quorum
     /// (`etcd-io/etcd:server/etcdserver/v3_server.go`, `Txn`).
     async fn get_all(&self, ranges: Vec<RequestOp>) -> Result<Vec<RangeResponse>, Failure> {
         let txn = TxnRequest {
@@ -271,7 +280,7 @@ impl Etcd {
         let wrong = |what: &str| Failure::Foreign(format!("{}{what} in etcd", keys.0));
         let head = head.ok_or_else(|| wrong("head is missing"))?;
         let next = text(&head.value).and_then(|text| text.parse().ok());
-        let next = next.ok_or_else(|| wrong("head is no number"))?;
+        let next = next.ok_or_else(|| wrong("head is not a number"))?;
         let owner_text = |it: KeyValue| text(&it.value).map(str::to_owned);
         let (term, beat) = match &owner {
             Some(owner) => (keys.term(owner.create_revision), owner.mod_revision),
@@ -279,21 +288,24 @@ impl Etcd {
         };
         Ok(Reply::Head(Head {
             seen: Seen {
-                term: term.ok_or_else(|| wrong("owner has no term"))?,
+                term: term.ok_or_else(|| wrong("owner has an invalid term"))?,
                 beat: u64::try_from(beat).unwrap_or(0),
                 next,
             },
             owner: owner
-                .map(|owner| owner_text(owner).ok_or_else(|| wrong("owner is no text")))
+                .map(|owner| owner_text(owner).ok_or_else(|| wrong("owner is not valid UTF-8")))
                 .transpose()?,
             snapshot: snapshot
-                .map(|it| owner_text(it).ok_or_else(|| wrong("snapshot is no text")))
+                .map(|it| owner_text(it).ok_or_else(|| wrong("snapshot is not valid UTF-8")))
                 .transpose()?,
         }))
     }
 
-    /// An owner's create revision is its term, and a transaction cannot delete a key and create it: so there are two. Between
-    /// them nobody owns the log, and what the former owner asks for is refused already. Whoever comes first creates the owner.
+    /// Takes over the log in two transactions.
+    ///
+    /// The term is the create revision of the `owner` key, and one transaction cannot both delete
+    /// and create a key. Between the two, the log has no owner and the former owner's requests are
+    /// already rejected. The first node to create the key wins.
     async fn take(&self, keys: &Keys, seen: Seen, owner: String) -> Result<Reply, Failure> {
         let Some(beat) = revision(seen.beat) else {
             return Ok(Reply::Refused);
@@ -304,7 +316,8 @@ impl Etcd {
             0 => stands.push(Compare::written(keys.key("head"), beat)),
             term => {
                 let stands = vec![Compare::written(key.clone(), beat), keys.ends(seen.next)];
-                // Without space for a new owner the old one stays: etcd deletes always, but refuses this together with a write.
+                // Include a write so that a full etcd rejects the transaction and keeps the old
+                // owner. etcd would allow the deletion alone, but not the creation of a new owner.
                 let head = RequestOp::touch(keys.key("head"));
                 let free = vec![RequestOp::delete(key.clone(), vec![]), head];
                 if self.change(keys, term, stands, free).await? == Reply::Refused {
@@ -324,7 +337,9 @@ impl Etcd {
         let created = created.and_then(|it| keys.term(it.create_revision));
         match created {
             Some(term) => Ok(Reply::Taken { term }),
-            None => Err(Failure::Unknown("etcd does not tell a new key".into())),
+            None => Err(Failure::Unknown(
+                "etcd did not return the new owner key".into(),
+            )),
         }
     }
 
@@ -353,7 +368,8 @@ impl Etcd {
             if !found.more || bytes >= bytes_max {
                 return Ok(Reply::Blocks(blocks));
             }
-            // etcd does not bound a reply by bytes: the next one has as many blocks as would fit if they were like those so far.
+            // etcd cannot limit a response by size. Estimate the next limit from the largest block
+            // so far.
             let room = i64::try_from((bytes_max - bytes) / largest).unwrap_or(i64::MAX);
             limit = room.clamp(1, READ_BLOCKS_MAX.min(4 * limit));
         }
@@ -393,7 +409,8 @@ impl Etcd {
             changes.push(RequestOp::delete(first_piece, end));
         }
         if changes.is_empty() {
-            // A transaction that does nothing asks no quorum: this one is to see who owns the log.
+            // An empty transaction does not consult the quorum. Add a read so that the ownership
+            // check is linearizable.
             changes.push(RequestOp::range(keys.key("owner")));
         }
         Ok(match self.change(keys, term, vec![], changes).await? {

@@ -1,4 +1,4 @@
-//! etcd's gRPC: one connection to one member at a time, the next member after a failure.
+//! gRPC transport to etcd. It uses one member at a time and switches to the next after a failure.
 
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -21,15 +21,16 @@ use super::messages::{
 };
 use crate::address::{EtcdAddress, TlsFiles, User, causes};
 
-/// A reply that is larger is refused.
+/// Maximum size of a response.
 const REPLY_BYTES_MAX: usize = 80 << 20;
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// A token may be over as soon as it is given: its end is a whole second, and each change of a user ends all.
+/// Maximum number of login attempts per request. A token can expire right after it is issued,
+/// because expiry has one-second resolution and any user change invalidates all tokens.
 const LOGINS_MAX: u32 = 4;
 
 pub(super) struct Wire {
     members: Vec<Channel>,
-    /// The one that is asked.
+    /// Index of the member in use.
     member: AtomicUsize,
     timeout: Duration,
     user: Option<User>,
@@ -91,7 +92,7 @@ impl Wire {
                     break;
                 }
                 match self.unary(member, path, request.clone(), token).await {
-                    // It has done nothing.
+                    // The request was not executed, so it is safe to retry with a new token.
                     Err(status) if is_over(&status) => self.forget_token(),
                     replied => return replied,
                 }
@@ -100,14 +101,15 @@ impl Wire {
             self.unary(member, path, request, token).await
         };
         let result = tokio::time::timeout(self.timeout, asked).await;
-        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no reply in time")));
+        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         result.map_err(|status| self.failure(member, &status))
     }
 
     fn failure(&self, member: usize, status: &Status) -> Failure {
         let failure = failure(status);
         if failure.is_unknown() {
-            // Whoever comes next asks another member; if several fail at once, it is the next one all the same.
+            // Send later requests to the next member. Concurrent failures advance the index only
+            // once.
             let next = (member + 1) % self.members.len();
             let _ = self.member.compare_exchange(member, next, Relaxed, Relaxed);
         }
@@ -141,7 +143,8 @@ impl Wire {
         Ok(grpc.unary(request, path, codec).await?.into_inner())
     }
 
-    /// Logs in, if there is a user and it has not been done.
+    /// Returns the authentication token, logging in first if necessary. Returns `None` if no user
+    /// is configured.
     async fn token(&self, member: usize) -> Result<Option<MetadataValue<Ascii>>, Status> {
         let Some(user) = &self.user else {
             return Ok(None);
@@ -160,15 +163,15 @@ impl Wire {
         };
         let path = "/etcdserverpb.Auth/Authenticate";
         let response: AuthenticateResponse = self.unary(member, path, request, None).await?;
-        let token: MetadataValue<Ascii> = response
-            .token
-            .parse()
-            .map_err(|_| Status::unauthenticated("etcd gave a token that is none"))?;
+        let token: MetadataValue<Ascii> = response.token.parse().map_err(|_| {
+            Status::unauthenticated("etcd returned an invalid authentication token")
+        })?;
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
         Ok(Some(token))
     }
 
-    /// Tells of changes between two keys until it cannot any more.
+    /// Notifies `tell` of changes in a key range until the watch fails or all receivers are
+    /// dropped.
     pub(super) async fn watch(
         &self,
         key: Vec<u8>,
@@ -180,7 +183,7 @@ impl Wire {
             let token = self.token(member).await?;
             let mut grpc = tonic::client::Grpc::new(self.members[member].clone());
             grpc.ready().await.map_err(|error| unavailable(&error))?;
-            // The stream ends with its sender.
+            // Keep the sender alive, because dropping it ends the stream.
             let (ask, asks) = mpsc::channel(1);
             let create_request = Some(WatchCreateRequest { key, range_end });
             let _ = ask.try_send(WatchRequest { create_request });
@@ -216,8 +219,10 @@ fn with_token<T>(
     request
 }
 
-/// Whether a token counts no more: after some minutes, when somebody has changed users or roles, or when the member that gave a simple one has
-/// started anew. Source: `etcd-io/etcd:api/v3rpc/rpctypes/error.go` (`ErrGRPCInvalidAuthToken`, `ErrGRPCAuthOldRevision`).
+/// Returns whether the error means that the token has expired. This happens after some minutes,
+/// after a change to users or roles, or when the member that issued a simple token restarts.
+/// Source: `etcd-io/etcd:api/v3rpc/rpctypes/error.go` (`ErrGRPCInvalidAuthToken`,
+/// `ErrGRPCAuthOldRevision`).
 fn is_over(status: &Status) -> bool {
     let what = status.message();
     what.contains("invalid auth token") || what.contains("revision of auth store is old")
@@ -227,7 +232,7 @@ fn unavailable(error: &tonic::transport::Error) -> Status {
     Status::unavailable(causes(error))
 }
 
-/// What etcd's errors mean: `etcd-io/etcd:api/v3rpc/rpctypes/error.go`.
+/// Classifies an etcd error. Source: `etcd-io/etcd:api/v3rpc/rpctypes/error.go`.
 fn failure(status: &Status) -> Failure {
     let what = match std::error::Error::source(status) {
         Some(_) => causes(status),
@@ -236,7 +241,7 @@ fn failure(status: &Status) -> Failure {
     match status.code() {
         Code::ResourceExhausted if what.contains("space exceeded") => Failure::NoSpace(what),
         Code::InvalidArgument if what.contains("too large") => Failure::TooLarge(what),
-        // This client's own bound of a reply.
+        // The response exceeded this client's own size limit.
         Code::OutOfRange => Failure::TooLarge(what),
         Code::Unauthenticated | Code::PermissionDenied => Failure::Denied(what),
         Code::InvalidArgument if what.contains("auth") || what.contains("user name") => {

@@ -1,4 +1,4 @@
-//! Who is told of changes, and what is being told to others.
+//! Change notifications between nodes, using PostgreSQL's LISTEN and NOTIFY.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,15 +10,15 @@ use tokio_postgres::AsyncMessage;
 
 use super::session::Dialer;
 
-/// A connection that ended is dialed again after this.
+/// Delay before the listening connection is reestablished.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The changes of all logs of a node.
+/// Notification state of all logs of a node.
 #[derive(Default)]
 pub(super) struct Changes {
     listening: AtomicBool,
     told: Mutex<HashMap<String, watch::Sender<()>>>,
-    /// Logs whose change is being told to others, and whether it has to be told again.
+    /// Logs with a NOTIFY in flight, and whether another one must follow it.
     telling: Mutex<HashMap<String, bool>>,
 }
 
@@ -27,14 +27,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Changes {
-    /// Is told of the changes of a log.
+    /// Subscribes to the changes of a log.
     pub(super) fn of(&self, log: &str) -> watch::Receiver<()> {
         let mut told = lock(&self.told);
         let tell = told.entry(log.to_owned()).or_default();
         tell.subscribe()
     }
 
-    /// Whether nobody listens yet: whoever asks does from now on.
+    /// Returns true for the first caller, which must then start the listener task.
     pub(super) fn begins_to_listen(&self) -> bool {
         !self.listening.swap(true, Relaxed)
     }
@@ -45,7 +45,8 @@ impl Changes {
         }
     }
 
-    /// Whether nobody tells others of this log: whoever asks does from now on.
+    /// Returns true if the caller must send a NOTIFY for this log. If one is already in flight,
+    /// records that another is needed.
     pub(super) fn begins_to_notify(&self, log: &str) -> bool {
         let mut telling = lock(&self.telling);
         match telling.get_mut(log) {
@@ -57,7 +58,7 @@ impl Changes {
         }
     }
 
-    /// Whether it has changed again meanwhile.
+    /// Returns whether the log changed again while the last NOTIFY was in flight.
     pub(super) fn has_changed_again(&self, log: &str) -> bool {
         let mut telling = lock(&self.telling);
         let again = telling.get_mut(log).is_some_and(std::mem::take);
@@ -68,7 +69,8 @@ impl Changes {
     }
 }
 
-/// Listens for the changes of all logs, as long as somebody has the client. Where the database tells nothing, polling does it.
+/// Listens for changes of all logs until the client is dropped. If the database does not support
+/// notifications, nodes rely on polling.
 pub(super) async fn listen(dialer: Arc<Dialer>, changes: Weak<Changes>) {
     while changes.strong_count() > 0 && dialer.notifies() {
         let listens = dialer.listen(|message| {
@@ -84,7 +86,7 @@ pub(super) async fn listen(dialer: Arc<Dialer>, changes: Weak<Changes>) {
             }
         };
         tokio::select! {
-            Err(failure) = listens => tracing::debug!(%failure, "listening to PostgreSQL ended"),
+            Err(failure) = listens => tracing::debug!(%failure, "PostgreSQL LISTEN connection failed; reconnecting"),
             () = gone => return,
             else => {}
         }

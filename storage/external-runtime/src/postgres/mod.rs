@@ -1,7 +1,13 @@
-//! Logs in a database that speaks PostgreSQL's wire: a schema with the tables `format`, `head`, `block` and `piece`. Each
-//! request is one statement. Each log writes over a connection of its own and reads have another, so that nobody waits behind another
-//! log's fsync; one more is told of changes. An append's change is told after it, by a transaction that is not synced: PostgreSQL lets
-//! transactions with a NOTIFY commit one after the other (`postgres/postgres:src/backend/commands/async.c`, `PreCommit_Notify`).
+//! Log storage in a PostgreSQL-compatible database, in a schema with the tables `format`, `head`,
+//! `block` and `piece`.
+//!
+//! Each request is one statement. Each log has its own connection for writes, and reads share
+//! another, so that no request waits for another log's fsync. A further connection receives change
+//! notifications.
+//!
+//! An append is announced afterwards in a separate, unsynced transaction, because PostgreSQL
+//! serializes the commits of transactions that contain a NOTIFY
+//! (`postgres/postgres:src/backend/commands/async.c`, `PreCommit_Notify`).
 
 mod changes;
 mod number;
@@ -24,19 +30,19 @@ use changes::Changes;
 use number::Number;
 use session::{Dialer, Session};
 
-/// The version of the tables.
+/// Version of the table schema.
 const FORMAT: i64 = 1;
-/// Blocks and pieces that are deleted at a time.
+/// Maximum number of blocks deleted per request.
 const CLEAN_BLOCKS: i64 = 1000;
 const CLEAN_PIECES: i64 = 64;
-/// Blocks that are read at a time at most.
+/// Maximum number of blocks read per request.
 const READ_BLOCKS: i64 = 256;
 
-/// What is wrong with a pooler that gives each transaction another connection.
-pub(super) const SHARED: &str = "something between this node and the database, PgBouncer for example, gives each transaction \
-     another connection: name the database itself, or set pool_mode = session";
+/// Error message for a connection pooler in transaction mode.
+pub(super) const SHARED: &str = "a connection pooler such as PgBouncer gives each transaction a different connection; connect \
+     to the database directly or set pool_mode = session";
 
-/// A client of PostgreSQL.
+/// Client for logs in PostgreSQL.
 #[derive(Clone)]
 pub(crate) struct Postgres {
     dialer: Arc<Dialer>,
@@ -45,8 +51,11 @@ pub(crate) struct Postgres {
     changes: Arc<Changes>,
 }
 
-/// A statement: the schema's name stands for `$SCHEMA`. Numbers say that they are bigint: a database that speaks the wire may have other types
-/// for the tables' columns and for what it computes, CockroachDB 64 bits for `integer` and decimals for a sum of them.
+/// A SQL statement in which `$SCHEMA` is a placeholder for the schema name.
+///
+/// Numeric parameters are cast to `bigint`, because compatible databases may use other types for
+/// columns and expressions. For example, CockroachDB uses 64 bits for `integer` and a decimal for a
+/// sum of integers.
 pub(super) struct Sql(pub(super) &'static str);
 
 const LOOK: Sql = Sql("SELECT term, beat, next, owner, snapshot FROM $SCHEMA.head WHERE log = $1");
@@ -66,7 +75,7 @@ const APPEND: Sql = Sql("WITH moved AS (UPDATE $SCHEMA.head SET next = next + 1 
      WHERE log = $1 AND term = $2::bigint AND next = $3::bigint AND owner IS NOT NULL RETURNING term) \
      INSERT INTO $SCHEMA.block (log, number, term, data) SELECT $1, $3::bigint, $2::bigint, $4 FROM moved");
 const TELL: Sql = Sql("SELECT set_config('synchronous_commit', 'off', true), $NOTIFY");
-/// As many blocks as have `$3` bytes together, and at least one.
+/// Selects blocks up to a total size of `$3` bytes, but at least one block.
 const READ: Sql = Sql(
     "SELECT number, data FROM (SELECT number, data, sum(octet_length(data)) OVER (ORDER BY number) AS bytes \
      FROM (SELECT number, data FROM $SCHEMA.block WHERE log = $1 AND number >= $2::bigint ORDER BY number LIMIT $4::bigint) AS found) \
@@ -112,7 +121,8 @@ impl Postgres {
         })
     }
 
-    /// The same for one log, whose writes wait for no other's.
+    /// Returns a client with its own write connection, so that one log's writes do not wait for
+    /// another's.
     pub(crate) fn of_log(&self) -> Self {
         Self {
             writes: Arc::default(),
@@ -120,7 +130,7 @@ impl Postgres {
         }
     }
 
-    /// Makes sure that there is such a log; a new one begins at `origin`. Whether it is new.
+    /// Creates the log at `origin` if it does not exist. Returns whether the log was created.
     pub(crate) async fn open(&self, log: &str, origin: Origin) -> Result<bool, Failure> {
         let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
         let (term, next) = (signed(origin.term), signed(origin.next));
@@ -140,7 +150,7 @@ impl Postgres {
                 let rows = self.read(&LOOK, &[&log]).await?;
                 let row = rows.first().ok_or_else(|| {
                     let schema = &self.dialer.schema;
-                    Failure::Foreign(format!("there is no log {log} in schema {schema} any more"))
+                    Failure::Foreign(format!("log {log} no longer exists in schema {schema}"))
                 })?;
                 head(row).map(Reply::Head)
             }
@@ -256,7 +266,7 @@ impl Postgres {
         }
     }
 
-    /// Is told when the log changes, as long as it is held; sometimes for nothing.
+    /// Returns a receiver that is notified when the log changes. Notifications may be spurious.
     pub(crate) fn changes(&self, log: &str) -> watch::Receiver<()> {
         let told = self.changes.of(log);
         if self.changes.begins_to_listen() {
@@ -268,7 +278,8 @@ impl Postgres {
         told
     }
 
-    /// Tells others that the log has changed, soon; what changes meanwhile is told together.
+    /// Notifies other nodes of a change in the background. Changes made in the meantime share one
+    /// further notification.
     fn notify(&self, log: &str) {
         if !self.dialer.notifies() || !self.changes.begins_to_notify(log) {
             return;
@@ -276,7 +287,7 @@ impl Postgres {
         let (client, log) = (self.clone(), log.to_owned());
         tokio::spawn(async move {
             loop {
-                // Whoever is not told looks by itself before long.
+                // Ignore errors, because the other nodes also poll.
                 let _ = client.read(&TELL, &[&log]).await;
                 if !client.changes.has_changed_again(&log) {
                     return;
@@ -326,7 +337,7 @@ impl Postgres {
         .await
     }
 
-    /// Does something in a session, which is dialed if there is none.
+    /// Runs `work` on the session in `place` with a timeout, connecting first if necessary.
     async fn with<T>(
         &self,
         place: &Mutex<Option<Arc<Session>>>,
@@ -349,9 +360,10 @@ impl Postgres {
         match tokio::time::timeout(self.dialer.timeout, asked).await {
             Ok(result) => result,
             Err(_) => {
-                // What it still does nobody waits for: another one is dialed.
+                // The statement may still be running. Drop the session so that the next request
+                // reconnects.
                 place.lock().await.take();
-                Err(Failure::Unknown("no reply in time".into()))
+                Err(Failure::Unknown("request timed out".into()))
             }
         }
     }
@@ -382,7 +394,8 @@ fn head(row: &Row) -> Result<Head, Failure> {
 
 fn number(row: &Row, column: usize) -> Result<u64, Failure> {
     let Number(number) = row.try_get(column).map_err(|error| foreign(&error))?;
-    u64::try_from(number).map_err(|_| Failure::Foreign(format!("{number} in a log's table")))
+    u64::try_from(number)
+        .map_err(|_| Failure::Foreign(format!("unexpected negative value {number} in a log table")))
 }
 
 fn data(row: &Row, column: usize) -> Result<Bytes, Failure> {
@@ -392,10 +405,12 @@ fn data(row: &Row, column: usize) -> Result<Bytes, Failure> {
 
 fn foreign(error: &tokio_postgres::Error) -> Failure {
     let what = causes(error);
-    Failure::Foreign(format!("a log's table is not as it should be: {what}"))
+    Failure::Foreign(format!(
+        "a log table has an unexpected column type or value: {what}"
+    ))
 }
 
-/// What PostgreSQL's errors mean: its documentation, appendix A.
+/// Classifies a PostgreSQL error by its SQLSTATE code (PostgreSQL manual, appendix A).
 pub(super) fn failure(error: &tokio_postgres::Error) -> Failure {
     let what = causes(error);
     let Some(code) = error.code() else {
@@ -412,12 +427,14 @@ pub(super) fn failure(error: &tokio_postgres::Error) -> Failure {
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::INVALID_SCHEMA_NAME => {
             Failure::Foreign(what)
         }
-        // Statements are a connection's own.
+        // Prepared statements belong to one connection, so these errors reveal a pooler in
+        // transaction mode.
         SqlState::INVALID_SQL_STATEMENT_NAME | SqlState::DUPLICATE_PSTATEMENT => {
             Failure::Denied(format!("{SHARED} ({what})"))
         }
         SqlState::PROGRAM_LIMIT_EXCEEDED => Failure::TooLarge(what),
-        // 40001 among them: a serializable database says so of transactions that met, and of some that were carried out.
+        // This includes 40001. A serializable database reports it for conflicting transactions, and
+        // also for some that committed.
         _ => Failure::Unknown(what),
     }
 }

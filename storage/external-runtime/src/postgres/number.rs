@@ -1,10 +1,10 @@
-//! Whole numbers, of whatever type the database has them.
+//! Decoding of integers from any of the database's numeric types.
 
 use std::error::Error;
 
 use tokio_postgres::types::{FromSql, Type};
 
-/// A whole number.
+/// An integer read from a `smallint`, `integer`, `bigint` or `numeric` column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Number(pub(super) i64);
 
@@ -13,7 +13,9 @@ impl<'a> FromSql<'a> for Number {
         let number = match *of {
             Type::INT2 => i16::from_sql(of, raw)?.into(),
             Type::INT4 => i32::from_sql(of, raw)?.into(),
-            Type::NUMERIC => numeric(raw).ok_or("a number that is not whole, or too large")?,
+            Type::NUMERIC => {
+                numeric(raw).ok_or("numeric value is not an integer or exceeds 64 bits")?
+            }
             _ => i64::from_sql(of, raw)?,
         };
         Ok(Self(number))
@@ -24,7 +26,8 @@ impl<'a> FromSql<'a> for Number {
     }
 }
 
-/// Digits to the base of 10,000 behind their number, the weight of the first one, the sign and the scale
+/// Decodes a binary `numeric` as an integer. The format is the digit count, the weight of the first
+/// digit, the sign and the scale, followed by base-10,000 digits
 /// (postgres/postgres:src/backend/utils/adt/numeric.c, `numeric_send`).
 fn numeric(raw: &[u8]) -> Option<i64> {
     let (words, []) = raw.as_chunks::<2>() else {
@@ -62,10 +65,10 @@ mod tests {
         assert_eq!(read(&[0, 0, 0, 0]), Some(0));
         assert_eq!(read(&[1, 0, 0, 0, 7]), Some(7));
         assert_eq!(read(&[2, 1, 0, 0, 1, 2345]), Some(12_345));
-        // 20,000: the last digit is not written.
+        // 20,000: the trailing zero digit is omitted.
         assert_eq!(read(&[1, 1, 0, 0, 2]), Some(20_000));
         assert_eq!(read(&[1, 0, 0x4000, 0, 7]), Some(-7));
-        // 0.5, not a number, more than 64 bits, and less than there should be.
+        // The inputs are 0.5, NaN, a value above 64 bits and a truncated value.
         assert_eq!(read(&[1, -1, 0, 1, 5000]), None);
         assert_eq!(read(&[0, 0, i16::MIN | 0x4000, 0]), None);
         assert_eq!(read(&[1, 9, 0, 0, 9999]), None);

@@ -1,4 +1,4 @@
-//! Connections to PostgreSQL, and what must hold in each of them.
+//! PostgreSQL connections, checks of the server's settings, and schema creation.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -14,17 +14,17 @@ use super::tls::Tls;
 use super::{FORMAT, Number, SHARED, Sql, failure};
 use crate::address::{PostgresAddress, causes};
 
-/// Dials the database.
+/// Factory for database connections.
 pub(super) struct Dialer {
     config: tokio_postgres::Config,
     pub(super) schema: String,
     tls: Option<Tls>,
     pub(super) timeout: Duration,
-    /// Whether it has LISTEN and NOTIFY, which some databases that speak the wire have not.
+    /// Whether the database supports LISTEN and NOTIFY. Some compatible databases do not.
     notifies: AtomicBool,
 }
 
-/// One connection.
+/// A connection and its prepared statements.
 pub(super) struct Session {
     pub(super) client: Client,
     statements: Mutex<HashMap<&'static str, Statement>>,
@@ -53,7 +53,7 @@ impl Dialer {
         self.notifies.load(Relaxed)
     }
 
-    /// The name under which changes are told.
+    /// Returns the name of the notification channel.
     fn channel(&self) -> String {
         format!("{}_log", self.schema)
     }
@@ -69,7 +69,7 @@ impl Dialer {
             .replace("$NOTIFY", &notify)
     }
 
-    /// A connection, and what it is told beside answers is given to `told` if there is one.
+    /// Opens a connection. Asynchronous messages, such as notifications, are passed to `told`.
     async fn connection(
         &self,
         mut told: impl FnMut(AsyncMessage) + Send + 'static,
@@ -94,7 +94,8 @@ impl Dialer {
     pub(super) async fn dial(&self) -> Result<Session, Failure> {
         let dialed = async {
             let client = self.connection(drop).await?;
-            // Beside the isolation of a statement nothing is needed: each request is one.
+            // The default isolation level is sufficient, because each request is a single
+            // statement.
             let checks = "SET synchronous_commit = on; SELECT version(), current_setting('fsync', true), \
                           current_setting('transaction_read_only', true)";
             let rows = client.simple_query(checks).await;
@@ -106,13 +107,16 @@ impl Dialer {
             let setting = |place| row.and_then(|row| row.get(place)).unwrap_or_default();
             if setting(1) == "off" {
                 return Err(Failure::Denied(
-                    "PostgreSQL runs with fsync = off: what it says is committed is lost when its machine stops; set fsync = on"
+                    "PostgreSQL runs with fsync = off, so committed writes are lost if its \
+                     host crashes; set fsync = on"
                         .into(),
                 ));
             }
             if setting(2) == "on" {
                 return Err(Failure::ReadOnly(
-                    "a standby, or default_transaction_read_only is on: name the primary".into(),
+                    "the server is a standby or has default_transaction_read_only = on; \
+                     connect to the primary"
+                        .into(),
                 ));
             }
             let other = ["CockroachDB", "-YB-"];
@@ -125,18 +129,20 @@ impl Dialer {
             })
         };
         let dialed = tokio::time::timeout(self.timeout, dialed).await;
-        dialed.unwrap_or_else(|_| Err(Failure::Unknown("no connection in time".into())))
+        dialed.unwrap_or_else(|_| Err(Failure::Unknown("connection timed out".into())))
     }
 
-    /// Refuses a pooler that gives each transaction another connection: settings, prepared statements and LISTEN would get lost in it, and a
-    /// node would wait for ever. While a transaction is open, its connection to the database is nobody else's.
+    /// Rejects a connection pooler in transaction mode. Such a pooler loses settings, prepared
+    /// statements and LISTEN, and a node would wait forever.
+    ///
+    /// The check relies on an open transaction keeping its server connection exclusively.
     pub(super) async fn refuse_shared(&self, session: &Session) -> Result<(), Failure> {
         let other = self.connection(drop).await?;
         let first = process(&session.client).await?;
         let begun = other.batch_execute("BEGIN").await;
         begun.map_err(|error| failure(&error))?;
         let (second, third) = (process(&other).await?, process(&session.client).await?);
-        // Where there are no processes all have the same number.
+        // A database without backend processes reports the same ID for all connections.
         let has_processes = first > 0 && second > 0;
         if has_processes && (first == second || first != third) {
             Err(Failure::Denied(SHARED.to_owned()))
@@ -145,7 +151,7 @@ impl Dialer {
         }
     }
 
-    /// Listens until the connection ends.
+    /// Listens for notifications until the connection closes.
     pub(super) async fn listen(&self, mut told: impl FnMut(AsyncMessage)) -> Result<(), Failure> {
         let (tell, mut messages) = tokio::sync::mpsc::unbounded_channel();
         let client = self.connection(move |message| drop(tell.send(message)));
@@ -160,7 +166,7 @@ impl Dialer {
     }
 }
 
-/// The number of the database's process that serves a connection now; 0 if it does not say.
+/// Returns the ID of the backend process that currently serves the connection, or 0 if unknown.
 async fn process(client: &Client) -> Result<i64, Failure> {
     let rows = client.simple_query("SELECT pg_backend_pid()").await;
     let rows = rows.map_err(|error| failure(&error))?;
@@ -191,7 +197,7 @@ impl Session {
         Ok(statement)
     }
 
-    /// Makes the tables where there are none, and looks whether they are of the version that this program knows.
+    /// Creates the tables if they do not exist, and checks the schema version.
     pub(super) async fn prepare_schema(&self, dialer: &Dialer) -> Result<(), Failure> {
         let schema = &dialer.schema;
         let version = format!("SELECT version FROM {schema}.format");
@@ -210,16 +216,16 @@ impl Session {
         match version {
             Some(FORMAT) => Ok(()),
             other => Err(Failure::Foreign(format!(
-                "schema {schema} is of version {}, this program knows {FORMAT}: take another schema, or the version of Diwan \
-                 that made it",
+                "schema {schema} has version {}, but this release supports {FORMAT}; use \
+                 another schema or the Diwan release that created it",
                 other.map_or("none".to_owned(), |other| other.to_string())
             ))),
         }
     }
 
     async fn make_schema(&self, schema: &str, user: Option<&str>) -> Result<(), Failure> {
-        // Nodes that start together must not make it at once. The data of blocks are many commands already: to compress them
-        // would cost the engine more than it saves.
+        // Nodes that start together may race to create the tables. Compression is disabled for
+        // blocks and chunks, because it would cost the database more than it saves.
         let tables = format!(
             "CREATE SCHEMA IF NOT EXISTS {schema};
              CREATE TABLE IF NOT EXISTS {schema}.head (log text PRIMARY KEY, term bigint NOT NULL, beat bigint NOT NULL,
@@ -238,7 +244,8 @@ impl Session {
         );
         let made = self.client.batch_execute(&tables).await;
         if let Err(error) = made {
-            // Another node made them meanwhile, or this one may not.
+            // Either another node created the tables concurrently, or this user lacks the
+            // privilege. Retry once to tell the cases apart.
             let again = self.client.batch_execute(&tables).await;
             if again.is_err() {
                 let user = user.unwrap_or("PUBLIC").replace('"', "\"\"");
@@ -248,26 +255,30 @@ impl Session {
                     format!("\"{user}\"")
                 };
                 return Err(Failure::Denied(format!(
-                    "the tables cannot be made: {}; let somebody who may run:\n{tables};\n{stored};\n\
-                     GRANT USAGE ON SCHEMA {schema} TO {user};\n\
-                     GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {user};",
+                    "cannot create the tables: {}; ask a database administrator to \
+                     run:\n{tables};\n{stored};\nGRANT USAGE ON SCHEMA {schema} TO \
+                     {user};\nGRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA \
+                     {schema} TO {user};",
                     causes(&error)
                 )));
             }
         }
-        // Not every database that speaks the wire knows these, and none needs them.
+        // The storage parameters are optional, and not every compatible database supports them.
         if let Err(error) = self.client.batch_execute(&stored).await {
-            tracing::debug!(error = causes(&error), "storage parameters are not set");
+            tracing::debug!(
+                error = causes(&error),
+                "cannot set the tables' storage parameters; using the defaults"
+            );
         }
         Ok(())
     }
 }
 
-/// Nothing was asked for: what failed is the connection.
+/// Classifies an error that occurred while connecting, before any request was sent.
 fn dial_failure(error: &tokio_postgres::Error) -> Failure {
     match failure(error) {
         Failure::Unknown(what) if error.code().is_some() => Failure::Unknown(what),
-        Failure::Unknown(what) => Failure::Unknown(format!("no connection: {what}")),
+        Failure::Unknown(what) => Failure::Unknown(format!("cannot connect: {what}")),
         other => other,
     }
 }

@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::address::{PostgresAddress, SslCheck};
 
-/// Makes TLS connections.
+/// TLS connector factory based on rustls.
 #[derive(Clone)]
 pub(super) struct Tls(Arc<ClientConfig>);
 
@@ -92,7 +92,7 @@ impl MakeTlsConnect<Socket> for Tls {
     }
 }
 
-/// A connection that is to be made.
+/// A pending TLS handshake.
 pub(super) struct Connect(Arc<ClientConfig>, ServerName<'static>);
 
 impl TlsConnect<Socket> for Connect {
@@ -145,11 +145,11 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// Encrypts, and asks less of a server's certificate than that it is the host's.
+/// Certificate verifier that does not check the host name.
 #[derive(Debug)]
 struct Lenient {
-    /// The authority must have signed the certificate, which may name any host: libpq's `verify-ca`. Without one any server is
-    /// the right one: libpq's `prefer` and `require`.
+    /// Verifier for the CA's signature, as in libpq's `verify-ca`. With `None`, any certificate is
+    /// accepted, as in libpq's `prefer` and `require`.
     authority: Option<Arc<WebPkiServerVerifier>>,
     known: WebPkiSupportedAlgorithms,
 }

@@ -1,4 +1,4 @@
-//! A node of two logs on a real engine, one of which takes long to load a snapshot.
+//! Tests of a node with two logs in a real store, where one log is slow to load a snapshot.
 
 use std::rc::Rc;
 use std::sync::mpsc;
@@ -17,7 +17,8 @@ use super::support::{Etcd, Postgres};
 
 const LEASE: Duration = Duration::from_millis(600);
 
-/// A node with the logs `slow` and `other`; what happens to `slow`, and what lets it load a snapshot.
+/// Starts a node with the logs `slow` and `other`. Also returns the events of `slow` and a sender
+/// that lets it finish loading a snapshot.
 async fn start(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sender<()>) {
     let client = connect(url).await.unwrap();
     let options = Options {
@@ -44,7 +45,7 @@ async fn start(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sen
     (host.unwrap(), told, load)
 }
 
-/// Proposes until it is carried out, and returns the answer.
+/// Retries a proposal until it is applied, and returns the response.
 async fn commit(host: &Host, name: &str) -> Bytes {
     let log = log(host, name);
     for _ in 0..500 {
@@ -87,7 +88,7 @@ async fn a_node_goes_on_while_a_state_machine_loads(url: String) {
 
     let (second, told, load) = start(&url, "second").await;
     until(&second, "the other log", |logs| logs[1].leading).await;
-    // Longer than others would wait for a sign of life.
+    // Keep writing for longer than the lease.
     for _ in 0..20 {
         commit(&second, "other").await;
         tokio::time::sleep(LEASE / 10).await;

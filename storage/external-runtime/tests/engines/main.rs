@@ -1,4 +1,4 @@
-//! Clients of real engines.
+//! Tests of the clients against real etcd and PostgreSQL servers.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod host;
@@ -79,7 +79,7 @@ async fn blocks(client: &Client, log: &str) -> Vec<Bytes> {
     }
 }
 
-/// Tries until the engine answers again.
+/// Retries a request until the store responds.
 async fn eventually(client: &Client, log: &str, request: Request) -> Reply {
     for _ in 0..100 {
         match client.call(log, request.clone()).await {
@@ -91,7 +91,8 @@ async fn eventually(client: &Client, log: &str, request: Request) -> Reply {
     panic!("the engine does not come back");
 }
 
-/// A connection that dies between request and reply: unknown, and it was carried out.
+/// If the connection breaks between request and response, the outcome is unknown although the
+/// request was executed.
 async fn a_lost_reply_is_unknown(url: &str, port: u16) {
     let (proxy, witness) = (Proxy::start(port).await, opened(url, "lost").await);
     let url = url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port));
@@ -99,7 +100,8 @@ async fn a_lost_reply_is_unknown(url: &str, port: u16) {
     let term = take(&client, "lost").await;
     assert_eq!(client.call("lost", append(term, 0)).await, Ok(Reply::Done));
     proxy.swallows.store(true, SeqCst);
-    // Not at the first bytes that come back: those may be HTTP/2's own, before the request has arrived.
+    // Do not cut at the first returned bytes. They may be HTTP/2 control frames sent before the
+    // request has arrived.
     let cut = async {
         while look(&witness, "lost").await.next < 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -108,7 +110,7 @@ async fn a_lost_reply_is_unknown(url: &str, port: u16) {
     };
     let cut = tokio::time::timeout(Duration::from_secs(20), cut);
     let (lost, cut) = tokio::join!(client.call("lost", append(term, 1)), cut);
-    cut.expect("it is carried out");
+    cut.expect("the append must be executed");
     assert!(lost.unwrap_err().is_unknown());
     let read = Request::Read {
         from: 1,
@@ -133,7 +135,7 @@ async fn changes_are_told(url: &str) {
     let mut told = client.changes("told");
     let term = take(&client, "told").await;
     let mut number = 0;
-    // It takes a moment until it listens.
+    // The subscription takes a moment to become active.
     let first = async {
         loop {
             let done = client.call("told", append(term, number)).await;
@@ -324,7 +326,7 @@ async fn etcd_refuses_what_is_too_large_and_who_may_not() {
     assert_eq!(look(&opened(&right, "large").await, "large").await.next, 0);
 }
 
-/// A token that is over is no refusal: the client logs in again, and the log goes on.
+/// When its token expires, the client logs in again and the request succeeds.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
@@ -355,13 +357,13 @@ async fn etcd_with_tokens_that_end_is_logged_in_to_again() {
         let appended = client.call("log", append(term, number)).await;
         assert_eq!(appended, Ok(Reply::Done));
     }
-    // So it is when somebody has changed a user.
+    // A change to any user also invalidates the token.
     etcd.ctl(&["--user", "root:secret", "user", "add", "other:one"]);
     let appended = client.call("log", append(term, 3)).await;
     assert_eq!(appended, Ok(Reply::Done));
 }
 
-/// CockroachDB has 64 bits for `integer`, and a decimal for a sum of them.
+/// CockroachDB uses 64 bits for `integer` and a decimal for a sum of integers.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn postgres_may_have_other_types_of_numbers() {
@@ -389,7 +391,9 @@ async fn what_an_administrator_is_asked_to_run_is_enough() {
     postgres.sql("CREATE ROLE \"node-1\" LOGIN");
     let url = postgres.url().replace("postgres@", "node-1@");
     let failure = connect(&url).await.map(drop).unwrap_err().to_string();
-    let (_, sql) = failure.split_once("let somebody who may run:\n").unwrap();
+    let (_, sql) = failure
+        .split_once("ask a database administrator to run:\n")
+        .unwrap();
     postgres.sql(sql);
     keeps_the_contract(&url).await;
 }
@@ -439,7 +443,7 @@ async fn postgres_that_would_lose_writes_is_refused() {
     postgres.sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'diwan'",
     );
-    // Until the client has noticed that its connections are gone.
+    // Retry until the client has noticed that its connections are closed.
     let failure = loop {
         match client.call("log", append(term, 0)).await {
             Err(Failure::Unknown(_)) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -472,7 +476,8 @@ async fn postgres_that_would_lose_writes_is_refused() {
     assert!(matches!(failure, Failure::Foreign(_)), "{failure}");
 }
 
-/// An authority in `ca.pem`, another one in `other.pem`, and a certificate of the first for 127.0.0.1.
+/// Writes a CA to `ca.pem`, an unrelated CA to `other.pem`, and a certificate for 127.0.0.1 signed
+/// by the first.
 fn certificates(directory: &std::path::Path) {
     let write = |name: &str, text: String| std::fs::write(directory.join(name), text).unwrap();
     let authority = |name: &str| {
@@ -530,7 +535,7 @@ async fn postgres_over_tls() {
         let ca = files.join(ca);
         format!("{base}?sslmode={mode}&sslrootcert={}", ca.display())
     };
-    // The server reads its configuration in its own time.
+    // The server reloads its configuration asynchronously.
     let began = std::time::Instant::now();
     let client = loop {
         match connect(&url("verify-full", "ca.pem")).await {
@@ -555,7 +560,7 @@ async fn postgres_over_tls() {
             "{mode}: {failure}"
         );
     }
-    // The certificate names an address only.
+    // The certificate contains only the IP address, not `localhost`.
     let named = base.replace("127.0.0.1", "localhost");
     let named = |mode: &str| {
         format!(
@@ -571,7 +576,7 @@ async fn postgres_over_tls() {
         .unwrap();
 }
 
-/// A log that goes to the other engine and back is what it was, and goes on in higher terms.
+/// A log that is copied to the other store and back is unchanged and continues with higher terms.
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn a_log_is_copied_there_and_back() {
@@ -628,7 +633,7 @@ async fn a_log_is_copied_there_and_back() {
                 assert_eq!(one.call(log, seal).await, Ok(Reply::Done));
             }
         }
-        // Its owner did not resign: it was killed.
+        // The owner crashed without resigning.
         let there = copy(&one, &other, log).await.unwrap();
         assert_eq!(
             (there.index, there.blocks),
@@ -647,7 +652,7 @@ async fn a_log_is_copied_there_and_back() {
         assert_eq!(back.call(log, append(later, 20)).await, Ok(Reply::Done));
         assert_eq!(back.call(log, append(term, 21)).await, Ok(Reply::Refused));
     }
-    // Somebody works with it.
+    // A log with a live owner must not be copied.
     one.open("live").await.unwrap();
     let term = take(&one, "live").await;
     let beats = async {

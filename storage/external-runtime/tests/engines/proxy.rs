@@ -1,4 +1,4 @@
-//! Between a client and an engine: hands on, until it is told to swallow what comes back.
+//! A TCP proxy between a client and a store that can discard responses on demand.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -33,7 +33,7 @@ impl Proxy {
         proxy
     }
 
-    /// All connections die, and new ones work.
+    /// Closes all connections. New connections work normally.
     pub(crate) fn cut(&self) {
         self.connections.lock().unwrap().abort_all();
         self.swallows.store(false, SeqCst);

@@ -1,4 +1,5 @@
-//! Real engines with private data directories on free ports, which end with the test.
+//! Real etcd and PostgreSQL servers with temporary data directories and free ports. They stop when
+//! the test ends.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// A port that is free now, that no other test of this program was given, and that is not one that connections are given.
+/// Returns a free port outside the ephemeral range that no other test in this process has received.
 fn port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let seed = std::process::id() as u16;
@@ -35,7 +36,7 @@ fn wait_for(port: u16, what: &str) {
     }
 }
 
-/// etcd with one member.
+/// A single-member etcd cluster.
 pub struct Etcd {
     directory: TempDir,
     pub port: u16,
@@ -103,7 +104,7 @@ impl Etcd {
         format!("etcd://127.0.0.1:{}/test", self.port)
     }
 
-    /// Runs etcdctl against it.
+    /// Runs `etcdctl` against this server.
     pub fn ctl(&self, arguments: &[&str]) -> String {
         let endpoint = format!("127.0.0.1:{}", self.port);
         let output = Command::new("etcdctl")
@@ -130,7 +131,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// `settings`: lines for postgresql.conf.
+    /// Starts a server with `settings` added to `postgresql.conf`.
     pub fn start(settings: &str) -> Self {
         let directory = TempDir::new().unwrap();
         let open = std::fs::Permissions::from_mode(0o755);
@@ -179,7 +180,7 @@ impl Postgres {
         );
     }
 
-    /// Makes a file in its data directory the server's alone.
+    /// Makes a file in the data directory accessible only to the server's user.
     pub fn own(&self, name: &str) {
         let path = self.data().join(name);
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
@@ -189,7 +190,7 @@ impl Postgres {
         }
     }
 
-    /// Ends it as a power failure does: what is not synced is lost to its buffers.
+    /// Stops the server immediately, discarding its unwritten buffers.
     pub fn kill(&self) {
         let data = self.data();
         self.tool(
@@ -212,7 +213,7 @@ impl Postgres {
         )
     }
 
-    /// Runs SQL in it.
+    /// Runs SQL with `psql` and returns the output.
     pub fn sql(&self, sql: &str) -> String {
         let port = self.port.to_string();
         let arguments = [
@@ -243,10 +244,10 @@ impl Postgres {
             Command::new(path)
         };
         let log = std::fs::File::create(self.directory.path().join(format!("{name}.out"))).unwrap();
-        // pg_ctl leaves the server behind, which must not hold a pipe of ours.
+        // The server outlives `pg_ctl`, so it must not inherit a pipe from this process.
         let status = command
             .args(arguments)
-            // So that SQL reaches a server that is read-only.
+            // Allow writes even if the server defaults to read-only transactions.
             .env("PGOPTIONS", "-c default_transaction_read_only=off")
             .current_dir(self.directory.path())
             .stdin(Stdio::null())
@@ -287,7 +288,7 @@ impl PgBouncer {
              unix_socket_dir =\nauth_type = any\npool_mode = {mode}\n",
             postgres.port
         );
-        // Who is who does not matter to it.
+        // PgBouncer does not authenticate clients here, so it needs a fixed user.
         let text = text.replace("port=", "user=postgres port=");
         let configuration = directory.path().join("pgbouncer.ini");
         std::fs::write(&configuration, text).unwrap();

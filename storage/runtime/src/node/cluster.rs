@@ -1,5 +1,8 @@
-//! Two clusters may come from one: a backup was restored, and members of the old cluster still run, under names that the new one has as well.
-//! Between members of the new one the names of groups end in the cluster's, so that nobody else's messages are taken.
+//! Separation of a restored cluster from the original one.
+//!
+//! After a restore, members of the old cluster may still run under the same names. Members of the
+//! new cluster therefore append its name to all group names in their messages, and reject messages
+//! without that suffix.
 
 use std::borrow::Cow;
 
@@ -8,11 +11,11 @@ use diwan_raft::{Identity, PeerId, Raft};
 use super::Node;
 use crate::group::Hosted;
 
-/// Stands before the name of the cluster.
+/// Separator between a group name and the cluster suffix.
 const MARK: char = '@';
 
 impl Node {
-    /// A group's name as this cluster's members say it.
+    /// Returns a group's name as used in messages, with the cluster suffix if there is one.
     pub(crate) fn name_for_members<'a>(&self, group: &'a str) -> Cow<'a, str> {
         match self.directory.borrow().cluster() {
             Some(cluster) => format!("{group}{MARK}{cluster}").into(),
@@ -20,7 +23,8 @@ impl Node {
         }
     }
 
-    /// Where the group stands here of which a member speaks. A node without any log takes part in the first cluster that speaks to it.
+    /// Returns the index of the group named in a member's message. A node without any log joins the
+    /// first cluster that contacts it.
     pub(crate) fn place_for_members(&self, said: &str) -> Option<usize> {
         let own = self.directory.borrow().cluster().map(str::to_owned);
         let marked = said.rsplit_once(MARK);
@@ -61,7 +65,8 @@ impl Node {
         let mut is_empty = true;
         self.each_group(|hosted| {
             let status = hosted.group.raft().status();
-            // One that was started with `peers` knows members, and has taken part in nothing before its first term.
+            // A node started with `peers` has a configuration, but it is still new until its first
+            // term.
             let is_new = status.configuration.is_empty() || status.term == 0;
             is_empty &= status.last.index == 0 && is_new;
         });

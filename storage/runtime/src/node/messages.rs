@@ -1,4 +1,5 @@
-//! What goes to other members and comes from them: in frames of their own with JRaft's nodes, in batches with ours.
+//! Sending and receiving Raft messages: one frame per message with JRaft nodes, and batches with
+//! Diwan nodes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,11 +20,11 @@ use crate::group::Hosted;
 use crate::peers::{self, Peers};
 use crate::traffic::Open;
 
-/// How a request wants to be answered.
+/// Destination for the response to a request.
 pub(crate) enum Reply {
-    /// By a frame of its own.
+    /// The response is sent in its own frame.
     Frame(Responder, RequestKind),
-    /// In a batch.
+    /// The response is sent in a batch.
     Batch {
         back: Peer,
         group: GroupId,
@@ -106,7 +107,8 @@ impl Node {
         }
     }
 
-    /// The requests of a batch, or its answers; whatever else is in it is counted and left out.
+    /// Filters a batch down to its requests, or to its responses. All other items are counted as
+    /// malformed.
     fn sort_out(
         &self,
         items: impl IntoIterator<Item = Result<batch::Item, BatchError>>,
@@ -115,7 +117,7 @@ impl Node {
         items.into_iter().filter_map(move |item| match item {
             Ok(item) if item.is_request == requests => Some(item),
             Ok(_) => {
-                self.malformed("an answer among requests, or a request among answers");
+                self.malformed("a batch mixes requests and responses");
                 None
             }
             Err(error) => {
@@ -125,7 +127,7 @@ impl Node {
         })
     }
 
-    /// A batch of requests.
+    /// Handles a batch of requests.
     pub(crate) fn on_requests(
         &self,
         back: &Peer,
@@ -162,7 +164,7 @@ impl Node {
         }
     }
 
-    /// Answers to requests that left in batches.
+    /// Handles the responses to requests that were sent in batches.
     pub(crate) fn on_replies(&self, items: Vec<Result<batch::Item, BatchError>>) {
         for item in self.sort_out(items, false) {
             let Some(&place) = self.wal_ids.get(&item.group) else {
@@ -170,7 +172,7 @@ impl Node {
                 continue;
             };
             let Some(to) = self.open.borrow_mut().take(place, item.token) else {
-                // Too late: it was given up.
+                // The request has already timed out.
                 continue;
             };
             self.answered(place, &to, item.token, Ok(item.message));
@@ -185,7 +187,8 @@ impl Node {
         }
     }
 
-    /// What was on its way to a node is lost, and who answers there next is not known.
+    /// Fails the requests in flight to a node and stops batching, because a JRaft node may take its
+    /// place.
     pub(crate) fn connection_lost(&self, node: &PeerId) {
         self.peer_is_ours(node, false);
         let lost = self.open.borrow_mut().lost(node);
@@ -198,7 +201,7 @@ impl Node {
         }
     }
 
-    /// The name of a node stands for these addresses.
+    /// Handles a new DNS result for a node's host name.
     pub(crate) fn peer_found(&self, node: &PeerId, addrs: &[std::net::SocketAddr]) {
         let peers = self.peers.get();
         if peers.is_some_and(|peers| peers.borrow_mut().found(node, addrs)) {
@@ -219,17 +222,17 @@ impl Node {
                 let stepped =
                     hosted.watching_identity(|raft| raft.step_identified(to, sender, token, body));
                 if let Err(error) = stepped {
-                    tracing::debug!(group = hosted.name, %error, "answer not taken");
+                    tracing::debug!(group = hosted.name, %error, "rejected a Raft response");
                 }
             }
             Err(error) => {
-                tracing::debug!(group = hosted.name, %to, error, "no answer");
+                tracing::debug!(group = hosted.name, %to, error, "Raft request failed");
                 hosted.group.raft_mut().unanswered(to, token);
             }
         });
     }
 
-    /// A request of another member.
+    /// Handles a Raft request from another member.
     pub(crate) fn receive(&self, request: wire::Request, mut reply: Reply) {
         let place = if request.to == self.id {
             self.place_for_members(&request.group)
@@ -242,7 +245,7 @@ impl Node {
                 self.observe_other_cluster(&request.group, &request.from, request.sender);
             }
             let why = format!(
-                "there is no group {} of member {} here",
+                "group {} of member {} does not exist on this node",
                 request.group, request.to
             );
             let code = diwan_raft::ErrorCode::Other(1012);
@@ -265,13 +268,15 @@ impl Node {
                 let counters = hosted.group.raft().status().counters;
                 match error {
                     StepError::CommittedConflict { .. } if counters.committed_conflicts == 1 => {
-                        tracing::error!(group = hosted.name, %error, "this node has the log of another group: it answers no reads; remove it, and let it join with an empty data directory and --join");
+                        tracing::error!(group = hosted.name, %error, "this node has the log of another group and no longer serves reads; \
+                             remove it, then rejoin it with an empty data directory and --join");
                     }
                     StepError::OwnLog { .. } if counters.other_groups == 1 => {
                         tracing::warn!(group = hosted.name, %error, "rejected a request from another cluster");
                     }
                     StepError::Blank(_) if counters.abstentions == 1 => {
-                        tracing::warn!(group = hosted.name, %error, "it may have lost what it had acknowledged: the others need a majority of their own");
+                        tracing::warn!(group = hosted.name, %error, "this node may have lost acknowledged writes, so the other members \
+                             must form a majority without it");
                     }
                     _ => {
                         tracing::debug!(group = hosted.name, from = %request.from, %error, "refused");
@@ -281,7 +286,7 @@ impl Node {
         });
     }
 
-    /// Keeps a responder here while another thread works for it.
+    /// Stores a responder while another thread prepares its response. Returns the slot number.
     pub(crate) fn park(&self, mut responder: Responder) -> u64 {
         responder.defer();
         let slot = self.next_token.get();
@@ -290,12 +295,12 @@ impl Node {
         slot
     }
 
-    /// Takes a responder back.
+    /// Removes and returns a parked responder.
     pub(crate) fn unpark(&self, slot: u64) -> Option<Responder> {
         self.parked.borrow_mut().remove(&slot)
     }
 
-    /// Asks a member something that is not the core's.
+    /// Sends a member a request outside the Raft core, such as a ping or a file request.
     pub(crate) async fn ask_member(
         &self,
         to: &PeerId,
@@ -306,7 +311,7 @@ impl Node {
         peers::answer(call).await
     }
 
-    /// Does something with the connections to other members, once there can be any.
+    /// Calls `act` with the peer connections. Fails while the node is still starting.
     pub(crate) fn with_peers<T>(
         &self,
         act: impl FnOnce(&mut Peers) -> Result<T, peers::PeerError>,
@@ -317,29 +322,30 @@ impl Node {
         act(&mut peers.borrow_mut())
     }
 
-    /// To run something on this node's thread from elsewhere.
+    /// Returns a sender for running tasks on this node's thread.
     pub(crate) fn tasks(&self) -> mpsc::UnboundedSender<Task> {
         self.tasks.clone()
     }
 
-    /// Counts a request that is none, or whose entries are damaged. Nothing of it was taken; its sender tries again.
+    /// Counts a request that is malformed or has corrupt entries. None of it was accepted, and the
+    /// sender will retry.
     pub(crate) fn unreadable(&self, error: &WireError) {
         if let WireError::Checksum { .. } = error {
             count(&self.counts.damaged_entries);
-            tracing::warn!(node = %self.id, %error, "entries refused");
+            tracing::warn!(node = %self.id, %error, "rejected corrupt entries");
         } else {
             self.malformed(&error.to_string());
         }
     }
 
-    /// Counts a message that could not be read.
+    /// Counts a message that could not be decoded.
     pub(crate) fn malformed(&self, what: &str) {
         count(&self.counts.malformed);
-        tracing::debug!(node = %self.id, what, "malformed message refused");
+        tracing::debug!(node = %self.id, what, "rejected a malformed message");
     }
 }
 
-/// Sends a message as the answer to a request.
+/// Sends `message` as the response to a request.
 pub(crate) fn respond(responder: &mut Responder, message: &Message) {
     let sent = responder.send(
         diwan_bolt::Status::Success,
@@ -349,6 +355,6 @@ pub(crate) fn respond(responder: &mut Responder, message: &Message) {
         },
     );
     if let Err(error) = sent {
-        tracing::warn!(%error, "an answer does not fit into a frame");
+        tracing::warn!(%error, "a response does not fit in a frame");
     }
 }

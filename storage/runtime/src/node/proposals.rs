@@ -1,4 +1,4 @@
-//! Commands on their way into a group's log and out of it, and reads.
+//! Proposing commands, applying committed entries and read barriers.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use crate::clock::{self, NodeClock};
 use crate::group::Hosted;
 
 impl Node {
-    /// Proposes a command to a group; `done` is told its answer, or why there is none. Exactly once.
+    /// Proposes a command to a group. Calls `done` exactly once with the response or an error.
     pub fn propose(
         &self,
         group: &str,
@@ -24,8 +24,8 @@ impl Node {
         self.propose_as(group, Kind::Command, data, Box::new(done));
     }
 
-    /// Proposes a command that is carried out at most once, however often it is proposed: what to do when
-    /// [`ProposalError::is_unknown`]. Not on plain logs.
+    /// Proposes a command that is applied at most once, so it can be retried when
+    /// [`ProposalError::is_unknown`] is true. Not supported on plain logs.
     pub fn propose_once(
         &self,
         group: &str,
@@ -36,7 +36,8 @@ impl Node {
         self.propose_as(group, Kind::Once(once), data, Box::new(done));
     }
 
-    /// Opens a session; where its opening is unknown, another one may be opened. Not on plain logs.
+    /// Opens a session. If the outcome is unknown, it is safe to open another one. Not supported on
+    /// plain logs.
     pub fn open_session(
         &self,
         group: &str,
@@ -48,7 +49,8 @@ impl Node {
         self.propose_as(group, Kind::Open, Bytes::new(), Box::new(opened));
     }
 
-    /// Ends a session: its answers need not be kept. One that is never closed is given up in time.
+    /// Closes a session and discards its stored responses. A session that is never closed is
+    /// eventually evicted.
     pub fn close_session(
         &self,
         group: &str,
@@ -58,7 +60,8 @@ impl Node {
         self.propose_as(group, Kind::Close(session), Bytes::new(), Box::new(done));
     }
 
-    /// Whether this node, as the leader, has it now: it may still be lost with it.
+    /// Proposes an entry of any kind. Returns whether this node appended it as the leader. The
+    /// entry may still be lost if the leader fails.
     pub(crate) fn propose_as(&self, group: &str, kind: Kind, data: Bytes, done: Proposed) -> bool {
         let Some(place) = self.place_of(group) else {
             match self.guest(group) {
@@ -102,7 +105,8 @@ impl Node {
         is_taken
     }
 
-    /// Waits until a read of this node's state machine is linearizable; `done` is told, and reads at once.
+    /// Calls `done` once a read of this node's state machine is linearizable. The callback should
+    /// read the state immediately.
     pub fn read(&self, group: &str, done: impl FnOnce(Result<(), ReadError>) + 'static) {
         let Some(place) = self.place_of(group) else {
             return match self.guest(group) {
@@ -158,7 +162,8 @@ impl Node {
                 .first_command(epoch, self.clock.read().wall_us)
             {
                 let (node, group) = (self.clone(), hosted.name.clone());
-                // Before those who are told something in this turn: they may propose.
+                // Run this before the other callbacks of this round, because they may propose
+                // commands.
                 done.insert(0, Box::new(move || node.propose(&group, first, drop)));
             }
         }
@@ -169,7 +174,7 @@ impl Node {
         }
     }
 
-    /// Proposals and reads ended without their command being applied here.
+    /// Completes finished reads, and proposals that ended without being applied here.
     pub(super) fn ended(
         &self,
         hosted: &mut Hosted,
@@ -202,7 +207,7 @@ impl Node {
 }
 
 impl Hosted {
-    /// What goes into the log for a command.
+    /// Encodes a command as a log entry.
     fn entry(
         &mut self,
         kind: Kind,
@@ -216,7 +221,7 @@ impl Hosted {
                     tracing::warn!(
                         group = self.name,
                         ahead_s = ahead as f64 / 1e6,
-                        "this machine's wall clock is off the log's time"
+                        "this node's wall clock differs from the log time"
                     );
                 }
                 Ok(entry)

@@ -1,4 +1,4 @@
-//! A node takes snapshots of its groups: when their log is long, when the disk is full, when somebody asks.
+//! Taking snapshots of a node's groups, automatically when a log grows long or on request.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::Node;
 use crate::group::Hosted;
 use crate::snapshot;
 
-/// A snapshot of which no piece is pulled for so long may be removed.
+/// Idle time after which a snapshot offered to another member may be deleted.
 const PULL_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 impl Node {
@@ -20,7 +20,8 @@ impl Node {
         }
     }
 
-    /// Takes a snapshot of the group with the longest log, unless that would write much more than it makes free.
+    /// Takes a snapshot of the group with the longest log, unless that would write much more than
+    /// it frees.
     pub(super) fn shorten_log(self: &Rc<Self>, place: usize, hosted: &mut Hosted) {
         let snapshots = &hosted.snapshots;
         if snapshots.log_bytes >= snapshots.newest_bytes / 4 {
@@ -30,7 +31,7 @@ impl Node {
 
     pub(crate) fn take_snapshot(self: &Rc<Self>, place: usize, hosted: &mut Hosted) {
         if self.failed.borrow().is_some() {
-            // The state may hold a part of what could not be applied to its end.
+            // After a failure, the state may contain a partially applied batch.
             return;
         }
         let index = hosted.group.raft().applied_index();
@@ -93,7 +94,8 @@ impl Node {
     ) {
         let waiting = self.with_group(place, |hosted| {
             hosted.snapshots.busy = false;
-            // A newer one may have come from the leader meanwhile: ours ends before the log begins.
+            // A newer snapshot may have been installed from the leader in the meantime, which makes
+            // this one obsolete.
             if let Ok((bytes, meta)) = &result
                 && meta.last.index > hosted.snapshots.index()
             {
@@ -111,7 +113,7 @@ impl Node {
             std::mem::take(&mut hosted.snapshots.waiting)
         });
         if let Err(error) = &result {
-            tracing::error!(%error, "a snapshot could not be written");
+            tracing::error!(%error, "failed to write a snapshot");
         }
         for waiting in waiting {
             waiting(result.as_ref().map(|_| ()).map_err(ToString::to_string));

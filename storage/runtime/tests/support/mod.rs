@@ -1,4 +1,4 @@
-//! Real nodes on loopback, in this process, and a client that says what a test wants.
+//! Test support: in-process nodes on loopback, and a client that sends arbitrary messages.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -17,14 +17,14 @@ use diwan_net::bolt::{CallError, Client, ClientOptions, OwnedFrame};
 use diwan_raft::{Configuration, PeerId};
 use diwan_runtime::{ClusterToken, GroupOptions, NodeHandle, NodeMetrics, NodeOptions};
 
-/// Long enough for anything that happens at all.
+/// Generous timeout for any event that is expected to happen.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn token(secret: &str) -> Option<ClusterToken> {
     Some(ClusterToken::new(secret.as_bytes()).unwrap())
 }
 
-/// Counts its commands and answers how many there were.
+/// State machine that responds with the number of commands applied so far.
 pub struct Counter(u64);
 
 impl StateMachine for Counter {
@@ -46,7 +46,7 @@ impl StateMachine for Counter {
     }
 }
 
-/// Names of nodes on this host, at ports that nobody uses.
+/// Returns `count` peer IDs with free ports on `host`.
 pub fn names(host: &str, count: usize) -> Vec<PeerId> {
     let listeners: Vec<_> = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
@@ -62,7 +62,7 @@ pub fn group(name: &str, members: &[PeerId]) -> GroupOptions {
     group
 }
 
-/// A node that stops, and whose data go, when it is dropped.
+/// A node with a temporary data directory, which is deleted when the node is dropped.
 pub struct Node {
     pub id: PeerId,
     pub handle: NodeHandle,
@@ -93,7 +93,7 @@ impl Node {
         self.handle.ask(|node| node.metrics()).await.unwrap()
     }
 
-    /// Waits until the node counted what is wanted.
+    /// Waits until the node's metrics satisfy `wanted`.
     pub async fn until(&self, what: &str, wanted: impl Fn(&NodeMetrics) -> bool) {
         let began = Instant::now();
         loop {
@@ -119,7 +119,7 @@ impl Node {
     }
 }
 
-/// Proposes at one node after the other until one leads and commits; how many commands there were.
+/// Proposes on each node in turn until one commits. Returns the total number of commands.
 pub async fn commit(nodes: &[Node], group: &str) -> u64 {
     let began = Instant::now();
     loop {
@@ -128,12 +128,15 @@ pub async fn commit(nodes: &[Node], group: &str) -> u64 {
                 return String::from_utf8(answer.into()).unwrap().parse().unwrap();
             }
         }
-        assert!(began.elapsed() < WAIT_TIMEOUT, "nobody commits");
+        assert!(
+            began.elapsed() < WAIT_TIMEOUT,
+            "no node committed the command in time"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// A connection that says nothing by itself.
+/// Opens a connection without a handshake.
 pub fn raw(addr: SocketAddr, options: ClientOptions) -> Client {
     Client::connect(addr, options).unwrap()
 }
@@ -149,7 +152,7 @@ pub async fn call(client: &Client, class: &str, content: &[u8]) -> Result<OwnedF
     .await
 }
 
-/// Says a message of JRaft's as JRaft does.
+/// Sends a JRaft message with JRaft's framing and returns the response.
 pub async fn ask(client: &Client, message: &Message) -> Message {
     let mut content = Vec::new();
     message.encode(&mut content);
@@ -158,7 +161,7 @@ pub async fn ask(client: &Client, message: &Message) -> Message {
     Message::decode(frame.class, Bytes::copy_from_slice(frame.content)).unwrap()
 }
 
-/// The code of a refusal.
+/// Returns the error code of an `ErrorResponse`.
 pub fn code(message: &Message) -> Option<i32> {
     match message {
         Message::ErrorResponse(ErrorResponse { error_code, .. }) => Some(*error_code),

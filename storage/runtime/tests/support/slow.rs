@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_log::{Command, Event, SnapshotWriter, StateMachine};
 
-/// Counts its commands. It loads a snapshot once it may, and fails if that takes too long.
+/// State machine that counts commands. Loading a snapshot blocks until the test allows it, and
+/// fails after a timeout.
 pub struct Slow {
     count: u64,
     events: Sender<Event>,
@@ -13,7 +14,8 @@ pub struct Slow {
 }
 
 impl Slow {
-    /// What it is told, and what lets it load a snapshot.
+    /// Returns the state machine, a receiver of its events, and a sender that lets it load a
+    /// snapshot.
     pub fn new() -> (Self, Receiver<Event>, Sender<()>) {
         let (events, told) = mpsc::channel();
         let (load, may_load) = mpsc::channel();
