@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::support::{HelloClient, service};
+
+use crate::free_port::free_port;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -94,11 +96,6 @@ async fn start(app: App<Settings>) -> Result<App> {
 fn the_application() {
     let code = diwan::boot::run("shop", "1.2.3", start);
     assert_eq!(code, std::process::ExitCode::SUCCESS);
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }
 
 struct Shop {

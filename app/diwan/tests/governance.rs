@@ -189,8 +189,7 @@ async fn routers_narrow_the_choice() {
 
 /// An address where nobody listens.
 fn nobody() -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap()
+    ([127, 0, 0, 1], crate::free_port::free_port()).into()
 }
 
 #[tokio::test]

@@ -3,6 +3,8 @@
 
 mod bad_requests;
 mod boot;
+#[path = "../../../core/net/tests/support/free_port.rs"]
+mod free_port;
 mod governance;
 mod guard;
 mod registry;

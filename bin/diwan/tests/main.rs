@@ -8,10 +8,14 @@ mod call;
 mod clocks;
 mod cluster;
 mod config;
+mod conventions;
 mod demo;
+mod docs;
 #[allow(dead_code, reason = "other tests use more of it")]
 #[path = "../../../storage/external-runtime/tests/support/mod.rs"]
 mod engines;
+#[path = "../../../core/net/tests/support/free_port.rs"]
+mod free_port;
 mod full_disk;
 mod guard;
 mod job;
@@ -28,6 +32,7 @@ mod node_port;
 mod observe;
 mod operations;
 mod recovery;
+mod reference;
 mod registry;
 mod saga;
 mod server;

@@ -6,6 +6,8 @@ mod administration;
 mod bad_input;
 mod calls;
 mod configuration;
+#[path = "../../../core/net/tests/support/free_port.rs"]
+mod free_port;
 mod hosts;
 mod http;
 mod stopping;

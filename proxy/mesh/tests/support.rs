@@ -9,17 +9,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+pub use crate::free_port::free_port;
+
 /// A proxy for Dubbo with one cluster.
 pub struct Proxy {
     pub addr: SocketAddr,
     pub mesh: Mesh,
     folder: TempDir,
-}
-
-/// Returns a port that is currently unused.
-pub fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }
 
 impl Proxy {

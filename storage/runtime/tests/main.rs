@@ -3,6 +3,8 @@
 
 mod entries;
 mod files;
+#[path = "../../../core/net/tests/support/free_port.rs"]
+mod free_port;
 mod loading;
 mod members;
 mod services;

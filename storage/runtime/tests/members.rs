@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::cell::RefCell;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -45,8 +45,7 @@ impl StateMachine for Words {
 
 /// Returns a peer ID with a free loopback port.
 fn free_peer() -> PeerId {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    PeerId::new("127.0.0.1", listener.local_addr().unwrap().port())
+    PeerId::new("127.0.0.1", crate::free_port::free_port())
 }
 
 fn address(peer: &PeerId) -> SocketAddr {

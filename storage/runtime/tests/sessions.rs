@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read, Write};
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -104,14 +103,7 @@ async fn leader(nodes: &[(NodeHandle, Sum)]) -> Option<usize> {
 #[tokio::test]
 async fn each_command_is_carried_out_once() {
     let data = tempfile::tempdir().unwrap();
-    let listeners: Vec<_> = (0..3)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    let members: Vec<PeerId> = listeners
-        .iter()
-        .map(|listener| PeerId::new("127.0.0.1", listener.local_addr().unwrap().port()))
-        .collect();
-    drop(listeners);
+    let members = crate::support::names("127.0.0.1", 3);
     let mut nodes: Vec<_> = members
         .iter()
         .map(|id| start(id, &members, data.path()))

@@ -3,9 +3,11 @@
 //! all faults.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../../core/net/tests/support/free_port.rs"]
+mod free_port;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
-use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -200,14 +202,7 @@ fn host(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reminders_survive_the_node_that_leads() {
     let root = tempfile::tempdir().unwrap();
-    let ports: Vec<_> = (0..3)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    let ids: Vec<PeerId> = ports
-        .iter()
-        .map(|it| PeerId::new("127.0.0.1", it.local_addr().unwrap().port()))
-        .collect();
-    drop(ports);
+    let ids = Vec::from_iter((0..3).map(|_| PeerId::new("127.0.0.1", free_port::free_port())));
     let (rings, heard) = mpsc::channel();
     let mut nodes = Vec::new();
     for id in &ids {

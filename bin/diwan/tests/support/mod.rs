@@ -4,10 +4,9 @@ pub mod remoting;
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Long enough for anything that happens at all.
@@ -19,17 +18,9 @@ pub fn diwan() -> Command {
     command
 }
 
-/// An address of loopback that nobody uses, and that no test of this process is given again. It is none of those that connections
-/// take by themselves: a node that starts later, or again, finds it free.
+/// Returns a loopback address that a node will find unused, also when it restarts.
 pub fn free_address() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let next = NEXT.fetch_add(1, Relaxed) + std::process::id() * 61;
-        let addr = format!("127.0.0.1:{}", 10_000 + next % 12_000);
-        if TcpListener::bind(&addr).is_ok() {
-            return addr;
-        }
-    }
+    format!("127.0.0.1:{}", crate::free_port::free_port())
 }
 
 /// Sends a signal such as `-TERM`. Uses the shell's built-in, because minimal systems have no

@@ -6,7 +6,7 @@
 )]
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -48,11 +48,9 @@ impl StateMachine for Counter {
 
 /// Returns `count` peer IDs with free ports on `host`.
 pub fn names(host: &str, count: usize) -> Vec<PeerId> {
-    let listeners: Vec<_> = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    let ports = listeners.iter().map(|it| it.local_addr().unwrap().port());
-    ports.map(|port| PeerId::new(host, port)).collect()
+    (0..count)
+        .map(|_| PeerId::new(host, crate::free_port::free_port()))
+        .collect()
 }
 
 pub fn group(name: &str, members: &[PeerId]) -> GroupOptions {
