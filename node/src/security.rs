@@ -132,7 +132,7 @@ mod tests {
             (
                 tls(file("x"), file("y"), file("empty")),
                 "tls.ca: ",
-                "/empty: no certificate in it",
+                "/empty: the file contains no certificate",
             ),
             (tls(file("x"), file("y"), file("z")), "tls.ca: ", "/z: "),
         ] {

@@ -27,7 +27,7 @@ pub struct StoreError(pub String);
 
 /// The replicated storage of [`Users`].
 pub trait UserStore: Send + Sync {
-    /// Returns this node's current copy. It is another allocation after every change.
+    /// Returns this node's current copy. Every change produces a new `Arc`.
     fn users(&self) -> Arc<Users>;
 
     /// Completes when [`users`](Self::users) no longer returns `known`.

@@ -43,7 +43,8 @@ impl BrowserPolicy {
             return Err(ForeignRequest::Host);
         }
         let is_foreign = if self.serves_pages {
-            // Such a port changes nothing on GET, and every other method carries `Origin`.
+            // On a port that serves pages, GET changes nothing, and browsers send `Origin` with
+            // every other method.
             text(headers, "origin").is_some_and(|origin| !is_origin_of(origin, host))
         } else {
             // The value `none` means that the user typed the address.

@@ -23,7 +23,7 @@ use crate::{bearer_token, constant_time_eq, random_token};
 
 /// The lifetime of a token for a user of a [`PasswordFile`]. It equals Seata's default.
 const FILE_TOKEN_LIFETIME: Duration = Duration::from_secs(30 * 60);
-/// Maximum number of such tokens. A further login evicts the oldest.
+/// Maximum number of tokens for users of a password file. A further login evicts the oldest.
 const FILE_TOKENS_MAX: usize = 10_000;
 
 /// Builds the protocol's error response from a status and a message.

@@ -22,7 +22,7 @@ pub enum KeyFileError {
     #[error("line {0}: it must be an access key and its secret, with a space between them")]
     Line(usize),
     /// A secret is too short.
-    #[error("line {0}: the secret has less than {min} bytes", min = RegistryKeys::SECRET_BYTES_MIN)]
+    #[error("line {0}: the secret is shorter than {min} bytes", min = RegistryKeys::SECRET_BYTES_MIN)]
     Short(usize),
     /// An access key appears twice.
     #[error("line {0}: duplicate access key")]

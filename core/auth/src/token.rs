@@ -21,7 +21,7 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 1_024;
 pub(crate) struct Claims {
     pub(crate) name: String,
     pub(crate) user: User,
-    /// Seconds since 1970.
+    /// Expiry time, in seconds since the Unix epoch.
     pub(crate) expires: u64,
     /// Identifies the token in the log, and cannot be used in its place.
     pub(crate) id: String,
@@ -77,7 +77,7 @@ pub(crate) fn verify(users: &Users, token: &str, now: u64) -> Result<Claims, Aut
 }
 
 fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
-    // Any client could sign with an empty key.
+    // Reject all tokens while the secret is empty, because any client could forge a signature.
     if users.secret.is_empty() {
         return None;
     }

@@ -1,10 +1,13 @@
-//! The time that records have.
+//! The fast clock for call records.
 //!
-//! # Why it is so
-//! A record needs two readings of a clock, and one of the system's takes 35 ns. Linux makes that clock of a counter of the processor's, which takes
-//! 13 ns to read. So a thread reads the system's clock, and goes on from there with the counter for a millisecond: both differ by some nanoseconds
-//! then, and by half a microsecond while the system's clock is being corrected. Libraries that read the counter do not look at the system's clock
-//! again, and are off by a second after some days.
+//! # Design
+//!
+//! A record needs two clock readings. Reading the system clock takes 35 ns, and reading the CPU's
+//! time stamp counter, on which Linux bases that clock, takes 13 ns. Each thread therefore reads
+//! the system clock and then extrapolates with the counter for one millisecond.
+//!
+//! The error is a few nanoseconds, or half a microsecond while the system clock is being slewed.
+//! Libraries that never resynchronize with the system clock drift by a second within days.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -13,20 +16,21 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long a thread goes on with the counter alone.
+/// Time for which a thread extrapolates from the counter before it reads the system clock again.
 const ALONE_NS: u64 = 1_000_000;
-/// After so long it is known how fast the counter is.
+/// Calibration time after which the counter's frequency is considered known.
 const MEASURED_NS: u64 = 100_000_000;
-/// Both are read at once if the counter has not gone further meanwhile: less than a microsecond.
+/// Maximum ticks between a clock reading and a counter reading for them to count as simultaneous.
+/// This is less than a microsecond.
 const AT_ONCE_TICKS: u64 = 1_000;
 const TRIES: usize = 8;
 
-/// When the clock was set: by the clock of the system, by the one that never goes back, and the same as an [`Instant`].
+/// The clock's origin, as wall-clock time, as monotonic time and as an [`Instant`].
 struct Start {
     epoch_ns: u64,
     monotonic_ns: u64,
     instant: Instant,
-    /// What the counter said, if it can be used.
+    /// Counter value at the origin, if the counter is usable.
     ticks: Option<u64>,
 }
 
@@ -48,13 +52,14 @@ fn start() -> &'static Start {
     })
 }
 
-/// The system's clock, and what the counter said then. Something may come between them each time, though hardly ever.
+/// Reads the monotonic clock and the counter together. Retries if the thread was interrupted
+/// between the two, which is rare.
 fn read_both() -> (u64, Option<u64>) {
     let mut ns = 0;
     for _ in 0..TRIES {
         let before = counter::ticks();
         ns = monotonic_ns();
-        // What is made of it is never ahead of the clock.
+        // Use the later counter value, so that extrapolated times are never ahead of the clock.
         let ticks = counter::ticks();
         if ticks.wrapping_sub(before) < AT_ONCE_TICKS {
             return (ns, Some(ticks));
@@ -63,18 +68,20 @@ fn read_both() -> (u64, Option<u64>) {
     (ns, None)
 }
 
-/// What an [`Instant`] is made of. Two of them are only told apart by way of seconds, which takes half as long again as to read them.
+/// Reads the clock behind [`Instant`] directly. Subtracting two `Instant` values would add half the
+/// cost of reading them.
 #[inline]
 fn monotonic_ns() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-/// The processor's counter.
+/// The CPU's time stamp counter (TSC).
 #[cfg(target_arch = "x86_64")]
 mod counter {
-    /// Whether Linux makes its own clock of it. Then it counts evenly, is the same on all processors, and programs may read it.
-    /// Source: torvalds/linux:arch/x86/kernel/tsc.c
+    /// Returns true if Linux uses the TSC as its clock source. The TSC then has a constant rate, is
+    /// synchronized across CPUs, and is readable in user space. Source:
+    /// torvalds/linux:arch/x86/kernel/tsc.c
     pub(super) fn is_trusted() -> bool {
         let source = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
         std::fs::read_to_string(source).is_ok_and(|source| source.trim() == "tsc")
@@ -83,7 +90,8 @@ mod counter {
     #[inline]
     #[allow(unsafe_code)]
     pub(super) fn ticks() -> u64 {
-        // SAFETY: it is only read where `is_trusted`, and there each reading of the system's clock does the same in the program.
+        // SAFETY: This is called only if `is_trusted` returned true. In that case, every system
+        // clock reading already executes RDTSC in user space.
         unsafe { core::arch::x86_64::_rdtsc() }
     }
 }
@@ -104,9 +112,9 @@ mod counter {
 struct Reading {
     ns: u64,
     ticks: u64,
-    /// Nanoseconds in 2^32 ticks.
+    /// Nanoseconds per 2^32 ticks.
     speed: u64,
-    /// For so many ticks it is good.
+    /// Number of ticks for which this reading may be extrapolated.
     good_for: u64,
 }
 
@@ -116,8 +124,11 @@ thread_local! {
     };
 }
 
-/// Nanoseconds since 1970 by a clock that is set once, when it is first read. It goes back only while the system's is being corrected, and then by
-/// less than a microsecond.
+/// Returns nanoseconds since the Unix epoch, from a monotonic clock that is anchored to the wall
+/// clock on first use.
+///
+/// The value can go backwards only while the system clock is being slewed, and then by less than a
+/// microsecond.
 #[inline]
 pub fn now_ns() -> u64 {
     let last = LAST.get();
@@ -149,13 +160,14 @@ fn read() -> u64 {
     ns
 }
 
-/// How fast the counter is: nanoseconds in 2^32 ticks, as it was found first.
+/// The first measured counter speed, in nanoseconds per 2^32 ticks.
 struct Speed(AtomicU64);
 
 static SPEED: Speed = Speed(AtomicU64::new(0));
 
 impl Speed {
-    /// What it is by now, once that is known. A counter that jumps, because the machine slept or was moved to another, is not used any more.
+    /// Returns the counter's speed once it is calibrated. If the counter jumps, for example after a
+    /// suspend or a VM migration, it is never used again.
     fn measure(&self, passed_ns: u64, ticks: u64) -> Option<u64> {
         const HAS_JUMPED: u64 = u64::MAX;
         if passed_ns < MEASURED_NS {
@@ -172,7 +184,7 @@ impl Speed {
     }
 }
 
-/// A moment that somebody has read already, as [`now_ns`] has it.
+/// Converts an existing `Instant` to the time scale of [`now_ns`].
 pub fn at_ns(moment: Instant) -> u64 {
     let start = start();
     start.epoch_ns + nanos(moment.saturating_duration_since(start.instant))

@@ -1,5 +1,5 @@
-//! The record of a call. Whoever looks at calls (limits, breakers, spans, metrics, logs) looks at the same [`Record`], for which the clock is
-//! read twice.
+//! Timing and outcome of a call. Rate limits, circuit breakers, spans, metrics and logs all share
+//! one [`Record`], so the clock is read only twice per call.
 
 mod clock;
 pub mod log_buckets;
@@ -12,30 +12,30 @@ pub use clock::{at_ns, now_ns};
 pub use machine::{ProcessorTime, load as machine_load};
 pub use times::Times;
 
-/// What came of a call.
+/// Outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was carried out.
+    /// The call succeeded.
     Done,
-    /// It failed.
+    /// The call failed.
     Failed,
-    /// It was not carried out: a limit or a breaker refused it.
+    /// A rate limit or circuit breaker blocked the call, so it was not executed.
     Refused,
 }
 
-/// A call from its begin to its end.
+/// Start time, end time and outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// When it was made, by [`now_ns`].
+    /// Start time, from [`now_ns`].
     pub began_ns: u64,
-    /// When it was over.
+    /// End time, on the same clock as the start time.
     pub ended_ns: u64,
-    /// What came of it.
+    /// Outcome of the call.
     pub outcome: Outcome,
 }
 
 impl Record {
-    /// One that has ended now.
+    /// Creates the record of a call that ends now.
     pub fn until_now(began_ns: u64, has_failed: bool) -> Self {
         Self {
             began_ns,
@@ -48,7 +48,7 @@ impl Record {
         }
     }
 
-    /// How long it took.
+    /// Returns the call's duration.
     pub fn took(&self) -> Duration {
         Duration::from_nanos(self.ended_ns.saturating_sub(self.began_ns))
     }

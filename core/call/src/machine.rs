@@ -1,15 +1,14 @@
-//! What the machine does: its load, and the share of its processors that is busy. Linux tells both.
+//! The host's load average and CPU usage, read from Linux's `/proc`.
 
 use std::fs::read_to_string;
 
-/// The average of the last minute.
-/// Source: torvalds/linux:Documentation/filesystems/proc.rst
+/// Returns the one-minute load average. Source: torvalds/linux:Documentation/filesystems/proc.rst
 pub fn load() -> Option<f64> {
     let text = read_to_string("/proc/loadavg").ok()?;
     text.split(' ').next()?.parse().ok()
 }
 
-/// The time of all processors since the machine began.
+/// Cumulative time of all CPUs since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessorTime {
     busy: u64,
@@ -17,14 +16,15 @@ pub struct ProcessorTime {
 }
 
 impl ProcessorTime {
-    /// Until now.
+    /// Reads the current totals from `/proc/stat`.
     pub fn now() -> Option<Self> {
         Self::read(&read_to_string("/proc/stat").ok()?)
     }
 
     fn read(stat: &str) -> Option<Self> {
         let all = stat.lines().next()?.strip_prefix("cpu ")?;
-        // User, nice, system, idle, waiting for the disk, interrupts of two kinds, taken by the host; guests are in the first two.
+        // The columns are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is
+        // included in the first two.
         let times: Vec<u64> = all
             .split_whitespace()
             .take(8)
@@ -36,7 +36,7 @@ impl ProcessorTime {
         Some(Self { busy, all })
     }
 
-    /// The share of the time since `earlier` that they were busy; nothing if there was none.
+    /// Returns the CPU usage (0 to 1) since `earlier`, or `None` if no time has passed.
     pub fn busy_since(&self, earlier: &Self) -> Option<f64> {
         let all = self.all.checked_sub(earlier.all).filter(|all| *all > 0)?;
         Some(self.busy.saturating_sub(earlier.busy) as f64 / all as f64)

@@ -1,11 +1,11 @@
-//! How long calls take.
+//! A compact histogram of call durations.
 
 use crate::log_buckets::{self, PER_DOUBLING};
 
-/// The buckets reach from a microsecond to more than a minute.
+/// Number of buckets. They range from one microsecond to more than a minute.
 const COUNTS: usize = 27 * PER_DOUBLING;
 
-/// Calls counted by how long they took, to within a quarter. It costs an addition a call.
+/// A histogram of call durations with a resolution of 25%. Recording a call costs one addition.
 #[derive(Clone, Debug)]
 pub struct Times([u32; COUNTS]);
 
@@ -16,25 +16,25 @@ impl Default for Times {
 }
 
 impl Times {
-    /// Counts a call.
+    /// Records a call that took `ns` nanoseconds.
     #[inline]
     pub fn add(&mut self, ns: u64) {
         let place = log_buckets::index(ns / 1_000).min(COUNTS - 1);
         self.0[place] = self.0[place].wrapping_add(1);
     }
 
-    /// How many calls each step has that has any, for who adds them up.
+    /// Returns the index and call count of each non-empty bucket, for merging histograms.
     pub fn steps(&self) -> impl Iterator<Item = (usize, u32)> + '_ {
         let steps = self.0.iter().copied().enumerate();
         steps.filter(|(_, calls)| *calls > 0)
     }
 
-    /// The microseconds that calls of a step took at most.
+    /// Returns the upper bound of a bucket, in microseconds.
     pub fn step_us(place: usize) -> u64 {
         log_buckets::range(place.min(COUNTS - 1)).end
     }
 
-    /// Adds what [`steps`](Self::steps) has told.
+    /// Adds bucket counts that [`steps`](Self::steps) returned.
     pub fn add_steps(&mut self, steps: impl IntoIterator<Item = (usize, u32)>) {
         for (place, calls) in steps {
             let count = &mut self.0[place.min(COUNTS - 1)];
@@ -42,7 +42,7 @@ impl Times {
         }
     }
 
-    /// Calls since `earlier`, which is an older copy.
+    /// Returns the calls recorded since `earlier`, which is an older copy of this histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut since = Self::default();
@@ -52,7 +52,7 @@ impl Times {
         since
     }
 
-    /// The microseconds within which this share of the calls ended; nothing if there were none.
+    /// Returns the quantile `share` (0 to 1) in microseconds, or `None` if the histogram is empty.
     pub fn within_us(&self, share: f64) -> Option<u64> {
         log_buckets::quantile(&self.0, share, 1.0).map(Self::step_us)
     }

@@ -3,7 +3,7 @@ use super::tree::{DEPTH_MAX, Entry, Malformed, Node, Value};
 /// Reads a JSON file and keeps the line of every value.
 pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
     let mut reader = Reader {
-        // Go refuses a byte order mark, editors write it all the same.
+        // Accept a byte order mark. Go rejects it, but some editors write one.
         text: text.strip_prefix('\u{feff}').unwrap_or(text),
         at: 0,
         line: 1,
@@ -47,16 +47,16 @@ impl Reader<'_> {
         let found = self.text[self.at..].chars().next().unwrap_or_default();
         Malformed {
             line: self.line,
-            problem: format!("{found:?} where {expected} was expected"),
+            problem: format!("expected {expected}, found {found:?}"),
         }
     }
 
-    /// The next byte behind white space.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn next(&mut self, expected: &str) -> Result<u8, Malformed> {
         self.space();
         match self.peek() {
             Some(byte) => Ok(byte),
-            None => self.error(format!("the file ends where {expected} was expected")),
+            None => self.error(format!("expected {expected}, but the file ends here")),
         }
     }
 
@@ -78,7 +78,7 @@ impl Reader<'_> {
         read: impl FnOnce(&mut Self) -> Result<Value, Malformed>,
     ) -> Result<Value, Malformed> {
         if self.depth == DEPTH_MAX {
-            return self.error(format!("more than {DEPTH_MAX} levels"));
+            return self.error(format!("nested more than {DEPTH_MAX} levels deep"));
         }
         self.depth += 1;
         self.at += 1;
@@ -87,7 +87,7 @@ impl Reader<'_> {
         Ok(value)
     }
 
-    /// Whether another item follows; takes the comma before it, or the end.
+    /// Consumes a comma or the closing bracket. Returns true if another item follows.
     fn more(&mut self, first: bool, end: u8) -> Result<bool, Malformed> {
         let expected = if end == b'}' {
             "',' or '}'"
@@ -107,7 +107,7 @@ impl Reader<'_> {
         }
         self.at += 1;
         if self.next("a value")? == end {
-            return self.error("a comma behind the last value");
+            return self.error("trailing comma after the last value");
         }
         Ok(true)
     }
@@ -162,7 +162,7 @@ impl Reader<'_> {
         let end = rest.find(|c: char| !matches!(c, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
         let number = &rest[..end.unwrap_or(rest.len())];
         if number.parse::<f64>().is_err() {
-            return self.error(format!("{number} is no number"));
+            return self.error(format!("{number} is not a valid number"));
         }
         self.at += number.len();
         Ok(Value::Number(number.to_owned()))
@@ -174,22 +174,24 @@ impl Reader<'_> {
         loop {
             let rest = &self.text[self.at..];
             let Some(plain) = rest.find(|c: char| c == '"' || c == '\\' || c < ' ') else {
-                return self.error("the file ends inside a text");
+                return self.error("the file ends inside a string");
             };
             text.push_str(&rest[..plain]);
             self.at += plain + 1;
             match rest.as_bytes()[plain] {
                 b'"' => return Ok(text),
                 b'\\' => text.push(self.escape()?),
-                b'\n' => return self.error("a line ends inside a text"),
-                byte => return self.error(format!("control character {byte:#04x} inside a text")),
+                b'\n' => return self.error("the line ends inside a string"),
+                byte => {
+                    return self.error(format!("control character {byte:#04x} inside a string"));
+                }
             }
         }
     }
 
     fn escape(&mut self) -> Result<char, Malformed> {
         let Some(byte) = self.peek() else {
-            return self.error("the file ends inside a text");
+            return self.error("the file ends inside a string");
         };
         self.at += 1;
         Ok(match byte {
@@ -208,7 +210,7 @@ impl Reader<'_> {
                     self.at += 2;
                     units.push(self.unit()?);
                 }
-                // As Go does: half a pair is a replacement character.
+                // As in Go, an unpaired surrogate becomes the replacement character.
                 let mut text = char::decode_utf16(units);
                 text.next().and_then(Result::ok).unwrap_or('\u{fffd}')
             }
@@ -227,7 +229,7 @@ impl Reader<'_> {
             u16::from_str_radix(digits, 16).ok()
         });
         let Some(unit) = unit else {
-            return self.error("\\u without four hexadecimal digits");
+            return self.error("\\u must be followed by four hexadecimal digits");
         };
         self.at += 4;
         Ok(unit)

@@ -1,4 +1,5 @@
-//! Configuration files in JSON and YAML whose values know their lines, so that whoever reads them can say where something is wrong.
+//! JSON and YAML parsing that records the line of every value, so that configuration errors can
+//! name their location.
 
 mod json;
 mod tree;
@@ -6,9 +7,11 @@ mod yaml;
 
 pub use tree::{Entry, Malformed, Node, TAG, Value};
 
-/// Reads a file's text.
+/// Parses `text` as YAML or JSON.
+///
 /// # Errors
-/// It is no JSON, or no YAML.
+///
+/// Fails if the text is malformed.
 pub fn parse(text: &str, is_yaml: bool) -> Result<Node, Malformed> {
     if is_yaml {
         yaml::parse(text)

@@ -1,26 +1,26 @@
-/// A value of a configuration file with the line it stands on.
+/// A value in a configuration file, with its line number.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// Counted from 1.
+    /// One-based line number.
     pub line: u32,
-    /// What stands there.
+    /// The parsed value.
     pub value: Value,
 }
 
-/// A value.
+/// A JSON or YAML value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Nothing.
+    /// A null value.
     Null,
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// As it was written.
+    /// A number, in its original spelling.
     Number(String),
-    /// A text.
+    /// A string.
     Text(String),
     /// A list.
     List(Vec<Node>),
-    /// An object, in its order.
+    /// An object, with its entries in file order.
     Map(Vec<Entry>),
 }
 
@@ -29,29 +29,30 @@ pub enum Value {
 pub struct Entry {
     /// The key.
     pub key: String,
-    /// Where it stands.
+    /// Line number of the key.
     pub line: u32,
-    /// Its value.
+    /// The value.
     pub node: Node,
 }
 
-/// Containers inside each other.
+/// Maximum nesting depth of lists and objects.
 pub(crate) const DEPTH_MAX: u32 = 100;
 
-/// The key under which an object has its YAML tag: `!SHARDING {a: 1}` is `{"!": SHARDING, a: 1}`.
+/// The key under which an object's YAML tag is stored: `!SHARDING {a: 1}` becomes
+/// `{"!": SHARDING, a: 1}`.
 pub const TAG: &str = "!";
 
-/// A file that is no JSON or YAML.
+/// A syntax error in a JSON or YAML file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// Where that shows.
+    /// Line at which the error was detected.
     pub line: u32,
-    /// What is wrong.
+    /// Description of the error.
     pub problem: String,
 }
 
 impl Node {
-    /// Whether Go reads this as if the key were not there: null, false, zero, or empty.
+    /// Returns true if Go would treat this value like an absent key: null, false, zero or empty.
     pub fn is_empty(&self) -> bool {
         match &self.value {
             Value::Null => true,
@@ -63,7 +64,7 @@ impl Node {
         }
     }
 
-    /// The value of a key in any case.
+    /// Returns the value of `key`, ignoring ASCII case.
     pub fn get(&self, key: &str) -> Option<&Self> {
         let Value::Map(entries) = &self.value else {
             return None;
@@ -74,7 +75,7 @@ impl Node {
         found.map(|entry| &entry.node)
     }
 
-    /// The values of a list.
+    /// Returns the items of a list, or an empty slice for any other value.
     pub fn items(&self) -> &[Self] {
         match &self.value {
             Value::List(items) => items,
@@ -82,18 +83,18 @@ impl Node {
         }
     }
 
-    /// The first value of a list.
+    /// Returns the first item of a list.
     pub fn first(&self) -> Option<&Self> {
         self.items().first()
     }
 
-    /// What it is, for a message.
+    /// Returns the value's type as a phrase for error messages.
     pub fn kind(&self) -> &'static str {
         match self.value {
             Value::Null => "null",
             Value::Bool(_) => "true or false",
             Value::Number(_) => "a number",
-            Value::Text(_) => "a text",
+            Value::Text(_) => "a string",
             Value::List(_) => "a list",
             Value::Map(_) => "an object",
         }

@@ -4,7 +4,8 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span, SpannedEventReceiver};
 
 use super::tree::{DEPTH_MAX, Entry, Malformed, Node, TAG, Value};
 
-/// Values of a whole file, those that aliases repeat included: a few lines of YAML can name more than any machine holds.
+/// Maximum number of values in a file after alias expansion. A few lines of YAML could otherwise
+/// exhaust memory.
 const VALUES_MAX: usize = 1 << 20;
 
 /// Reads a YAML file and keeps the line of every value.
@@ -86,10 +87,10 @@ impl<'input> SpannedEventReceiver<'input> for Builder {
                     if self.values <= VALUES_MAX {
                         self.add(node.clone(), 0);
                     } else {
-                        self.fail(line, "aliases name too many values");
+                        self.fail(line, "aliases expand to too many values");
                     }
                 }
-                None => self.fail(line, "an alias of nothing"),
+                None => self.fail(line, "the alias refers to an undefined anchor"),
             },
             _ => {}
         }
@@ -106,7 +107,7 @@ impl Builder {
 
     fn begin(&mut self, open: Open) {
         if self.open.len() >= DEPTH_MAX as usize {
-            self.fail(open.node.line, "too many levels");
+            self.fail(open.node.line, "too many levels of nesting");
         }
         self.open.push(open);
     }
@@ -126,7 +127,7 @@ impl Builder {
         match (&mut open.node.value, open.key.take()) {
             (Value::List(items), _) => items.push(node),
             (Value::Map(entries), Some((key, line))) => {
-                // YAML's merge key: what is not named here is taken from there.
+                // YAML's merge key copies the entries that this map does not define itself.
                 if key == "<<"
                     && let Value::Map(merged) = node.value
                 {
@@ -140,7 +141,7 @@ impl Builder {
             (_, _) => match node.value {
                 Value::Text(key) | Value::Number(key) => open.key = Some((key, node.line)),
                 Value::Bool(key) => open.key = Some((key.to_string(), node.line)),
-                _ => self.fail(node.line, "a key that is no text"),
+                _ => self.fail(node.line, "a key must be a string"),
             },
         }
     }
@@ -159,7 +160,7 @@ fn count(node: &Node) -> usize {
     }
 }
 
-/// A scalar without quotes by YAML's core schema.
+/// Interprets an unquoted scalar according to YAML's core schema.
 fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,

@@ -13,9 +13,9 @@ const SEPARATOR: &str = "__";
 /// The reason why a variable cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    #[error("it names no key")]
+    #[error("the variable name has no setting key")]
     NoKey,
-    #[error("{0} is no table")]
+    #[error("{0} is not a table")]
     NotATable(String),
 }
 

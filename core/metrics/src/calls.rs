@@ -1,5 +1,6 @@
-//! Rate, errors and duration of calls, by the record that limits and spans have of them, too. Names and labels are SOFALookout's where it has
-//! them. Source: sofastack/sofa-rpc:metrics/metrics-lookout/.../RpcLookout.java, RpcLookoutId.java
+//! Rate, error and duration metrics of calls, computed from the record that guards and spans also
+//! use. Names and labels follow SOFALookout where it defines them. Source:
+//! sofastack/sofa-rpc:metrics/metrics-lookout/.../RpcLookout.java, RpcLookoutId.java
 
 use std::time::Duration;
 
@@ -7,21 +8,21 @@ use diwan_call::{Outcome, Record};
 
 use crate::{Counter, Histogram, Labels, Meter, Timer};
 
-/// What calls are seen from, or belong to.
+/// The component at which calls are measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Who calls a SOFARPC service.
+    /// The client side of a SOFARPC call.
     Consumer,
-    /// The service.
+    /// The server side of a SOFARPC call.
     Provider,
-    /// The network proxy, between them.
+    /// The mesh proxy between client and server.
     Mesh,
-    /// Transactions that a program begins.
+    /// Global transactions that the application begins.
     Transaction,
 }
 
 impl Side {
-    /// The beginning of its metrics' names.
+    /// Returns the prefix of this side's metric names.
     fn name(self) -> &'static str {
         match self {
             Self::Consumer => "rpc.consumer.service.stats",
@@ -31,13 +32,13 @@ impl Side {
         }
     }
 
-    /// That of its time, by which traces are shown.
+    /// Returns the name of the duration metric, which carries the trace exemplars.
     fn total_time(self) -> String {
         format!("{}.total_time", self.name())
     }
 }
 
-/// From 256 bytes to 16 MiB.
+/// Bucket bounds for message sizes, from 256 bytes to 16 MiB.
 const SIZES: [u64; 9] = [
     256,
     1 << 10,
@@ -59,27 +60,28 @@ pub struct CallMeter {
     rpc: Option<RpcMeter>,
 }
 
-/// What SOFALookout has of SOFARPC's calls only.
+/// SOFALookout's additional metrics for SOFARPC calls.
 #[derive(Clone, Debug)]
 struct RpcMeter {
     calls: Counter,
     failure_times: Timer,
-    /// Of a consumer's requests and their answers.
+    /// Request and response sizes. Only consumers record them.
     sizes: Option<[Histogram; 2]>,
 }
 
 impl CallMeter {
-    /// Counts in the process's meter.
+    /// Creates the call metrics of a method in the global meter.
     pub fn new(side: Side, service: &str, method: &str) -> Self {
         Self::of(Meter::global(), side, service, method)
     }
 
-    /// Counts in another one.
+    /// Creates the call metrics of a method in `meter`.
     pub fn of(meter: &Meter, side: Side, service: &str, method: &str) -> Self {
         Self::labelled(meter, side, &[("service", service), ("method", method)])
     }
 
-    /// Counts calls of SOFARPC, with all that SOFALookout says of them. `peer` is the application at the other end, as far as it is known.
+    /// Creates the metrics of a SOFARPC method, including all of SOFALookout's. `peer` is the
+    /// remote application, if known.
     pub fn rpc(meter: &Meter, side: Side, service: &str, method: &str, peer: &str) -> Self {
         let own = [
             ("service", service),
@@ -101,14 +103,14 @@ impl CallMeter {
         let size = |what, help| meter.histogram(&name(what), help, labels, &SIZES);
         let sizes = (side == Side::Consumer).then(|| {
             [
-                size("request_size", "Bytes of requests"),
-                size("response_size", "Bytes of answers"),
+                size("request_size", "Size of requests in bytes"),
+                size("response_size", "Size of responses in bytes"),
             ]
         });
         Self {
             rpc: Some(RpcMeter {
                 calls: meter.counter(&name("total_count"), "Calls", labels),
-                failure_times: meter.timer(&name("fail_time"), "Calls that failed", labels),
+                failure_times: meter.timer(&name("fail_time"), "Duration of failed calls", labels),
                 sizes,
             }),
             ..Self::labelled(meter, side, labels)
@@ -118,11 +120,15 @@ impl CallMeter {
     fn labelled(meter: &Meter, side: Side, labels: Labels<'_>) -> Self {
         let name = |what| format!("{}.{what}", side.name());
         Self {
-            times: meter.timer(&side.total_time(), "Calls that were carried out", labels),
-            failures: meter.counter(&name("fail_count"), "Those of them that failed", labels),
+            times: meter.timer(&side.total_time(), "Duration of executed calls", labels),
+            failures: meter.counter(
+                &name("fail_count"),
+                "Number of executed calls that failed",
+                labels,
+            ),
             refusals: meter.counter(
                 &name("refuse_count"),
-                "Calls that a limit or a circuit breaker refused",
+                "Number of calls blocked by a rate limit or a circuit breaker",
                 labels,
             ),
             rpc: None,
@@ -146,7 +152,7 @@ impl CallMeter {
         self.times.observe(record.took());
     }
 
-    /// Counts how large a request was, and its answer; 0 for one that there was not.
+    /// Records the sizes of a request and its response. A size of 0 is not recorded.
     #[inline]
     pub fn sizes(&self, request_bytes: usize, response_bytes: usize) {
         let sizes = self.rpc.as_ref().and_then(|rpc| rpc.sizes.as_ref());
@@ -160,12 +166,13 @@ impl CallMeter {
         }
     }
 
-    /// Shows a trace that is kept beside the calls that took as long.
+    /// Attaches a kept trace as an exemplar to the duration bucket for `took`.
     pub fn exemplar(&self, took: Duration, trace: &str) {
         self.times.exemplar(took, trace);
     }
 
-    /// The same for a call that was counted, whoever has its meter; nothing happens if it was not.
+    /// Attaches an exemplar to the matching duration metric in the global meter. Does nothing if
+    /// there is no such metric.
     pub fn show(side: Side, [service, method]: [&str; 2], peer: &str, took: Duration, trace: &str) {
         let own = [("service", service), ("method", method)];
         let [first, second] = own;

@@ -1,4 +1,4 @@
-//! How values are spread.
+//! Sharded counters and histograms.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -6,12 +6,12 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::Exemplar;
 
-/// Threads count in different ones of so many parts.
+/// Number of shards across which threads spread their updates.
 const PARTS: usize = 8;
-/// Buckets that a distribution may have, one for what is larger than all bounds included.
+/// Maximum number of buckets in a histogram, including the `+Inf` bucket.
 const BUCKETS_MAX: usize = 22;
 
-/// The part in which this thread counts.
+/// Returns the shard that this thread updates.
 fn own_part() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
@@ -25,7 +25,7 @@ fn own_part() -> usize {
     })
 }
 
-/// A number that many threads add to. Parts are as wide as two cache lines, which processors fetch together.
+/// A sharded counter. Each shard spans two cache lines, because CPUs prefetch them in pairs.
 #[derive(Debug, Default)]
 pub(crate) struct Sum([Part; PARTS]);
 
@@ -45,12 +45,12 @@ impl Sum {
     }
 }
 
-/// Values by size, in whole units.
+/// A sharded histogram of integer values.
 #[derive(Debug)]
 pub(crate) struct Distribution {
     bounds: Box<[u64]>,
     parts: [Buckets; PARTS],
-    /// Of each bucket, the newest.
+    /// The newest exemplar of each bucket.
     exemplars: Mutex<Vec<Option<Exemplar>>>,
 }
 
@@ -61,17 +61,17 @@ struct Buckets {
     sum: AtomicU64,
 }
 
-/// A distribution as it is now.
+/// A snapshot of a histogram.
 #[derive(Debug, Default)]
 pub(crate) struct Spread {
-    /// Upper bound of each bucket, how many values were at most that, and one of them whose trace is kept.
+    /// Upper bound, cumulative count and exemplar of each bucket.
     pub(crate) buckets: Vec<(Option<f64>, u64, Option<Exemplar>)>,
     pub(crate) count: u64,
     pub(crate) sum: f64,
 }
 
 impl Distribution {
-    /// Bounds that are not ascending are put in order; those that are too many are left out.
+    /// Creates a histogram. The bounds are sorted, and any beyond the maximum are dropped.
     pub(crate) fn new(bounds: &[u64]) -> Self {
         let mut bounds = bounds.to_vec();
         bounds.sort_unstable();
@@ -88,7 +88,7 @@ impl Distribution {
         self.bounds.partition_point(|bound| *bound < value)
     }
 
-    /// So many of one size.
+    /// Records `count` observations of `value`.
     #[inline]
     pub(crate) fn observe(&self, value: u64, count: u64) {
         let part = &self.parts[own_part()];
@@ -105,7 +105,7 @@ impl Distribution {
         exemplars[self.bucket(value)] = Some(exemplar);
     }
 
-    /// In units of which each is `scale` of its own.
+    /// Returns a snapshot in which the bounds and the sum are divided by `scale`.
     pub(crate) fn spread(&self, scale: f64) -> Spread {
         let exemplars = self
             .exemplars

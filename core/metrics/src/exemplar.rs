@@ -1,12 +1,12 @@
-//! Traces that stand for others of their kind.
+//! Exemplars, which link a histogram bucket to a sample trace.
 
-/// A call that a metric has counted, and whose trace is kept.
+/// An observation whose trace was kept.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
-    /// The trace's id, in hexadecimal digits.
+    /// Trace ID in hexadecimal.
     pub trace: String,
-    /// What was observed.
+    /// The observed value.
     pub value: f64,
-    /// When, in seconds since 1970.
+    /// Time of the exemplar, in seconds since the Unix epoch.
     pub at: f64,
 }

@@ -1,5 +1,12 @@
-//! Metrics of an application. [`Meter`] knows them by name and labels; who counts has a handle, and looks nothing up. [`CallMeter`] counts
-//! calls by the record that limits and spans have of them, too.
+//! Application metrics with Prometheus output.
+//!
+//! Start with [`Meter`], which registers metrics by name and labels. Updates go through handles and
+//! need no lookup. [`CallMeter`] counts calls from the record that guards and spans also use.
+//!
+//! Counters are sharded by thread and summed when read, because contention would dominate the cost
+//! of an update. The number of series per name is limited, to bound memory; further label sets
+//! share one series and are reported. Values that a state machine already tracks are not counted
+//! twice, but are copied into [`Readings`] at scrape time.
 //!
 //! ```
 //! use diwan_metrics::{Counter, Named, Timer};
@@ -10,11 +17,6 @@
 //! ORDERS.add(1);
 //! PAYMENT.time(|| ());
 //! ```
-//!
-//! # Why it is so
-//! - Threads count in parts of their own, which are added up when somebody reads: an addition that others wait for costs more than the rest.
-//! - A name has a bounded number of series. What comes after is counted together, and told: labels that explode cost memory everywhere.
-//! - What a pure or replicated state knows anyway is not counted a second time: it is read into [`Readings`] when somebody asks.
 
 #![warn(missing_docs)]
 

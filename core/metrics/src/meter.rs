@@ -1,4 +1,4 @@
-//! Metrics by name and labels.
+//! The registry of metrics, keyed by name and labels.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -8,14 +8,15 @@ use crate::metric::TIMER_BOUNDS_NS;
 use crate::text::{self, Format, Labels};
 use crate::{Counter, Gauge, Histogram, Readings, Timer};
 
-/// Series of one name, beyond which others are counted together.
+/// Default maximum number of series per metric name. Further label sets share one series.
 const SERIES_MAX: usize = 1_000;
-/// Names of a meter: programs have tens of them, and made-up ones must not fill the memory.
+/// Maximum number of metric names. Applications have tens, and dynamically generated names must not
+/// exhaust memory.
 const FAMILIES_MAX: usize = 10_000;
-/// What stands in place of each label's value where there are too many.
+/// Label value of the overflow series.
 const OTHER: &str = "other";
 
-/// Knows the metrics of a program. Cheap to clone.
+/// A registry of metrics. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Meter(Arc<Families>);
 
@@ -32,17 +33,17 @@ pub(crate) enum Value {
     Gauge(Gauge),
     Timer(Timer),
     Histogram(Histogram),
-    /// A histogram that somebody else has counted.
+    /// A snapshot of a histogram that is maintained elsewhere.
     Read(Arc<Spread>),
 }
 
-/// All series of a name.
+/// All series of one metric name.
 #[derive(Clone, Debug)]
 pub(crate) struct Family {
     pub(crate) help: String,
-    /// By their labels as they are written.
+    /// Series by their formatted labels.
     pub(crate) series: BTreeMap<String, Value>,
-    /// Where those count that are too many.
+    /// Formatted labels of the overflow series.
     other: String,
 }
 
@@ -53,13 +54,13 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// That of the process, to which servers and clients of SOFARPC give their calls.
+    /// Returns the process-wide meter, which RPC servers and clients report to.
     pub fn global() -> &'static Self {
         static GLOBAL: OnceLock<Meter> = OnceLock::new();
         GLOBAL.get_or_init(Self::default)
     }
 
-    /// With so many series of each name at most, and one for all others.
+    /// Creates a meter with at most `series_max` series per name, plus one overflow series.
     pub fn bounded(series_max: usize) -> Self {
         Self(Arc::new(Families {
             all: RwLock::default(),
@@ -68,7 +69,8 @@ impl Meter {
         }))
     }
 
-    /// A number that only grows. Names are made fit for Prometheus: `shop.orders` is `shop_orders_total` there.
+    /// Returns the counter with this name and labels, creating it if necessary. Names are adapted
+    /// for Prometheus: `shop.orders` becomes `shop_orders_total`.
     pub fn counter(&self, name: &str, help: &str, labels: Labels<'_>) -> Counter {
         let new = || Value::Counter(Counter::default());
         match self.series(name, help, labels, new) {
@@ -77,7 +79,7 @@ impl Meter {
         }
     }
 
-    /// A number that goes up and down.
+    /// Returns the gauge with this name and labels, creating it if necessary.
     pub fn gauge(&self, name: &str, help: &str, labels: Labels<'_>) -> Gauge {
         match self.series(name, help, labels, || Value::Gauge(Gauge::default())) {
             Value::Gauge(gauge) => gauge,
@@ -85,7 +87,7 @@ impl Meter {
         }
     }
 
-    /// How long something takes, and how often it happens.
+    /// Returns the timer with this name and labels, creating it if necessary.
     pub fn timer(&self, name: &str, help: &str, labels: Labels<'_>) -> Timer {
         let new = || Timer(Arc::new(Distribution::new(&TIMER_BOUNDS_NS)));
         match self.series(name, help, labels, || Value::Timer(new())) {
@@ -94,7 +96,8 @@ impl Meter {
         }
     }
 
-    /// How large something is: how many were at most as large as each of up to 21 bounds.
+    /// Returns the histogram with this name and labels, creating it with up to 21 upper bounds if
+    /// necessary.
     pub fn histogram(
         &self,
         name: &str,
@@ -109,12 +112,12 @@ impl Meter {
         }
     }
 
-    /// How often a series was asked for that is counted with others, because its name has too many.
+    /// Returns the number of lookups that got no series of their own because a limit was reached.
     pub fn refused(&self) -> u64 {
         self.0.refused.get()
     }
 
-    /// Begins an answer to Prometheus that has figures of others, too.
+    /// Starts a scrape response to which external values can be added.
     pub fn readings(&self) -> Readings {
         let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
         Readings(Self(Arc::new(Families {
@@ -124,7 +127,7 @@ impl Meter {
         })))
     }
 
-    /// What Prometheus reads. `common` are labels that each series gets.
+    /// Renders all metrics for Prometheus. The `common` labels are added to every series.
     pub fn text(&self, format: Format, common: Labels<'_>) -> String {
         let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
         let mut out = text::Writer::new(format, common);
@@ -137,7 +140,8 @@ impl Meter {
         out.finish()
     }
 
-    /// What `labels` count in. Where the name has another kind already the value is counted nowhere.
+    /// Returns or creates the series for `labels`. If the name has a different metric type, the
+    /// returned value is not exported.
     pub(crate) fn series(
         &self,
         name: &str,
@@ -171,7 +175,7 @@ impl Meter {
         {
             tracing::warn!(
                 name,
-                "a metric has this name and another kind: it is not counted"
+                "a metric with this name already has a different type; the new metric is not exported"
             );
             return new;
         }
@@ -185,7 +189,7 @@ impl Meter {
         family.series.entry(key).or_insert(new).clone()
     }
 
-    /// The first timer of this name whose labels begin with these.
+    /// Returns the first timer with this name whose labels start with `labels`.
     pub(crate) fn timer_with(&self, name: &str, labels: Labels<'_>) -> Option<Timer> {
         let (name, begin) = (text::name(name), text::labels(labels));
         let all = self.0.all.read().unwrap_or_else(PoisonError::into_inner);
@@ -282,7 +286,7 @@ mod tests {
             text.contains("diwan_meter_series_refused_total 7\n"),
             "{text}"
         );
-        // Another kind of the same name does no harm.
+        // A metric of another type with the same name does not affect the output.
         meter.gauge("calls", "Calls", &[]).set(1.0);
         assert_eq!(meter.text(Format::Text, &[]), text);
     }

@@ -1,4 +1,4 @@
-//! What is counted with. Handles are cheap to clone, and count together.
+//! Metric handles. They are cheap to clone, and clones update the same value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,46 +7,46 @@ use std::time::{Duration, Instant};
 use crate::Exemplar;
 use crate::distribution::{Distribution, Sum};
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
 pub struct Counter(pub(crate) Arc<Sum>);
 
 impl Counter {
-    /// Adds to it.
+    /// Increments the counter by `more`.
     #[inline]
     pub fn add(&self, more: u64) {
         self.0.add(more);
     }
 
-    /// What it has come to.
+    /// Returns the current total.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
 }
 
-/// A number that goes up and down.
+/// A value that can increase and decrease.
 #[derive(Clone, Debug, Default)]
 pub struct Gauge(pub(crate) Arc<AtomicU64>);
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the gauge to `value`.
     pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Relaxed);
     }
 
-    /// Adds to it; what is negative takes away.
+    /// Adds `more`, which may be negative.
     pub fn add(&self, more: f64) {
         let add = |bits| Some((f64::from_bits(bits) + more).to_bits());
         let _ = self.0.fetch_update(Relaxed, Relaxed, add);
     }
 
-    /// What it is now.
+    /// Returns the current value.
     pub fn get(&self) -> f64 {
         f64::from_bits(self.0.load(Relaxed))
     }
 }
 
-/// How large things are, in whole units.
+/// A histogram of integer values.
 #[derive(Clone, Debug)]
 pub struct Histogram(pub(crate) Arc<Distribution>);
 
@@ -80,18 +80,18 @@ impl Histogram {
         }
     }
 
-    /// Counts one of this size.
+    /// Records one observation.
     #[inline]
     pub fn observe(&self, value: u64) {
         self.0.observe(value, 1);
     }
 }
 
-/// How long things take.
+/// A histogram of durations.
 #[derive(Clone, Debug)]
 pub struct Timer(pub(crate) Arc<Distribution>);
 
-/// From 100 us to 10 s.
+/// Bucket bounds of timers, from 100 µs to 10 s.
 pub(crate) const TIMER_BOUNDS_NS: [u64; 16] = [
     100_000,
     250_000,
@@ -112,18 +112,18 @@ pub(crate) const TIMER_BOUNDS_NS: [u64; 16] = [
 ];
 
 impl Timer {
-    /// Counts one that took so long.
+    /// Records one duration.
     #[inline]
     pub fn observe(&self, took: Duration) {
         self.0.observe(nanos(took), 1);
     }
 
-    /// The same for so many, as somebody else has counted them.
+    /// Records `count` observations of the same duration.
     pub fn observe_many(&self, took: Duration, count: u64) {
         self.0.observe(nanos(took), count);
     }
 
-    /// Does some work, and counts how long it took.
+    /// Runs `work` and records its duration.
     pub fn time<T>(&self, work: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let done = work();
@@ -131,7 +131,8 @@ impl Timer {
         done
     }
 
-    /// Shows a trace that is kept beside those that took as long. It was counted before.
+    /// Attaches a kept trace as an exemplar to the bucket for `took`. It does not record an
+    /// observation.
     pub fn exemplar(&self, took: Duration, trace: &str) {
         let exemplar = Exemplar {
             trace: trace.to_owned(),

@@ -1,16 +1,16 @@
-//! Metrics that stand in statics.
+//! Metrics that are declared as statics.
 
 use std::ops::Deref;
 use std::sync::OnceLock;
 
 use crate::{Counter, Gauge, Histogram, Labels, Meter, Timer};
 
-/// What a [`Named`] can be.
+/// A metric type that [`Named`] can hold.
 pub trait Metric: Sized {
-    /// That of this name and these labels.
+    /// Returns the metric with this name and labels from `meter`.
     fn of(meter: &Meter, name: &str, help: &str, labels: Labels<'_>) -> Self;
 
-    /// The same where bounds count.
+    /// Like `of`, but with bucket bounds for the types that use them.
     fn bounded(meter: &Meter, name: &str, help: &str, labels: Labels<'_>, _bounds: &[u64]) -> Self {
         Self::of(meter, name, help, labels)
     }
@@ -44,7 +44,7 @@ impl Metric for Histogram {
     }
 }
 
-/// A metric of the process's meter, which is looked up when it is first used.
+/// A metric in the global meter that is registered on first use.
 #[derive(Debug)]
 pub struct Named<M> {
     name: &'static str,
@@ -55,12 +55,12 @@ pub struct Named<M> {
 }
 
 impl<M> Named<M> {
-    /// Without labels.
+    /// Declares a metric without labels.
     pub const fn new(name: &'static str, help: &'static str) -> Self {
         Self::labelled(name, help, &[])
     }
 
-    /// With labels.
+    /// Declares a metric with labels.
     pub const fn labelled(name: &'static str, help: &'static str, labels: Labels<'static>) -> Self {
         Self {
             name,
@@ -73,7 +73,7 @@ impl<M> Named<M> {
 }
 
 impl Named<Histogram> {
-    /// With up to 21 bounds.
+    /// Declares a histogram with up to 21 upper bounds.
     pub const fn bounded(
         name: &'static str,
         help: &'static str,

@@ -1,4 +1,4 @@
-//! Figures that somebody else keeps, such as a replicated state or a thread of its own, and that are read when Prometheus asks.
+//! Values that are maintained elsewhere, such as in replicated state, and are read at scrape time.
 
 use std::sync::Arc;
 
@@ -6,13 +6,14 @@ use crate::distribution::Spread;
 use crate::meter::Value;
 use crate::{Format, Labels, Meter};
 
-/// One answer to Prometheus: all that a meter has counted, and what is read for this answer. The meter's bound on the series of a name
-/// counts for both. Made by [`Meter::readings`].
+/// One scrape response: a meter's metrics plus values added for this scrape. The meter's series
+/// limit applies to both. Created by [`Meter::readings`].
 #[derive(Debug)]
 pub struct Readings(pub(crate) Meter);
 
 impl Readings {
-    /// A figure as it is now: of a counter, in whole numbers, if the name ends in `_total`, of a gauge otherwise. Figures of one series are added up.
+    /// Adds a current value. A name that ends in `_total` is an integer counter, and any other name
+    /// is a gauge. Values of the same series are summed.
     pub fn add(&self, name: &str, help: &str, labels: Labels<'_>, value: f64) {
         if name.ends_with("_total") {
             self.0.counter(name, help, labels).add(value as u64)
@@ -21,7 +22,7 @@ impl Readings {
         }
     }
 
-    /// The same for figures without labels, whose names begin alike: the rest of the name, help, value.
+    /// Adds unlabelled values whose names share `prefix`. Each item is (name suffix, help, value).
     pub fn add_all<'a>(
         &self,
         prefix: &str,
@@ -32,7 +33,8 @@ impl Readings {
         }
     }
 
-    /// A histogram: each upper bound with how many values were at most that, ascending; how many there were in all, and their sum.
+    /// Adds a histogram. `buckets` holds each upper bound with its cumulative count, in ascending
+    /// order.
     pub fn add_histogram(
         &self,
         name: &str,
@@ -54,7 +56,7 @@ impl Readings {
             .series(name, help, &[], || Value::Read(Arc::new(spread)));
     }
 
-    /// What Prometheus reads. `common` are labels that each series gets.
+    /// Renders all metrics for Prometheus. The `common` labels are added to every series.
     pub fn text(&self, format: Format, common: Labels<'_>) -> String {
         self.0.text(format, common)
     }

@@ -1,5 +1,6 @@
-//! What Prometheus reads: its text format 0.0.4, and OpenMetrics 1.0, which has exemplars.
-//! Source: prometheus/docs:content/docs/instrumenting/exposition_formats.md, prometheus/OpenMetrics:specification/OpenMetrics.md
+//! Exposition formats: Prometheus text 0.0.4, and OpenMetrics 1.0, which supports exemplars.
+//! Source: prometheus/docs:content/docs/instrumenting/exposition_formats.md,
+//! prometheus/OpenMetrics:specification/OpenMetrics.md
 
 use std::collections::HashSet;
 use std::fmt::{Display, Write as _};
@@ -7,21 +8,21 @@ use std::fmt::{Display, Write as _};
 use crate::distribution::Spread;
 use crate::meter::{Family, Value};
 
-/// Names and values.
+/// Metric labels, as (name, value) pairs.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// In which form metrics are written.
+/// Exposition format of metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Which all readers know.
+    /// The Prometheus text format, which all scrapers support.
     #[default]
     Text,
-    /// With exemplars.
+    /// OpenMetrics, which includes exemplars.
     OpenMetrics,
 }
 
 impl Format {
-    /// That which the header `Accept` of a question asks for.
+    /// Selects the format from a request's `Accept` header.
     pub fn accepted(accept: Option<&str>) -> Self {
         if accept.is_some_and(|accept| accept.contains("application/openmetrics-text")) {
             Self::OpenMetrics
@@ -30,7 +31,7 @@ impl Format {
         }
     }
 
-    /// The content type of the answer.
+    /// Returns the response's content type.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Text => "text/plain; version=0.0.4",
@@ -39,7 +40,7 @@ impl Format {
     }
 }
 
-/// A name as Prometheus takes it.
+/// Converts a name to a valid Prometheus name.
 pub(crate) fn name(name: &str) -> String {
     let mut text = String::with_capacity(name.len());
     for char in name.chars() {
@@ -55,7 +56,7 @@ pub(crate) fn name(name: &str) -> String {
     text
 }
 
-/// Labels as they are written between braces.
+/// Formats labels, without the surrounding braces.
 pub(crate) fn labels(labels: Labels<'_>) -> String {
     let mut text = String::new();
     for (place, (key, value)) in labels.iter().enumerate() {
@@ -77,12 +78,12 @@ fn escaped(value: &str) -> String {
     text
 }
 
-/// Name, kind, help and samples: one family after the other, in the text format.
+/// A writer of metric families in the Prometheus text format.
 #[derive(Debug, Default)]
 pub struct Text(pub String);
 
 impl Text {
-    /// A family with what `samples` gives: labels and value.
+    /// Writes a metric family. Each sample is a list of labels and a value.
     pub fn family<'a>(
         &mut self,
         (name, kind, help): (&str, &str, &str),
@@ -98,7 +99,7 @@ impl Text {
         }
     }
 
-    /// What stands before the samples of a family.
+    /// Writes the `HELP` and `TYPE` lines of a family.
     pub fn head(&mut self, name: &str, kind: &str, help: &str) {
         self.help(name, help);
         self.kind(name, kind);
@@ -113,7 +114,7 @@ impl Text {
         let _ = writeln!(self.0, "# TYPE {name} {kind}");
     }
 
-    /// One sample.
+    /// Writes one sample.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: f64) {
         self.series(name, [self::labels(labels).as_str()], value);
         self.0.push('\n');
@@ -144,7 +145,7 @@ impl Text {
         let _ = write!(self.0, " {value}");
     }
 
-    /// A family with one sample and no label.
+    /// Writes a family with a single unlabelled sample.
     pub fn one(&mut self, name: &str, kind: &str, help: &str, value: u64) {
         self.head(name, kind, help);
         self.integer_sample(name, &[], value);
@@ -154,9 +155,9 @@ impl Text {
 /// Writes the families of a meter to a [`Text`], with common labels and exemplars.
 pub(crate) struct Writer {
     format: Format,
-    /// Each as `key="`, and whole.
+    /// Each common label as its `key="` prefix and its full text.
     common: Vec<(String, String)>,
-    /// The names of families as they are written.
+    /// Names of the families written so far.
     written: HashSet<String>,
     text: Text,
 }
@@ -174,7 +175,8 @@ impl Writer {
         }
     }
 
-    /// False if there is such a family already: readers would refuse the whole answer.
+    /// Writes a family's header. Returns false for a duplicate name, which would make scrapers
+    /// reject the whole response.
     fn head(&mut self, name: &str, suffix: &str, kind: &str, help: &str) -> bool {
         let suffix = match self.format {
             Format::Text => suffix,
@@ -182,8 +184,10 @@ impl Writer {
         };
         let name = format!("{name}{suffix}");
         if !self.written.insert(name.clone()) {
-            self.text
-                .help(&format!("{name}_left_out"), "Another metric has this name");
+            self.text.help(
+                &format!("{name}_left_out"),
+                "Omitted because another metric has the same name",
+            );
             return false;
         }
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
@@ -196,7 +200,8 @@ impl Writer {
     }
 
     fn sample(&mut self, name: &str, labels: &[&str], value: impl Display) {
-        // A series' own label counts; in a value a quote has a backslash before it.
+        // A series' own label overrides a common one. Quotes in values are escaped, so a value
+        // cannot match a key prefix.
         let has = |key: &str| {
             labels
                 .iter()
@@ -261,7 +266,8 @@ impl Writer {
 
     pub(crate) fn refused(&mut self, count: u64) {
         let name = "diwan_meter_series_refused";
-        let help = "Series that are counted together with others, because their name has too many";
+        let help =
+            "Number of series merged into an overflow series because their metric has too many";
         self.head(name, "_total", "counter", help);
         self.sample(&format!("{name}_total"), &[], count);
         self.text.0.push('\n');

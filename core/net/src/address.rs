@@ -9,12 +9,12 @@ use socket2::SockRef;
 
 use crate::listen;
 
-/// Where somebody listens.
+/// A TCP address or Unix socket path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Address {
-    /// A port.
+    /// A TCP address.
     Tcp(SocketAddr),
-    /// A socket of this machine.
+    /// The path of a Unix domain socket.
     Unix(PathBuf),
 }
 
@@ -25,7 +25,7 @@ impl From<SocketAddr> for Address {
 }
 
 impl Address {
-    /// The address of a port.
+    /// Returns the TCP address, or `None` for a Unix socket.
     pub fn port(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(addr) => Some(*addr),
@@ -33,7 +33,7 @@ impl Address {
         }
     }
 
-    /// Reads what [`Display`](fmt::Display) writes.
+    /// Parses the format that [`Display`](fmt::Display) writes.
     pub fn parse(text: &str) -> Option<Self> {
         match text.strip_prefix("unix:") {
             Some(path) => Some(Self::Unix(path.into())),
@@ -51,20 +51,21 @@ impl fmt::Display for Address {
     }
 }
 
-/// A socket that listens.
+/// A listening socket.
 #[derive(Debug)]
 pub enum Listening {
-    /// On a port.
+    /// A TCP listener.
     Tcp(TcpListener),
-    /// At a path.
+    /// A Unix domain socket listener.
     Unix(UnixListener),
 }
 
 impl Listening {
-    /// Opens an address.
+    /// Binds `address` and listens on it.
     ///
     /// # Errors
-    /// When it cannot be bound.
+    ///
+    /// Fails if the address cannot be bound.
     pub fn open(address: &Address) -> io::Result<Self> {
         match address {
             Address::Tcp(addr) => listen(*addr, false).map(Self::Tcp),
@@ -77,7 +78,7 @@ impl Listening {
         }
     }
 
-    /// A socket that another process has opened at this address.
+    /// Wraps a listening socket inherited from another process.
     pub fn inherited(fd: OwnedFd, address: &Address) -> Self {
         match address {
             Address::Tcp(_) => Self::Tcp(fd.into()),
@@ -85,10 +86,11 @@ impl Listening {
         }
     }
 
-    /// The same queue of new connections once more.
+    /// Duplicates the socket. Both handles share one accept queue.
     ///
     /// # Errors
-    /// When the process has no file descriptor left.
+    ///
+    /// Fails if the process has no free file descriptor.
     pub fn try_clone(&self) -> io::Result<Self> {
         match self {
             Self::Tcp(listener) => listener.try_clone().map(Self::Tcp),
@@ -112,7 +114,7 @@ impl AsFd for Listening {
     }
 }
 
-/// A socket that nobody listens on any more is left from a process that has ended.
+/// Removes a stale socket file that an exited process left behind.
 fn remove_abandoned(path: &Path) -> io::Result<()> {
     match UnixStream::connect(path) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -122,12 +124,13 @@ fn remove_abandoned(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Streams of both kinds are read and written by the same calls to the kernel: the rest of the crate knows only one of them.
+/// Wraps a Unix stream as a `TcpStream`. Both use the same system calls, so the rest of the crate
+/// needs only one type.
 pub(crate) fn as_tcp(stream: UnixStream) -> TcpStream {
     TcpStream::from(OwnedFd::from(stream))
 }
 
-/// Whom a stream comes from. A program of this machine that came by a path has no port.
+/// Returns the peer's address. A Unix socket peer is reported as 127.0.0.1 with port 0.
 pub(crate) fn peer_of(stream: &TcpStream) -> io::Result<SocketAddr> {
     let peer = SockRef::from(stream).peer_addr()?;
     Ok(peer.as_socket().unwrap_or(LOCAL))
@@ -136,7 +139,7 @@ pub(crate) fn peer_of(stream: &TcpStream) -> io::Result<SocketAddr> {
 pub(crate) const LOCAL: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
-/// Small messages leave at once; at a path they do anyway.
+/// Sets `TCP_NODELAY` on TCP streams. Unix sockets do not need it.
 pub(crate) fn set_nodelay(stream: &tokio::net::TcpStream) -> io::Result<()> {
     let is_port = SockRef::from(stream).local_addr()?.as_socket().is_some();
     if is_port {

@@ -3,55 +3,55 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// Why a connection ended.
+/// Reason why a connection closed.
 #[derive(Debug, Error)]
 pub enum CloseReason {
-    /// The peer closed it between two frames.
+    /// The peer closed the connection between two frames.
     #[error("closed by the peer")]
     Peer,
-    /// The peer closed it inside a frame.
+    /// The peer closed the connection in the middle of a frame.
     #[error("closed by the peer inside a frame, {bytes} bytes into it")]
     PeerInFrame {
-        /// How much of the frame had come.
+        /// Number of bytes of the frame that had arrived.
         bytes: usize,
     },
     /// Reading or writing failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The bytes are no frame of the protocol; nothing after them can be trusted.
+    /// The data is not a valid frame, so the rest of the stream cannot be parsed.
     #[error("framing lost: {0}")]
     Framing(String),
-    /// No protocol of this port begins with these bytes.
+    /// The first bytes match none of the port's protocols.
     #[error("no protocol of this port begins with {0:02x?}")]
     UnknownProtocol(Vec<u8>),
-    /// Nothing was read for long.
+    /// No data was received within the idle timeout.
     #[error("idle for {0:?}")]
     Idle(Duration),
-    /// A frame that had begun did not go on fast enough.
+    /// A partially received frame did not complete in time.
     #[error("a frame did not arrive within {0:?}")]
     SlowFrame(Duration),
-    /// The peer does not read what it is sent.
+    /// The peer stopped reading.
     #[error("the peer has not read for {0:?}")]
     SlowReader(Duration),
-    /// Heartbeats were not answered.
-    #[error("{0} heartbeats without an answer")]
+    /// The peer did not respond to heartbeats.
+    #[error("{0} heartbeats without a response")]
     Heartbeat(u32),
-    /// The server is stopping and this connection had nothing left to do, or the drain time was over.
+    /// The server is stopping, and the connection was idle or the drain timeout expired.
     #[error("the server is stopping")]
     Drained,
-    /// Closed from this side.
+    /// The local side closed the connection.
     #[error("closed on request")]
     Requested,
-    /// The server has as many connections as it may have.
+    /// The server has reached its connection limit.
     #[error("the limit of {0} connections is reached")]
     TooManyConnections(usize),
-    /// The session took the socket to move its bytes itself: no end yet.
+    /// The session has taken over the socket. The connection is still open.
     #[error("handed over")]
     HandedOver,
-    /// Another process goes on with the connection.
+    /// The connection was transferred to another process.
     #[error("released to another process")]
     Released,
-    /// The TLS handshake failed or did not come.
+    /// The TLS handshake failed or timed out.
     #[error("TLS: {0}")]
     Tls(String),
 }

@@ -14,18 +14,19 @@ use crate::admission::{MemoryBudget, MemoryExhausted, Reservation};
 use crate::inbox::SCRATCH_BYTES;
 use crate::{CloseReason, Outbox, Released, Stats};
 
-/// Bounds of one connection.
+/// Limits of one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionLimits {
-    /// Requests whose handler has not finished; one more is answered busy.
+    /// Maximum number of requests in flight. Further requests get a busy response.
     pub in_flight_max: usize,
-    /// Nothing is read, and no call begins, while so much waits to be written.
+    /// Maximum number of unwritten bytes. Above it, reading stops and new calls fail.
     pub outbox_bytes_max: usize,
-    /// Closed when nothing was read for so long, unless a handler is at work; the original's server uses 90 s.
+    /// Time without incoming data after which the connection is closed, unless a handler is
+    /// running. SOFABolt's server uses 90 s.
     pub idle_timeout: Duration,
-    /// A frame that has begun must be whole after so long plus one second for each 64 KiB of it.
+    /// Time allowed for receiving a whole frame. It is extended by one second per 64 KiB.
     pub frame_timeout: Duration,
-    /// Closed when the peer took no byte for so long although something waits.
+    /// Time after which the connection is closed if the peer accepts none of the pending data.
     pub write_timeout: Duration,
 }
 
@@ -41,31 +42,34 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// What is to become of a connection; see [`Connection::poll_instruction`].
+/// An instruction for code that drives a socket itself. See [`Connection::poll_instruction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instruction {
-    /// It has to end.
+    /// Close the connection now.
     Close,
-    /// It is to end soon: whoever can tell the peer so does it now, and finishes what has begun.
+    /// Shut down gracefully: notify the peer if the protocol allows it, and finish the requests in
+    /// flight.
     Drain,
-    /// Another process is to go on with it: [`Socket::release`](crate::Socket::release), once nothing is under way.
+    /// Transfer the connection to another process with [`Socket::release`](crate::Socket::release),
+    /// once no request is in flight.
     Release,
 }
 
-/// What all connections of one server share.
+/// State shared by all connections of one server.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    /// Where connections go that another process goes on with.
+    /// Destination of connections that are transferred to another process.
     pub(crate) released: OnceLock<UnboundedSender<Released>>,
     pub(crate) stats: Arc<Stats>,
-    /// Requests of the whole server whose handler has not finished.
+    /// Number of requests in flight on the whole server.
     pub(crate) in_flight: AtomicUsize,
     pub(crate) in_flight_max: usize,
     pub(crate) memory: Option<&'static MemoryBudget>,
     pub(crate) draining: AtomicBool,
 }
 
-/// One connection as its session, its handlers and its driver see it. Lives on one worker thread.
+/// Connection state shared by the session, the handlers and the driver. It stays on one worker
+/// thread.
 #[derive(Debug)]
 pub struct Connection {
     remote: SocketAddr,
@@ -76,19 +80,21 @@ pub struct Connection {
     close: RefCell<Option<CloseReason>>,
     may_end_any_time: Cell<bool>,
     paused: Cell<bool>,
-    /// Whether the kernel's part and unread bytes are all there is to it.
+    /// Whether the socket and the unread bytes are the connection's entire state, so that it can be
+    /// transferred.
     pub(crate) releasable: Cell<bool>,
     releasing: Cell<bool>,
-    /// Where it goes when it is released by itself, and not with its server.
+    /// Destination for this connection if it is released individually instead of with its server.
     pub(crate) released: RefCell<Option<UnboundedSender<Released>>>,
     told_to_drain: Cell<bool>,
-    /// The other end of a connection whose bytes another process has passed on.
+    /// The other socket of a proxied connection inherited from another process, with its unread
+    /// bytes.
     pub(crate) other: RefCell<Option<(StdTcpStream, Vec<u8>)>>,
-    /// Of a socket without a session.
+    /// Whether a socket without a session has unflushed data.
     pub(crate) unflushed: Cell<bool>,
     now: Cell<Instant>,
     last_read: Cell<Instant>,
-    /// Set while the driver runs: it will look at the outbox before it sleeps, so nobody needs to wake it.
+    /// Set while the driver runs. It checks the outbox before it sleeps, so no wakeup is needed.
     driving: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -122,51 +128,52 @@ impl Connection {
         })
     }
 
-    /// Address of the peer.
+    /// Returns the address of the peer.
     pub fn remote(&self) -> SocketAddr {
         self.remote
     }
 
-    /// Its bounds.
+    /// Returns the connection's limits.
     pub fn limits(&self) -> ConnectionLimits {
         self.limits
     }
 
-    /// When the current turn of the connection began.
+    /// Returns the time at which the driver's current poll started.
     pub fn now(&self) -> Instant {
         self.now.get()
     }
 
-    /// The counters that this connection adds to.
+    /// Returns the counters that this connection updates.
     pub fn stats(&self) -> &Stats {
         &self.shared.stats
     }
 
-    /// Whether the server is stopping, or another process takes its place and cannot have this connection: requests that have not
-    /// begun are to be refused.
+    /// Returns true if new requests must be rejected: the server is stopping, or is being replaced
+    /// and cannot transfer this connection.
     pub fn is_draining(&self) -> bool {
         self.shared.draining.load(Relaxed) || self.is_releasing() && !self.releasable.get()
     }
 
-    /// Appends to the outbox and sees to it that it is written.
+    /// Appends to the outbox and wakes the driver to write it.
     pub fn write<R>(&self, append: impl FnOnce(&mut Outbox) -> R) -> R {
         let result = append(&mut self.outbox.borrow_mut());
         self.wake();
         result
     }
 
-    /// Bytes that wait to be written.
+    /// Returns the number of bytes waiting to be written.
     pub fn outbox_bytes(&self) -> usize {
         self.outbox.borrow().bytes()
     }
 
-    /// Closes the connection once everything that waits is written.
+    /// Closes the connection after all pending data has been written.
     pub fn close(&self, reason: CloseReason) {
         self.close.borrow_mut().get_or_insert(reason);
         self.wake();
     }
 
-    /// Whoever is on the other side repeats what gets lost: a stopping server does not wait for a moment in which nothing comes.
+    /// Declares that the peer retries lost requests, so a stopping server need not wait for the
+    /// connection to become idle.
     pub fn set_may_end_any_time(&self) {
         self.may_end_any_time.set(true);
     }
@@ -175,7 +182,7 @@ impl Connection {
         self.may_end_any_time.get()
     }
 
-    /// Whether one more request may begin.
+    /// Returns true if the in-flight limits allow another request.
     pub fn has_room(&self) -> bool {
         self.in_flight.get() < self.limits.in_flight_max
             && self.shared.in_flight.load(Relaxed) < self.shared.in_flight_max
@@ -200,12 +207,12 @@ impl Connection {
         budget.try_reserve(decoded_bytes).map(Some)
     }
 
-    /// Requests whose handler has not finished.
+    /// Returns the number of requests in flight on this connection.
     pub fn in_flight(&self) -> usize {
         self.in_flight.get()
     }
 
-    /// Reads nothing more from the peer, or goes on to: for a proxy whose other side does not keep up.
+    /// Pauses or resumes reading from the peer. Proxies use it for backpressure.
     pub fn set_paused(&self, paused: bool) {
         if self.paused.replace(paused) && !paused {
             self.wake();
@@ -216,7 +223,8 @@ impl Connection {
         self.paused.get()
     }
 
-    /// What somebody wants of whoever moves the bytes without a session, who is woken when that changes.
+    /// Returns the pending instruction for code that drives the socket without a session. The task
+    /// is woken when the instruction changes.
     pub fn poll_instruction(&self, cx: &Context<'_>) -> Option<Instruction> {
         let mut waker = self.waker.borrow_mut();
         if !waker
@@ -236,35 +244,37 @@ impl Connection {
         }
     }
 
-    /// Where another process has passed on the bytes of this connection, and what it has received there.
+    /// Takes the other socket of a proxied connection inherited from another process, with its
+    /// unread bytes.
     pub fn take_other(&self) -> Option<(StdTcpStream, Vec<u8>)> {
         self.other.take()
     }
 
-    /// No moment will come in which nothing is under way.
+    /// Marks the connection as not transferable to another process, because it is never idle.
     pub fn set_not_releasable(&self) {
         self.releasable.set(false);
     }
 
-    /// Whether all that was written has been flushed.
+    /// Returns true if all written data has been flushed.
     pub fn is_flushed(&self) -> bool {
         !self.unflushed.get()
     }
 
-    /// Sends the connection `to` where another process goes on with it, once all that waits is written. One with TLS stays.
+    /// Sends the connection to `to` for transfer to another process, after pending data is written.
+    /// TLS connections are not transferred.
     pub fn release_to(&self, to: UnboundedSender<Released>) {
         self.released.replace(Some(to));
         self.release();
     }
 
-    /// Reads nothing more, and ends with [`CloseReason::Released`] as soon as nothing is under way.
+    /// Stops reading, and ends with [`CloseReason::Released`] once no request is in flight.
     pub(crate) fn release(&self) {
         if !self.releasing.replace(true) {
             self.wake();
         }
     }
 
-    /// Lets whoever moves its bytes see that the server stops.
+    /// Wakes the connection's task so that it notices that the server is stopping.
     pub(crate) fn drain(&self) {
         if !self.told_to_drain.replace(true) {
             self.wake();
@@ -275,7 +285,7 @@ impl Connection {
         self.releasing.get()
     }
 
-    /// Waits until somebody wants the connection closed: for who moves its bytes without a session.
+    /// Waits until a close is requested. For code that drives the socket without a session.
     pub async fn closing(&self) {
         poll_fn(|cx| {
             if self.close_requested() {
@@ -287,7 +297,8 @@ impl Connection {
         .await;
     }
 
-    /// One more request is worked on: the connection is kept until [`request_ends`](Self::request_ends) was called as often.
+    /// Counts a request as in flight. The connection stays open until the matching
+    /// [`request_ends`](Self::request_ends).
     pub fn request_begins(&self) {
         self.in_flight.set(self.in_flight.get() + 1);
         self.shared.in_flight.fetch_add(1, Relaxed);
@@ -329,12 +340,12 @@ impl Connection {
         }
     }
 
-    /// When something came last.
+    /// Returns the time at which data was last received.
     pub fn last_read(&self) -> Instant {
         self.last_read.get()
     }
 
-    /// Something came at `now`, without a session.
+    /// Records that a socket without a session received data at `now`.
     pub(crate) fn has_read_at(&self, now: Instant) {
         self.now.set(now);
         self.last_read.set(now);

@@ -10,7 +10,8 @@ use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{Address, ClientTls, CloseReason, Socket};
 
-/// Makes connections for any [`Session`](crate::Session). They live on the worker on which they are made.
+/// Opens outgoing connections for any [`Session`](crate::Session). A connection stays on the worker
+/// that opened it.
 #[derive(Clone, Debug)]
 pub struct Dialer {
     shared: Arc<Shared>,
@@ -18,7 +19,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// For connections with these bounds and counters of their own.
+    /// Creates a dialer with the given limits and its own counters.
     pub fn new(limits: ConnectionLimits) -> Self {
         let shared = Shared {
             in_flight_max: usize::MAX,
@@ -30,15 +31,16 @@ impl Dialer {
         }
     }
 
-    /// The counters of all connections made so far.
+    /// Returns the counters of all connections that this dialer has opened.
     pub fn stats(&self) -> &Arc<Stats> {
         &self.shared.stats
     }
 
-    /// Connects, and with `tls` shakes hands, within a time.
+    /// Connects to `addr`, and performs a TLS handshake if `tls` is given.
     ///
     /// # Errors
-    /// When there is no connection by then.
+    ///
+    /// Fails if connecting or the handshake fails, or if they take longer than `within`.
     pub async fn connect(
         &self,
         addr: impl Into<Address>,
@@ -68,10 +70,12 @@ impl Dialer {
         }
     }
 
-    /// Goes on with a connection that another process has made. `unread` was received before.
+    /// Adopts a connection from another process. `unread` holds bytes that were received but not
+    /// processed.
     ///
     /// # Errors
-    /// When it is of no use any more.
+    ///
+    /// Fails if the socket is no longer usable.
     pub fn adopt(&self, stream: std::net::TcpStream, unread: Vec<u8>) -> std::io::Result<Socket> {
         let peer = peer_of(&stream)?;
         stream.set_nonblocking(true)?;

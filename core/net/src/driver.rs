@@ -14,13 +14,14 @@ use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{CloseReason, LateAnswers, Released, Serving, Session, Socket};
 
-/// Reads of one turn before other connections of the worker get theirs.
+/// Maximum number of reads per poll before yielding to the worker's other connections.
 const READS_PER_TURN: usize = 16;
-/// A frame's time to arrive grows by a second for each so many bytes.
+/// The frame timeout is extended by one second for each this many bytes.
 const FRAME_BYTES_PER_S_MIN: u64 = 64 << 10;
 
 thread_local! {
-    /// Every connection of a worker reads into this; what is left of a frame moves to its connection.
+    /// Read buffer shared by all connections of a worker. An incomplete frame is copied to its
+    /// connection.
     static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -35,14 +36,14 @@ pub(crate) struct Driver {
     frame_began: Option<Instant>,
     write_blocked: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// Answers that follow a connection to another process.
+    /// Pending responses that follow the connection to another process.
     answers: Option<LateAnswers>,
-    /// Why the connection ends, and until when it is read from after its last byte was written.
+    /// Close reason and deadline while incoming data is discarded after the last write.
     lingering: Option<(CloseReason, Instant)>,
 }
 
-/// A connection closed from this side is read from for so long at most, until the peer closes, too: bytes that nobody
-/// reads would make the kernel take back what was written last.
+/// Maximum time for which a locally closed connection keeps reading until the peer closes. Unread
+/// data would make the kernel reset the connection and drop the last writes.
 const LINGER: Duration = Duration::from_millis(500);
 
 impl Driver {
@@ -68,7 +69,8 @@ impl Driver {
         }
     }
 
-    /// Counts the end of the connection and tells its session, unless that goes on with it.
+    /// Counts the closed connection and notifies its session, unless the session has taken over the
+    /// socket.
     pub(crate) fn ended(&mut self, reason: &CloseReason) {
         if matches!(reason, CloseReason::HandedOver) {
             return;
@@ -87,7 +89,7 @@ impl Driver {
         self.session.closed(reason);
     }
 
-    /// What another process needs to go on with the connection.
+    /// Returns the state that another process needs to continue the connection.
     pub(crate) fn into_released(self) -> Option<Released> {
         let Stream::Plain(stream) = self.stream else {
             return None;
@@ -109,12 +111,12 @@ impl Driver {
         &self.connection
     }
 
-    /// Shows the session what was received before it began.
+    /// Passes previously received bytes to the session.
     pub(crate) fn begin(&mut self, unread: &[u8]) -> Result<(), CloseReason> {
         self.inbox.begin(unread, &mut *self.session)
     }
 
-    /// Gives the socket to a session that wants to move its bytes itself.
+    /// Gives the socket to a session that does its own I/O.
     pub(crate) fn hand_over(mut self) -> Option<Serving> {
         self.connection.releasable.set(false);
         let socket = Socket::new(self.stream, self.connection, self.inbox.into_unread());
@@ -131,7 +133,7 @@ impl Driver {
                 Err(reason) => return Poll::Ready(reason),
             };
             if self.connection.close_requested() {
-                // What came before this moment still gets its answer.
+                // Requests that have already arrived still get a response.
                 for _ in 0..READS_PER_TURN {
                     let is_waiting = self.memory.as_ref().is_some_and(FrameMemory::is_waiting);
                     if is_waiting || !matches!(self.read(cx), Poll::Ready(Ok(1..))) {
@@ -169,7 +171,7 @@ impl Driver {
             match self.read(cx) {
                 Poll::Pending => return self.sleep(cx, now, session_deadline),
                 Poll::Ready(Err(reason)) => {
-                    // What was answered before framing was lost still goes out.
+                    // Still send the responses that were queued before the error.
                     let _ = self.flush(cx, now);
                     return Poll::Ready(reason);
                 }
@@ -180,7 +182,7 @@ impl Driver {
                     if !self.inbox.is_inside_frame() {
                         self.frame_began = None;
                     } else if self.frame_began.is_none() || self.inbox.partial_bytes() < count {
-                        // Either nothing was there before, or whole frames came since: this one is new.
+                        // The partial frame started in this read, so restart its timeout.
                         self.frame_began = Some(now);
                     }
                 }
@@ -190,7 +192,7 @@ impl Driver {
         Poll::Pending
     }
 
-    /// Closes the writing side and throws away what still comes.
+    /// Shuts down the write side and discards further input.
     fn linger(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         let Some((_, until)) = self.lingering else {
             return Poll::Pending;
@@ -251,7 +253,8 @@ impl Driver {
         }
     }
 
-    /// Whether the connection has come to its end, everything being written.
+    /// Returns the close reason if the connection is finished. Called when all data has been
+    /// written.
     fn is_finished(&self) -> Option<CloseReason> {
         if let Some(reason) = self.connection.take_close() {
             return Some(reason);
@@ -266,7 +269,7 @@ impl Driver {
         None
     }
 
-    /// Ends the turn: checks the time limits and sees to it that the next one wakes the task.
+    /// Checks the timeouts and schedules a wakeup for the next deadline.
     fn sleep(
         &mut self,
         cx: &mut Context<'_>,
@@ -274,8 +277,8 @@ impl Driver {
         session: Option<Instant>,
     ) -> Poll<CloseReason> {
         let limits = &self.connection.limits;
-        // What is not heard is idle. The kernel takes what is written to a peer that is long dead, so that pushes and calls to it say
-        // nothing; one that is slow to read has a limit of its own.
+        // Only reads reset the idle timer. Writes prove nothing, because the kernel accepts them
+        // even for a dead peer. Slow readers have a separate timeout.
         let idle_at = self.connection.last_read() + limits.idle_timeout;
         let busy = self.connection.in_flight() > 0
             || self.session.is_at_work()
@@ -284,7 +287,8 @@ impl Driver {
         if now >= idle_at && !busy {
             return Poll::Ready(CloseReason::Idle(limits.idle_timeout));
         }
-        // A handler that works longer than the idle limit is no reason to close: look again later.
+        // A handler that runs longer than the idle timeout is no reason to close, so check again
+        // later.
         let mut next = if busy && now >= idle_at {
             now + limits.idle_timeout
         } else {
@@ -320,12 +324,13 @@ impl Driver {
         Poll::Pending
     }
 
-    /// Sees to it that the task is woken at `next`, or earlier.
+    /// Ensures that the task is woken at `next` or earlier.
     fn wake_at(&mut self, cx: &mut Context<'_>, now: Instant, next: Instant) -> Poll<()> {
         let timer = self
             .timer
             .get_or_insert_with(|| Box::pin(sleep_until(next)));
-        // A timer that fires too early costs one turn; re-arming it at every turn would cost more.
+        // An early wakeup costs one extra poll, which is cheaper than resetting the timer on every
+        // poll.
         if timer.is_elapsed() || next < timer.deadline() {
             timer
                 .as_mut()

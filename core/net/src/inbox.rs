@@ -11,7 +11,7 @@ use crate::{CloseReason, Received, Session};
 /// Size of the buffer that all connections of a worker read into.
 pub(crate) const SCRATCH_BYTES: usize = 128 << 10;
 
-/// What has been received of a frame that is not whole yet. An idle connection holds no buffer.
+/// Buffer for a partially received frame. An idle connection holds no buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// Initialized to its whole length; `filled` bytes of it are data.
@@ -22,13 +22,13 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// What was received and not consumed.
+    /// Returns the bytes that were received but not consumed.
     pub(crate) fn into_unread(mut self) -> Vec<u8> {
         self.buffer.truncate(self.filled);
         self.buffer
     }
 
-    /// Shows a session what was received before it began.
+    /// Passes previously received bytes to a session.
     pub(crate) fn begin(
         &mut self,
         unread: &[u8],
@@ -37,17 +37,17 @@ impl Inbox {
         self.take(unread, session)
     }
 
-    /// Whether bytes that come are thrown away.
+    /// Returns true while the bytes of a rejected frame are being discarded.
     pub(crate) fn is_skipping(&self) -> bool {
         self.skip > 0
     }
 
-    /// Whether a frame has begun.
+    /// Returns true if a frame is partially received.
     pub(crate) fn is_inside_frame(&self) -> bool {
         self.filled > 0 || self.skip > 0
     }
 
-    /// Bytes of the frame that has begun.
+    /// Returns the number of buffered bytes of the partial frame.
     pub(crate) fn partial_bytes(&self) -> usize {
         self.filled
     }
@@ -68,12 +68,13 @@ impl Inbox {
         }
     }
 
-    /// Length that the frame that has begun has at least.
+    /// Returns a lower bound on the length of the partial frame.
     pub(crate) fn frame_bytes(&self) -> u64 {
         self.skip + self.wanted.max(self.filled) as u64
     }
 
-    /// One read, and everything that is whole goes to the session. `Ready(Ok(0))` is the end of the stream.
+    /// Reads once and passes all complete frames to the session. `Ready(Ok(0))` means end of
+    /// stream.
     pub(crate) fn poll_receive<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -88,7 +89,8 @@ impl Inbox {
             self.take(&scratch[dropped..count], session)?;
             return Poll::Ready(Ok(count));
         }
-        // A small piece is moved before what comes now, so that it costs a connection no more than its own bytes.
+        // Copy a small partial frame into the shared buffer, in front of the new data, so that the
+        // connection stores only those bytes.
         if self.wanted <= scratch.len() && self.filled < scratch.len() {
             let kept = self.filled;
             let count = ready!(read(stream, cx, &mut scratch[kept..]))?;
@@ -99,7 +101,7 @@ impl Inbox {
             }
             return Poll::Ready(Ok(count));
         }
-        // A large frame has a buffer of its own that grows as bytes arrive, never ahead of them by more than half.
+        // A large frame has its own buffer, which grows by half, plus one read, as bytes arrive.
         let room = self
             .wanted
             .min(self.filled + self.filled / 2 + scratch.len())

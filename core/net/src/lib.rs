@@ -1,15 +1,20 @@
-//! The network of a node: worker threads, listeners, connections, TLS, limits and drain.
+//! Networking: worker threads, listeners, connections, TLS, limits and graceful shutdown.
 //!
-//! A protocol is a [`Session`]: bytes in, bytes into an [`Outbox`], no sockets. The driver of this crate reads,
-//! hands over what came, and writes everything that is ready in one vectored write. Every connection lives on one
-//! single-threaded worker, so nothing on the path of a message takes a lock. [`Server`] accepts, [`Dialer`] and
-//! [`bolt::Client`] dial; a protocol that another library speaks gets the [`Socket`] itself; [`bolt`] has the one protocol that both ends share so far.
+//! Start with [`Session`]. A protocol implements it to consume bytes and append to an [`Outbox`],
+//! and never touches a socket. The driver reads, passes the data to the session, and sends all
+//! pending output in one vectored write. Each connection stays on one single-threaded worker, so
+//! handling a message takes no lock.
 //!
-//! # Why it is so
-//! - One acceptor hands each socket to the least loaded worker. SO_REUSEPORT is an option only: the kernel's hash spreads a hundred
-//!   long-lived connections very unevenly over few cores.
-//! - Connections of a worker share one receive buffer. A piece of a frame moves to its connection only while it is incomplete; a
-//!   frame larger than 128 KiB gets a buffer that grows as bytes arrive.
+//! [`Server`] accepts connections, and [`Dialer`] and [`bolt::Client`] open them. A protocol that
+//! another library implements gets the [`Socket`] itself. [`bolt`] implements both sides of Bolt.
+//!
+//! # Design
+//!
+//! - One acceptor assigns each socket to the least loaded worker. `SO_REUSEPORT` is optional,
+//!   because the kernel's hash spreads a hundred long-lived connections very unevenly over a few
+//!   cores.
+//! - The connections of a worker share one receive buffer. Only an incomplete frame is copied to
+//!   its connection. A frame larger than 128 KiB gets its own buffer, which grows as bytes arrive.
 
 #![warn(missing_docs)]
 

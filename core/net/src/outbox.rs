@@ -6,11 +6,11 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
-/// A chunk that reached this size is closed, so that no copy of a growing buffer ever gets expensive.
+/// Size at which a new chunk is started, which bounds the cost of reallocating a growing buffer.
 const CHUNK_BYTES: usize = 256 << 10;
-/// A buffer larger than this is given back when it has been written.
+/// Maximum capacity of a buffer that is kept for reuse after it has been written.
 const KEEP_BYTES: usize = 64 << 10;
-/// Buffers that a thread keeps for all its connections: one that has nothing to write holds none.
+/// Maximum number of spare buffers per thread. A connection with nothing to write holds no buffer.
 const SPARE_MAX: usize = 32;
 
 thread_local! {
@@ -29,21 +29,21 @@ fn give_back(mut buffer: Vec<u8>) {
         }
     });
 }
-/// Slices of one vectored write.
+/// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 32;
 
-/// What waits to be written to one connection: frames are serialized straight into it.
+/// The pending output of one connection. Frames are serialized directly into it.
 #[derive(Debug, Default)]
 pub struct Outbox {
     full: VecDeque<Vec<u8>>,
     tail: Vec<u8>,
-    /// How much of the first chunk has been written already.
+    /// Number of bytes of the first chunk that have been written.
     written: usize,
     full_bytes: usize,
 }
 
 impl Outbox {
-    /// The buffer to append a frame to.
+    /// Returns the buffer to which a frame can be appended.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         if self.tail.len() >= CHUNK_BYTES {
             self.close_chunk();
@@ -54,7 +54,7 @@ impl Outbox {
         &mut self.tail
     }
 
-    /// Queues a frame that is serialized already; a large one is not copied.
+    /// Queues a serialized frame. A large frame is not copied.
     pub fn push(&mut self, frame: Vec<u8>) {
         if frame.len() < KEEP_BYTES {
             self.buffer().extend_from_slice(&frame);
@@ -72,18 +72,18 @@ impl Outbox {
         }
     }
 
-    /// Bytes that wait.
+    /// Returns the number of pending bytes.
     pub fn bytes(&self) -> usize {
         self.full_bytes + self.tail.len() - self.written
     }
 
-    /// Whether nothing waits.
+    /// Returns true if no bytes are pending.
     pub fn is_empty(&self) -> bool {
         self.bytes() == 0
     }
 
-    /// Writes until everything is written or the stream takes no more. Ready when everything is written.
-    /// Returns how many bytes went out, with the outcome.
+    /// Writes until the outbox is empty or the stream would block. Adds the number of bytes sent to
+    /// `written`.
     pub(crate) fn poll_write<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -134,7 +134,8 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    /// Takes at most `step` bytes a write, and nothing every third time.
+    /// A writer that accepts at most `step` bytes per write and returns `Pending` on every third
+    /// call.
     struct Trickle {
         taken: Vec<u8>,
         step: usize,

@@ -18,25 +18,26 @@ use crate::stats::Stats;
 use crate::workers::LoadGuard;
 use crate::{Binding, Listening, PortPolicy, ServerTls, Workers};
 
-/// How a [`Server`] listens and what it allows.
+/// Listening options and limits of a [`Server`].
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Bounds of each connection.
+    /// Limits of each connection.
     pub limits: ConnectionLimits,
-    /// Connections of the whole server; one more is closed at once.
+    /// Maximum number of connections. Further connections are closed immediately.
     pub connections_max: usize,
-    /// Requests of the whole server whose handler has not finished; one more is answered busy.
+    /// Maximum number of requests in flight on the whole server. Further requests get a busy
+    /// response.
     pub in_flight_max: usize,
-    /// Every connection must speak TLS.
+    /// TLS settings. `None` means plaintext.
     pub tls: Option<ServerTls>,
-    /// What becomes of a connection that does not begin with a TLS handshake although there is `tls`.
+    /// Handling of plaintext connections when `tls` is set.
     pub without_tls: WithoutTls,
-    /// A TLS handshake, and the first byte of a protocol, must come within this.
+    /// Timeout for the TLS handshake, and for the first bytes that identify the protocol.
     pub handshake_timeout: Duration,
-    /// Each worker has a listening socket of its own and the kernel spreads connections by hash (Linux), instead of
-    /// one acceptor that picks the least loaded worker.
+    /// Gives each worker its own `SO_REUSEPORT` listener (Linux), so that the kernel spreads
+    /// connections by hash. Otherwise one acceptor picks the least loaded worker.
     pub reuse_port: bool,
-    /// Threads; the number of cores when `None`.
+    /// Number of worker threads. Defaults to the number of cores.
     pub workers: Option<usize>,
     /// Limits that this server shares with other servers of the process.
     pub admission: Option<Admission>,
@@ -44,14 +45,14 @@ pub struct ServerOptions {
     pub policy: PortPolicy,
 }
 
-/// What becomes of who speaks without TLS on a port that has it.
+/// Handling of a plaintext client on a TLS port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutTls {
-    /// It is told in TLS, which it may take for an answer.
+    /// Send a TLS alert, which the client may mistake for a response.
     Alert,
-    /// The connection is closed without a word.
+    /// Close the connection without sending anything.
     Close,
-    /// It is served.
+    /// Serve the client in plaintext.
     Serve,
 }
 
@@ -72,58 +73,61 @@ impl Default for ServerOptions {
     }
 }
 
-/// A listening port that serves one or more protocols, told apart by the first bytes of a connection.
+/// A listening port that serves one or more protocols. The first bytes of a connection select the
+/// protocol.
 #[derive(Debug)]
 pub struct Server {
     binding: Binding,
     shared: Arc<Shared>,
     connections: Arc<AtomicUsize>,
     phase: watch::Sender<Phase>,
-    /// Takes in connections that were open before.
+    /// Accepts connections transferred from another process.
     adopter: Acceptor,
-    /// Closed when every part of the server has ended.
+    /// Closed once all of the server's tasks have exited.
     ended: mpsc::Receiver<()>,
     workers: Workers,
 }
 
-/// What a server is doing.
+/// Lifecycle phase of a server.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections and requests; connections end when they have nothing left to do, at `deadline` in any case.
+    /// New connections and requests are rejected. Connections close when they are idle, or at
+    /// `deadline`.
     Draining {
         deadline: Instant,
     },
-    /// No new connections; each is given to another process when nothing of it is under way, at `deadline` in any case.
+    /// No new connections are accepted. Each connection is transferred to another process when it
+    /// is idle, or closed at `deadline`.
     Releasing {
         deadline: Instant,
     },
 }
 
-/// An open connection on its way to another process, or from one.
+/// An open connection that is being transferred between processes.
 #[derive(Debug)]
 pub struct Released {
     /// The socket.
     pub stream: StdTcpStream,
-    /// What was received and belongs to no whole frame.
+    /// Received bytes that do not form a complete frame yet.
     pub unread: Vec<u8>,
-    /// Answers that are still due: the connection is kept until the last of them.
+    /// Outstanding responses. The connection stays open until the last one is written.
     pub answers: Option<LateAnswers>,
-    /// Of a connection whose bytes are passed on: the other end, and what was received there.
+    /// For a proxied connection, the other socket and the bytes received on it.
     pub other: Option<(StdTcpStream, Vec<u8>)>,
 }
 
-/// Answers to requests that were under way when their connection moved.
+/// Responses to requests that were in flight when their connection was transferred.
 #[derive(Debug)]
 pub struct LateAnswers {
-    /// By which the session that owes them knows the connection; 0 if nobody asks.
+    /// ID by which the responding session identifies the connection, or 0 if none is needed.
     pub number: u64,
-    /// Ready to be written. Ends with the last of them.
+    /// Serialized responses. The channel closes after the last one.
     pub to_write: mpsc::UnboundedReceiver<Vec<u8>>,
 }
 
 impl Released {
-    /// A connection with nothing under way.
+    /// Creates a transferred connection with no requests in flight.
     pub fn new(stream: StdTcpStream, unread: Vec<u8>) -> Self {
         Self {
             stream,
@@ -138,7 +142,8 @@ impl Server {
     /// Listens on `addr` and serves `protocols`.
     ///
     /// # Errors
-    /// When the address cannot be bound or a thread cannot be made.
+    ///
+    /// Fails if the address cannot be bound or a thread cannot be spawned.
     pub fn start(
         addr: SocketAddr,
         protocols: Vec<Arc<dyn Protocol>>,
@@ -149,10 +154,12 @@ impl Server {
         Self::start_on(&workers, first, protocols, options)
     }
 
-    /// The same on a socket that listens already, and on threads that other servers share: `options.workers` has no effect.
+    /// Serves `protocols` on an existing listener, using shared worker threads. `options.workers`
+    /// is ignored.
     ///
     /// # Errors
-    /// When the socket is of no use.
+    ///
+    /// Fails if the socket is unusable.
     pub fn start_on(
         workers: &Workers,
         first: impl Into<Listening>,
@@ -234,43 +241,48 @@ impl Server {
         })
     }
 
-    /// The address it listens on, with the port the system chose.
+    /// Returns the bound address, including a port that the system chose.
     pub fn local_addr(&self) -> SocketAddr {
         self.binding.address()
     }
 
-    /// The counters of this server.
+    /// Returns the server's counters.
     pub fn stats(&self) -> &Arc<Stats> {
         &self.shared.stats
     }
 
-    /// Connections open now.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.connections.load(Relaxed)
     }
 
-    /// Requests whose handler has not finished.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.shared.in_flight.load(Relaxed)
     }
 
-    /// Worker threads of this server.
+    /// Returns the server's worker threads.
     pub fn workers(&self) -> &Workers {
         &self.workers
     }
 
-    /// Goes on with a connection that another server [released](Self::release), as if it had been accepted here.
+    /// Serves a connection that another server [released](Self::release), as if it had been
+    /// accepted here.
     ///
     /// # Errors
-    /// When its socket is of no use.
+    ///
+    /// Fails if the socket is unusable.
     pub fn adopt(&self, connection: Released) -> io::Result<()> {
         let remote = peer_of(&connection.stream)?;
         self.adopter.hand_over(remote, connection, true);
         Ok(())
     }
 
-    /// Takes no new connection, and sends every one `to` where another process goes on with it, as soon as all its requests are
-    /// answered. What cannot be moved (TLS, and sockets that a library reads) ends as in a stop. Returns when none is left.
+    /// Stops accepting, and sends each connection to `to` for transfer to another process once its
+    /// requests are complete.
+    ///
+    /// Connections that cannot be transferred (TLS, and sockets owned by a library) are drained as
+    /// in a shutdown. Returns when no connection is left.
     pub async fn release(self, to: mpsc::UnboundedSender<Released>, within: Duration) {
         let Self {
             shared,
@@ -280,15 +292,17 @@ impl Server {
             ..
         } = self;
         drop(adopter);
-        // Whoever releases a server has it, so that it happens once.
+        // This cannot fail: `release` consumes the server, so it runs only once.
         let _ = shared.released.set(to);
         let deadline = Instant::now() + within;
         let _ = phase.send(Phase::Releasing { deadline });
         while ended.recv().await.is_some() {}
     }
 
-    /// Stops: no new connection; a request that has not begun is answered busy, so that its client goes elsewhere;
-    /// what has begun is finished and answered, for at most `within`. Returns when every connection is closed.
+    /// Shuts the server down gracefully, and returns when all connections are closed.
+    ///
+    /// No new connections are accepted. New requests get a busy response, so that clients fail
+    /// over. In-flight requests get up to `within` to finish.
     pub async fn stop(mut self, within: Duration) {
         self.shared.draining.store(true, Relaxed);
         let deadline = Instant::now() + within;
@@ -297,12 +311,14 @@ impl Server {
     }
 }
 
-/// Opens a port for [`Server::start_on`].
+/// Opens a listener for [`Server::start_on`].
 ///
 /// # Errors
-/// When the address cannot be bound.
+///
+/// Fails if the address cannot be bound.
 pub fn listen(addr: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpListener> {
-    // So many may connect at once, if the kernel's `somaxconn` allows it: others would be cut off when they first say something.
+    // A large backlog, capped by the kernel's `somaxconn`. Connections beyond it would be reset
+    // when they first send data.
     const BACKLOG: i32 = 4096;
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -316,18 +332,18 @@ pub fn listen(addr: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpLis
     Ok(socket.into())
 }
 
-/// A connection on its way to its worker.
+/// An accepted connection that is being passed to its worker.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) connection: Released,
     pub(crate) remote: SocketAddr,
-    /// Another process has served it before.
+    /// Whether the connection was transferred from another process.
     pub(crate) was_open: bool,
-    /// Held while the connection lives.
+    /// Limit and load counters, held for the lifetime of the connection.
     pub(crate) guards: (Counted, LoadGuard, Option<ConnectionSlot>),
 }
 
-/// One connection of the server's limit, given back on drop.
+/// One slot of the server's connection limit, released on drop.
 #[derive(Debug)]
 pub(crate) struct Counted(Arc<AtomicUsize>);
 
@@ -337,7 +353,7 @@ impl Drop for Counted {
     }
 }
 
-/// What new connections come from.
+/// An asynchronous TCP or Unix socket listener.
 enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener),
@@ -395,7 +411,7 @@ impl Acceptor {
                     }
                 }
                 Err(error) => {
-                    // Out of file descriptors, most often: the ones in use must end first.
+                    // The usual cause is a lack of file descriptors, so wait for some to be closed.
                     tracing::warn!(%error, "cannot accept a connection");
                     sleep(Duration::from_millis(20)).await;
                 }
@@ -407,7 +423,7 @@ impl Acceptor {
         let counted = Counted(self.connections.clone());
         if self.connections.fetch_add(1, Relaxed) >= self.connections_max {
             Stats::add(&self.stats.connections_refused, 1);
-            tracing::warn!(%remote, limit = self.connections_max, "connection refused: too many");
+            tracing::warn!(%remote, limit = self.connections_max, "connection rejected: the server has reached its connection limit");
             return;
         }
         let slot = self.pool.and_then(|pool| pool.admit(remote));
@@ -418,7 +434,7 @@ impl Acceptor {
             Some(index) => (index, self.workers.load_guard(index)),
             None => self.workers.least_loaded(),
         };
-        // A send fails when the worker's part has ended: the server is stopping and the socket closes.
+        // Sending fails only if the server is stopping, in which case the socket is closed.
         let _ = self.to_workers[index].send(Accepted {
             connection,
             remote,

@@ -19,17 +19,17 @@ use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{CloseReason, Encryption, LateAnswers, ServerOptions, Serving, Socket, WithoutTls};
 
-/// A connection from which nothing came for so long is taken to have nothing on its way: its peer may be a program that hardly gets a
-/// processor.
+/// Idle time after which a connection is assumed to have no request in transit. It is generous
+/// because the peer may be starved of CPU.
 const QUIET: Duration = Duration::from_millis(300);
-/// How often connections are looked at meanwhile.
+/// Interval at which connections are checked during a drain or release.
 const LOOK: Duration = Duration::from_millis(6);
-/// Peers that do not read are left behind so long after the deadline.
+/// Grace period after the deadline, after which peers that do not read are abandoned.
 const LAST: Duration = Duration::from_millis(1_200);
-/// No protocol needs more bytes to be told from the others.
+/// Maximum number of bytes needed to identify a protocol.
 const RECOGNITION_BYTES_MAX: usize = 64;
 
-/// The part of a server that lives on one worker.
+/// The per-worker part of a server.
 pub(crate) struct ServerWorker {
     protocols: Vec<(Arc<dyn Protocol>, Box<dyn ProtocolWorker>)>,
     connections: RefCell<Vec<Weak<Connection>>>,
@@ -56,7 +56,7 @@ impl ServerWorker {
         })
     }
 
-    /// Serves what is accepted until the server stops, then lets every connection come to its end.
+    /// Serves accepted connections until the server stops, then drains or releases them.
     pub(crate) async fn run(
         self: Rc<Self>,
         mut accepted: mpsc::UnboundedReceiver<Accepted>,
@@ -79,13 +79,14 @@ impl ServerWorker {
         let deadline = match phase {
             Phase::Draining { deadline } => deadline,
             Phase::Releasing { deadline } => return self.release(accepted, deadline).await,
-            // The server was dropped without a stop.
+            // The server was dropped without a graceful stop.
             Phase::Serving => Instant::now(),
         };
         self.drain(deadline).await;
     }
 
-    /// Gives every connection away as soon as nothing of it is under way; what cannot be given away ends as in a stop.
+    /// Releases each connection once it is idle. Connections that cannot be transferred are
+    /// drained.
     async fn release(
         self: &Rc<Self>,
         mut accepted: mpsc::UnboundedReceiver<Accepted>,
@@ -142,7 +143,10 @@ impl ServerWorker {
             }
             if now >= deadline + LAST {
                 let connections = self.live.get();
-                return tracing::warn!(connections, "peers that do not read are left behind");
+                return tracing::warn!(
+                    connections,
+                    "abandoning connections whose peers are not reading"
+                );
             }
             sleep(LOOK).await;
         }
@@ -180,7 +184,7 @@ impl ServerWorker {
                     tokio::task::spawn_local(write_answers(connection.clone(), answers));
                 }
                 let limits = &self.options.limits;
-                // One that was open before may be silent as long as any.
+                // A transferred connection may stay idle for the normal idle timeout.
                 let within = if was_open {
                     limits.idle_timeout
                 } else {
@@ -202,9 +206,9 @@ impl ServerWorker {
             | CloseReason::Released
             | CloseReason::Requested
             | CloseReason::Io(_) => {
-                tracing::debug!(%remote, %reason, "connection ended");
+                tracing::debug!(%remote, %reason, "connection closed");
             }
-            _ => tracing::warn!(%remote, %reason, "connection ended"),
+            _ => tracing::warn!(%remote, %reason, "connection closed"),
         }
     }
 
@@ -229,7 +233,7 @@ impl ServerWorker {
         if self.options.without_tls != WithoutTls::Alert {
             let mut first = [0];
             let peeked = timeout(self.options.handshake_timeout, stream.peek(&mut first)).await;
-            // Some only want to know whether anybody listens.
+            // TCP health checks disconnect without sending anything.
             if matches!(peeked, Ok(Ok(0))) {
                 return Err(CloseReason::Peer);
             }
@@ -237,7 +241,9 @@ impl ServerWorker {
             if matches!(peeked, Ok(Ok(1))) && first != [22] {
                 return match self.options.without_tls {
                     WithoutTls::Serve => Ok(Stream::Plain(stream)),
-                    _ => Err(CloseReason::Tls("the client speaks without it".into())),
+                    _ => Err(CloseReason::Tls(
+                        "the client sent plaintext to a TLS port".into(),
+                    )),
                 };
             }
         }
@@ -256,7 +262,7 @@ impl ServerWorker {
         }
     }
 
-    /// The session of a protocol that does not wait for the first bytes.
+    /// Opens the session of a protocol that claims every connection without waiting for data.
     fn session_of_all(&self, connection: &Rc<Connection>) -> Option<Box<dyn Session>> {
         let mut protocols = self.protocols.iter();
         let (_, worker) = protocols.find(|(protocol, _)| protocol.takes_all())?;
@@ -265,7 +271,8 @@ impl ServerWorker {
 
     fn remember(&self, connection: &Rc<Connection>) {
         let mut connections = self.connections.borrow_mut();
-        // Swept when it would grow, so that it stays below twice the live connections.
+        // Remove closed connections before the vector grows, which keeps it below twice the live
+        // count.
         if connections.len() == connections.capacity() {
             connections.retain(|connection| connection.strong_count() > 0);
         }
@@ -273,7 +280,8 @@ impl ServerWorker {
     }
 }
 
-/// Writes answers to requests that another process has taken. The connection is kept until the last of them.
+/// Writes the responses to requests that the previous process accepted. The connection stays open
+/// until the last one.
 async fn write_answers(connection: Rc<Connection>, mut answers: LateAnswers) {
     connection.request_begins();
     while let Some(answer) = answers.to_write.recv().await {
@@ -282,7 +290,8 @@ async fn write_answers(connection: Rc<Connection>, mut answers: LateAnswers) {
     connection.request_ends();
 }
 
-/// Moves the bytes of a connection until it ends, whoever does so. `unread` came before.
+/// Drives a connection until it closes, including after a handover. `unread` holds previously
+/// received bytes.
 pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
     let connection = driver.connection().clone();
     let reason = match driver.begin(unread) {
@@ -305,7 +314,7 @@ pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
             let own = connection.released.take();
             let to = own.or_else(|| connection.shared.released.get().cloned());
             if let (Some(to), Some(released)) = (to, driver.into_released()) {
-                // Nobody goes on with it if the receiver is gone.
+                // If the receiver is gone, the connection is simply closed.
                 let _ = to.send(released);
             }
             CloseReason::Released
@@ -314,7 +323,8 @@ pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
     }
 }
 
-/// Decides by the first bytes which protocol a connection speaks, then stands aside.
+/// A session that detects the protocol from the first bytes and then delegates to that protocol's
+/// session.
 struct Sniffer {
     room: Rc<ServerWorker>,
     connection: Rc<Connection>,

@@ -6,75 +6,80 @@ use tokio::time::Instant;
 
 use crate::{CloseReason, Connection, LateAnswers, Socket};
 
-/// What a session did with the bytes it was shown.
+/// Result of passing input to a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Received {
-    /// Bytes of whole frames that were taken.
+    /// Number of bytes consumed as complete frames.
     pub consumed: usize,
-    /// Length, from the first byte not consumed, that the next frame has at least; 0 when unknown.
+    /// Minimum length of the next frame, counted from the first unconsumed byte. 0 if unknown.
     pub wanted: usize,
-    /// Bytes behind the input that belong to a refused frame: read and thrown away.
+    /// Number of bytes after the input that belong to a rejected frame and must be discarded.
     pub skip: u64,
 }
 
-/// A protocol on one connection. It never touches the socket: it is shown bytes and appends to the connection's
-/// [`Outbox`](crate::Outbox). All calls come from the connection's own worker thread.
+/// The protocol logic of one connection. A session never touches the socket: it receives bytes and
+/// appends to the connection's [`Outbox`](crate::Outbox). All methods are called on the
+/// connection's worker thread.
 pub trait Session {
-    /// Takes every whole frame at the front of `input`.
+    /// Consumes every complete frame at the start of `input`.
     ///
     /// # Errors
-    /// When framing is lost; the connection is then closed.
+    ///
+    /// Fails if the input cannot be framed. The connection is then closed.
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason>;
 
-    /// Does what is not caused by received bytes: commands from other threads, timers. Called at every turn of the
-    /// connection. Returns when it wants to be called at the latest.
+    /// Handles timers and commands from other threads. Called on every poll of the connection.
+    /// Returns the latest time at which it must be called again.
     ///
     /// # Errors
-    /// When the connection is to be closed.
+    ///
+    /// An error closes the connection.
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason>;
 
-    /// The connection is about to be closed from this side: what is appended to the outbox now is its last word.
+    /// Called before this side closes the connection. This is the last chance to append to the
+    /// outbox.
     fn finish(&mut self) {}
 
-    /// Whether requests of the peer are worked on that are not counted as in flight: it may be silent meanwhile. Calls of this side are
-    /// no reason to wait for it.
+    /// Returns true while the session is handling requests that are not counted as in flight, which
+    /// suspends the idle timeout. Outgoing calls do not count.
     fn is_at_work(&self) -> bool {
         false
     }
 
-    /// Whether calls of this side still wait for an answer. Nobody asks any more: they keep no connection.
+    /// Returns true if outgoing calls are pending. The driver no longer uses this, because such
+    /// calls do not keep a connection open.
     #[doc(hidden)]
     fn has_calls_out(&self) -> bool {
         false
     }
 
-    /// Another process is to go on with the connection although requests are under way: from now on their answers come out of what
-    /// this returns. None if the connection has to wait for them.
+    /// Prepares a transfer to another process while requests are in flight. Their responses go to
+    /// the returned channel from now on. Returns `None` if the transfer must wait for them.
     fn leave_answers(&mut self) -> Option<LateAnswers> {
         None
     }
 
-    /// Bytes have left the outbox, of which `left` remain.
+    /// Called after bytes were written from the outbox. `left` is the number of bytes that remain.
     fn written(&mut self, _left: usize) {}
 
-    /// Takes the socket, after [`receive`](Self::receive) or [`poll`](Self::poll) ended with [`CloseReason::HandedOver`]. What
-    /// was not consumed is read from it again.
+    /// Takes over the socket after [`receive`](Self::receive) or [`poll`](Self::poll) returned
+    /// [`CloseReason::HandedOver`]. The socket yields the unconsumed input again.
     fn take_over(&mut self, _socket: Socket) -> Option<Serving> {
         None
     }
 
-    /// The connection is gone.
+    /// Called after the connection has closed.
     fn closed(&mut self, reason: &CloseReason);
 }
 
-/// What moves the bytes of a connection without a [`Session`], until it ends.
+/// A future that drives a connection without a [`Session`] until it closes.
 pub type Serving = Pin<Box<dyn Future<Output = CloseReason>>>;
 
-/// The session of a protocol that another library speaks: it hands the socket over at once.
+/// A session that immediately hands the socket over, for protocols that another library implements.
 pub struct HandOver<F>(Option<F>);
 
 impl<F: FnOnce(Socket) -> Serving> HandOver<F> {
-    /// `serve` gets the socket.
+    /// Creates a session that passes the socket to `serve`.
     pub fn new(serve: F) -> Self {
         Self(Some(serve))
     }
@@ -99,29 +104,30 @@ impl<F: FnOnce(Socket) -> Serving> Session for HandOver<F> {
 /// Whether the first bytes of a connection belong to a protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recognition {
-    /// They do.
+    /// The bytes belong to the protocol.
     Yes,
-    /// They do not.
+    /// The bytes do not belong to the protocol.
     No,
-    /// Not enough bytes to tell.
+    /// More bytes are needed to decide.
     More,
 }
 
 /// A protocol that a [`Server`](crate::Server) offers on its port.
 pub trait Protocol: Send + Sync + 'static {
-    /// Looks at the first bytes of a connection, of which there is at least one.
+    /// Checks whether a connection's first bytes belong to this protocol. `first` is never empty.
     fn recognize(&self, first: &[u8]) -> Recognition;
 
-    /// Whether every connection is this protocol's, before a byte has come: where the server may speak first.
+    /// Returns true if this protocol claims every connection before any data arrives. Server-first
+    /// protocols need this.
     fn takes_all(&self) -> bool {
         false
     }
 
-    /// Makes the part that lives on one worker thread; called once on each.
+    /// Creates the per-worker part of the protocol. Called once on each worker thread.
     fn worker(&self) -> Box<dyn ProtocolWorker>;
 }
 
-/// A protocol on one worker thread.
+/// The per-worker part of a protocol.
 pub trait ProtocolWorker {
     /// Starts a session.
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session>;

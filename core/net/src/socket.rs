@@ -12,12 +12,13 @@ use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{CloseReason, Connection, Released, Session};
 
-/// A connection without a session: for a library that moves its bytes itself, or to [`run`](Self::run) a session on.
+/// A connection without a session. A library can do its own I/O on it, or a session can be
+/// [`run`](Self::run) on it.
 #[derive(Debug)]
 pub struct Socket {
     stream: Stream,
     connection: Rc<Connection>,
-    /// What was received before and has to be read first, from `read` on.
+    /// Previously received bytes. Reads return them first, starting at index `read`.
     unread: Vec<u8>,
     read: usize,
 }
@@ -32,18 +33,21 @@ impl Socket {
         }
     }
 
-    /// What others see of it. Whoever moves the bytes ends when [`Connection::closing`] does.
+    /// Returns the shared connection state. The socket's owner must stop when
+    /// [`Connection::closing`] completes.
     pub fn connection(&self) -> &Rc<Connection> {
         &self.connection
     }
 
-    /// Whoever moves the bytes can tell a moment in which nothing is under way, and will [release](Self::release) it then.
+    /// Declares that the socket's owner can detect an idle moment and will [release](Self::release)
+    /// the socket then.
     pub fn set_releasable(&self) {
         let is_plain = matches!(self.stream, Stream::Plain(_));
         self.connection.releasable.set(is_plain);
     }
 
-    /// Gives the connection to another process, with what was received of the next request.
+    /// Transfers the connection to another process, with the bytes already received of the next
+    /// request.
     pub fn release(self, mut unread: Vec<u8>) -> CloseReason {
         unread.extend_from_slice(&self.unread[self.read..]);
         let Stream::Plain(stream) = self.stream else {
@@ -51,7 +55,7 @@ impl Socket {
         };
         match (self.connection.shared.released.get(), stream.into_std()) {
             (Some(to), Ok(stream)) => {
-                // Nobody goes on with it if the receiver is gone.
+                // If the receiver is gone, the connection is simply closed.
                 let _ = to.send(Released::new(stream, unread));
                 CloseReason::Released
             }
@@ -59,8 +63,8 @@ impl Socket {
         }
     }
 
-    /// Gives a connection whose bytes are passed on to another process, with its other end and what was received at both and not yet
-    /// written.
+    /// Transfers both sockets of a proxied connection to another process, with the bytes received
+    /// on each and not yet forwarded.
     pub fn release_with(self, mut unread: Vec<u8>, other: Self, mut there: Vec<u8>) -> CloseReason {
         unread.extend_from_slice(&self.unread[self.read..]);
         there.extend_from_slice(&other.unread[other.read..]);
@@ -80,17 +84,17 @@ impl Socket {
         }
     }
 
-    /// Whether it speaks TLS, whose state no other process can go on with.
+    /// Returns true for a TLS connection, which cannot be transferred to another process.
     pub fn is_tls(&self) -> bool {
         matches!(self.stream, Stream::Tls(_))
     }
 
-    /// What was received already.
+    /// Returns the bytes that were received but not yet read.
     pub fn unread(&self) -> &[u8] {
         &self.unread[self.read..]
     }
 
-    /// The protocol that both sides agreed on in the TLS handshake.
+    /// Returns the protocol negotiated with ALPN.
     pub fn alpn(&self) -> Option<&[u8]> {
         match &self.stream {
             Stream::Plain(_) => None,
@@ -98,7 +102,7 @@ impl Socket {
         }
     }
 
-    /// Runs a session on it until the connection ends.
+    /// Runs a session on the socket until the connection closes.
     pub async fn run(self, open: impl FnOnce(Rc<Connection>) -> Box<dyn Session>) -> CloseReason {
         let session = open(self.connection.clone());
         let driver = Driver::new(self.stream, self.connection, session);

@@ -2,14 +2,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! stats {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counters of a server or client; every refusal has one. Read with [`snapshot`](Self::snapshot).
+        /// Counters of a server or client, including one for each kind of rejection. Read them with
+        /// [`snapshot`](Self::snapshot).
         #[derive(Debug, Default)]
         pub struct Stats {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
         impl Stats {
-            /// Name and value of every counter.
+            /// Returns the name and value of every counter.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
             }
@@ -18,29 +19,29 @@ macro_rules! stats {
 }
 
 stats! {
-    /// Connections accepted or made.
+    /// Number of connections accepted or established.
     connections_opened,
-    /// Connections ended.
+    /// Number of connections closed.
     connections_closed,
-    /// Connections refused because of the limit.
+    /// Number of connections rejected because of the connection limit.
     connections_refused,
-    /// Connections that could not be made.
+    /// Number of failed connection attempts.
     connect_failed,
-    /// Connections accepted whose socket was broken before anything could be read.
+    /// Number of accepted connections that failed before any data could be read.
     setup_failed,
     /// TLS handshakes that failed.
     tls_failed,
-    /// Connections whose first bytes no protocol knows.
+    /// Number of connections whose first bytes matched no protocol.
     protocol_unknown,
-    /// Connections closed because framing was lost.
+    /// Number of connections closed because of an invalid frame.
     framing_lost,
-    /// Connections closed because a frame came too slowly.
+    /// Number of connections closed because a frame arrived too slowly.
     frame_slow,
     /// Connections closed because the peer did not read.
     reader_slow,
-    /// Connections closed by the idle limit.
+    /// Number of connections closed by the idle timeout.
     idle_closed,
-    /// Connections closed because heartbeats were not answered.
+    /// Number of connections closed because heartbeats got no response.
     heartbeat_lost,
     /// Frames received.
     frames_in,
@@ -48,24 +49,24 @@ stats! {
     bytes_in,
     /// Bytes sent.
     bytes_out,
-    /// Frames over the size limit, skipped.
+    /// Number of frames skipped because they exceeded the size limit.
     frames_too_large,
-    /// Requests answered busy because too many were in flight.
+    /// Number of requests rejected as busy because too many were in flight.
     requests_busy,
-    /// Requests answered busy because the server is stopping.
+    /// Number of requests rejected as busy because the server was stopping.
     requests_draining,
-    /// Requests that nobody serves.
+    /// Number of requests for which there was no handler.
     requests_unserved,
-    /// Answers whose request is unknown: late, or never sent.
+    /// Number of responses that matched no pending call.
     responses_unknown,
     /// Oneway requests lost because there was no connection or the peer did not read.
     oneways_dropped,
-    /// Calls that got no answer in time.
+    /// Number of calls that timed out.
     calls_timed_out,
 }
 
 impl Stats {
-    /// Counts: what a protocol adds to the counters of its connections.
+    /// Adds `count` to a counter. Protocols use it to update their connections' counters.
     pub fn add(counter: &AtomicU64, count: u64) {
         counter.fetch_add(count, Relaxed);
     }

@@ -6,7 +6,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-/// The two kinds of connection. A size difference between them would be paid by every plain one.
+/// A plaintext or TLS stream. The TLS variant is boxed so that plaintext connections stay small.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),

@@ -20,7 +20,9 @@ impl ClientTls {
     pub fn from_system_roots(server_name: &str) -> Result<Self, TlsError> {
         let own = std::env::var("SSL_CERT_FILE").ok();
         let mut files = own.iter().map(String::as_str).chain(BUNDLES).map(Path::new);
-        let missing = || TlsError::Config("this system has no bundle of authorities".to_owned());
+        let missing = || {
+            TlsError::Config("no CA bundle was found on this system; set SSL_CERT_FILE".to_owned())
+        };
         let file = files.find(|file| file.exists()).ok_or_else(missing)?;
         Self::from_files(file, server_name, None)
     }

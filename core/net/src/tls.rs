@@ -19,26 +19,26 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// TLS settings that cannot be used.
+/// Error in the TLS settings.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// A file is missing or no PEM.
+    /// A file is unreadable or is not valid PEM.
     #[error("{path}: {problem}")]
     File {
-        /// The file.
+        /// Path of the file.
         path: String,
-        /// What is wrong with it.
+        /// Description of the problem.
         problem: String,
     },
-    /// Certificate, key or authority do not go together.
+    /// The certificate, key or CA is invalid, or they do not match.
     #[error("TLS: {0}")]
     Config(String),
-    /// The name to verify is neither a host name nor an address.
+    /// The name to verify is neither a host name nor an IP address.
     #[error("{0:?} is not a server name")]
     ServerName(String),
 }
 
-/// TLS of a listener.
+/// Server-side TLS settings.
 #[derive(Clone)]
 pub struct ServerTls {
     acceptor: Arc<RwLock<TlsAcceptor>>,
@@ -51,11 +51,12 @@ impl fmt::Debug for ServerTls {
 }
 
 impl ServerTls {
-    /// Certificate chain and key from PEM files. With `client_ca`, clients must show a certificate that it signed
-    /// (mutual TLS).
+    /// Loads the certificate chain and key from PEM files. With `client_ca`, clients must present a
+    /// certificate signed by that CA (mutual TLS).
     ///
     /// # Errors
-    /// When a file cannot be read or the parts do not fit.
+    ///
+    /// Fails if a file cannot be read, or the certificate or key is invalid.
     pub fn from_files(
         chain: &Path,
         key: &Path,
@@ -82,10 +83,12 @@ impl ServerTls {
         Ok(Self::new(config))
     }
 
-    /// Several certificates on one port, each with the name that clients ask for it by; the first is also for all others.
+    /// Creates settings with several certificates, selected by the server name (SNI) that the
+    /// client requests. The first certificate is the default.
     ///
     /// # Errors
-    /// When there is none, or the parts of one do not fit.
+    ///
+    /// Fails if a certificate or key is missing or invalid, or if client authentication has no CA.
     pub fn from_pem(
         certificates: Vec<(Option<String>, Pem)>,
         clients: ClientAuth,
@@ -134,10 +137,11 @@ impl ServerTls {
         acceptor.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Encrypts a connection that was taken elsewhere.
+    /// Performs the server handshake on a connection that was accepted elsewhere.
     ///
     /// # Errors
-    /// The client does not go on, or speaks something else.
+    ///
+    /// Fails if the client aborts the handshake or does not use TLS.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -145,7 +149,8 @@ impl ServerTls {
         self.acceptor().accept(stream).await
     }
 
-    /// New connections get the certificates of `other`, wherever this is in use.
+    /// Switches this value and all its clones to the certificates of `other`. Only new connections
+    /// are affected.
     pub fn replace(&self, other: &Self) {
         let new = other.acceptor();
         *self
@@ -155,31 +160,31 @@ impl ServerTls {
     }
 }
 
-/// Parts of TLS as PEM, each as long as the user wants it.
+/// PEM-encoded TLS material. Each part is optional.
 #[derive(Clone, Default)]
 pub struct Pem {
-    /// Who is trusted.
+    /// Certificates of the trusted authorities.
     pub ca: Option<Vec<u8>>,
-    /// This side's certificate, and those between it and its authority.
+    /// The local certificate, followed by its intermediate certificates.
     pub chain: Option<Vec<u8>>,
-    /// The key of the certificate.
+    /// The certificate's private key.
     pub key: Option<Vec<u8>>,
-    /// Protocols inside TLS, the best first.
+    /// ALPN protocols, in order of preference.
     pub alpn: Vec<Vec<u8>>,
 }
 
-/// Whether clients have to say who they are.
+/// Whether clients must authenticate with a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No client certificate is requested.
     None,
-    /// They may show a certificate, which must then be good.
+    /// A client certificate is optional, but must be valid if it is presented.
     Optional,
-    /// They have to show one.
+    /// A valid client certificate is required.
     Required,
 }
 
-/// Certificates by the name that a client asks for.
+/// Selects a certificate by the client's requested server name (SNI).
 #[derive(Debug, Default)]
 struct CertificateChoice {
     named: HashMap<String, Arc<CertifiedKey>>,
@@ -224,7 +229,8 @@ fn roots_of(pem: &[u8]) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// Takes any certificate, as `insecure_skip` of MOSN asks for: the connection is encrypted, and nobody knows with whom.
+/// Accepts any server certificate, for MOSN's `insecure_skip`. The connection is encrypted but not
+/// authenticated.
 #[derive(Debug)]
 struct AnyServer(WebPkiSupportedAlgorithms);
 
@@ -263,7 +269,7 @@ impl ServerCertVerifier for AnyServer {
     }
 }
 
-/// TLS of a client.
+/// Client-side TLS settings.
 #[derive(Clone)]
 pub struct ClientTls {
     connector: Arc<RwLock<TlsConnector>>,
@@ -279,10 +285,12 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts servers signed by `ca` that prove `server_name`; with `identity` (chain and key) shows a certificate.
+    /// Creates settings that trust a certificate for `server_name` signed by `ca`. `identity` is
+    /// the client's chain and key for mutual TLS.
     ///
     /// # Errors
-    /// When a file cannot be read or the parts do not fit.
+    ///
+    /// Fails if a file cannot be read, or a certificate, key or name is invalid.
     pub fn from_files(
         ca: &Path,
         server_name: &str,
@@ -306,10 +314,12 @@ impl ClientTls {
         })
     }
 
-    /// Trusts servers that `pem.ca` signed and that prove `server_name`; any server unless `verify`.
+    /// Creates settings that trust a certificate for `server_name` signed by `pem.ca`. If `verify`
+    /// is false, any server is accepted.
     ///
     /// # Errors
-    /// When the parts do not fit.
+    ///
+    /// Fails if a certificate, key or name is invalid, or if verification has no CA.
     pub fn from_pem(pem: &Pem, server_name: &str, verify: bool) -> Result<Self, TlsError> {
         let provider = default_provider();
         let algorithms = provider.signature_verification_algorithms;
@@ -347,10 +357,12 @@ impl ClientTls {
         connector.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Encrypts a connection that was made elsewhere.
+    /// Performs the client handshake on a connection that was opened elsewhere.
     ///
     /// # Errors
-    /// The server does not go on, speaks something else, or does not prove its name.
+    ///
+    /// Fails if the server aborts the handshake, does not use TLS, or has no valid certificate for
+    /// its name.
     pub async fn connect(
         &self,
         stream: TcpStream,
@@ -359,7 +371,8 @@ impl ClientTls {
         connecting.await
     }
 
-    /// New connections have the certificates of `other`, and trust whom it trusts, wherever this is in use, also for other servers.
+    /// Switches to the certificates and trusted authorities of `other`. This affects new
+    /// connections of all clones, including those for other servers.
     pub fn replace(&self, other: &Self) {
         let new = other.connector();
         *self
@@ -368,7 +381,7 @@ impl ClientTls {
             .unwrap_or_else(PoisonError::into_inner) = new;
     }
 
-    /// The same with other protocols to choose from inside TLS; the own ones if `protocols` is empty.
+    /// Returns a copy that offers the given ALPN protocols. An empty list keeps the current ones.
     pub fn with_alpn(&self, protocols: &[&[u8]]) -> Self {
         let mut new = self.clone();
         if !protocols.is_empty() {
@@ -379,10 +392,11 @@ impl ClientTls {
         new
     }
 
-    /// The same for another server: it must prove `server_name`.
+    /// Returns a copy that verifies `server_name` instead.
     ///
     /// # Errors
-    /// When that is neither a host name nor an address.
+    ///
+    /// Fails if `server_name` is neither a host name nor an IP address.
     pub fn to_server(&self, server_name: &str) -> Result<Self, TlsError> {
         let name = ServerName::try_from(server_name.to_owned())
             .map_err(|_| TlsError::ServerName(server_name.to_owned()))?;
@@ -393,10 +407,12 @@ impl ClientTls {
     }
 }
 
-/// Whether a server with this certificate is believed now by those who believe that authority, whatever its name.
+/// Verifies that the server certificate in `chain` is currently valid and signed by `ca`. Its name
+/// is not checked.
 ///
 /// # Errors
-/// It is not, or a file cannot be read.
+///
+/// Fails if verification fails or a file cannot be read.
 pub fn check_issuer(chain: &Path, ca: &Path) -> Result<(), TlsError> {
     let all = certificates(chain)?;
     let own = ParsedCertificate::try_from(&all[0]).map_err(|error| file(chain, error))?;
@@ -428,7 +444,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         .collect::<Result<_, _>>()
         .map_err(|error| file(path, error))?;
     if certificates.is_empty() {
-        return Err(file(path, "no certificate in it"));
+        return Err(file(path, "the file contains no certificate"));
     }
     Ok(certificates)
 }

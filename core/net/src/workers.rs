@@ -8,13 +8,16 @@ use std::thread;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
-/// Something to run on a worker: made there, because what lives there cannot change threads.
+/// A factory for a future that runs on a worker. The future is created there because it need not be
+/// `Send`.
 type Spawn = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// Arguments nest as deep as Hessian's limit allows, and reading them recurses. Only what is used takes memory.
+/// Stack size of a worker. Decoding recurses as deeply as Hessian's nesting limit allows. Only the
+/// used part consumes memory.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Threads with one single-threaded runtime each. A connection stays on the worker it began on.
+/// A pool of threads, each with a single-threaded runtime. A connection stays on the worker that it
+/// started on.
 #[derive(Debug, Clone)]
 pub struct Workers {
     workers: Arc<[Worker]>,
@@ -23,16 +26,17 @@ pub struct Workers {
 #[derive(Debug)]
 struct Worker {
     spawn: mpsc::UnboundedSender<Spawn>,
-    /// Connections that live here.
+    /// Number of connections on this worker.
     connections: Arc<AtomicUsize>,
 }
 
 impl Workers {
-    /// Starts `count` threads, at least one; the number of cores this process may use when `None`. The threads end
-    /// when the last clone is dropped and everything spawned has ended.
+    /// Starts `count` threads (at least one), or one per available core for `None`. They exit when
+    /// the last clone is dropped and all spawned tasks have finished.
     ///
     /// # Errors
-    /// When a thread or its runtime cannot be made.
+    ///
+    /// Fails if a thread or its runtime cannot be created.
     pub fn start(name: &str, count: Option<usize>) -> io::Result<Self> {
         let cores = || thread::available_parallelism().map_or(1, usize::from);
         let count = count.unwrap_or_else(cores).max(1);
@@ -42,10 +46,11 @@ impl Workers {
         Ok(Self { workers })
     }
 
-    /// The workers that all clients of this process share, started at the first use.
+    /// Returns the workers that all clients in this process share, starting them on first use.
     ///
     /// # Errors
-    /// When a thread cannot be made.
+    ///
+    /// Fails if a thread cannot be created.
     pub fn shared() -> io::Result<&'static Self> {
         static SHARED: OnceLock<Workers> = OnceLock::new();
         if let Some(workers) = SHARED.get() {
@@ -55,13 +60,17 @@ impl Workers {
         Ok(SHARED.get_or_init(|| started))
     }
 
-    /// How many there are.
-    #[expect(clippy::len_without_is_empty, reason = "there is always one")]
+    /// Returns the number of workers.
+    #[expect(
+        clippy::len_without_is_empty,
+        reason = "there is always at least one worker"
+    )]
     pub fn len(&self) -> usize {
         self.workers.len()
     }
 
-    /// The worker with the fewest connections; it counts one more until the guard is dropped.
+    /// Returns the worker with the fewest connections, and counts one more on it until the guard is
+    /// dropped.
     pub(crate) fn least_loaded(&self) -> (usize, LoadGuard) {
         let index = (0..self.workers.len())
             .min_by_key(|&index| self.workers[index].connections.load(Relaxed))
@@ -75,7 +84,8 @@ impl Workers {
         LoadGuard(connections)
     }
 
-    /// Runs a connection's future on the worker that has the fewest of them; `make` is told which one that is.
+    /// Runs a connection's future on the worker with the fewest connections. `make` receives that
+    /// worker's index.
     pub fn spawn_connection<F: Future<Output = ()> + 'static>(
         &self,
         make: impl FnOnce(usize) -> F + Send + 'static,

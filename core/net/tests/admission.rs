@@ -147,7 +147,8 @@ async fn an_oversized_body_is_rejected_with_or_without_a_declared_length() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_sender_loses_its_reservation() {
     let budget = budget(16 * MIB);
-    // A trickle is too slow on average, and a stall is too long whatever came before it.
+    // A trickle violates the minimum average rate. A stall times out regardless of earlier
+    // progress.
     for (first_bytes, pause_s) in [(1, 1), (4 * MIB - 1, 3_600)] {
         let (sender, mut body) = chunks(Some(4 * MIB));
         tokio::spawn(async move {

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
-//! Peers that are broken, slow, greedy or hostile: each is refused, counted, and harms nobody else.
+//! Tests with broken, slow or abusive peers. Each is rejected and counted, and other clients are
+//! unaffected.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -144,7 +145,7 @@ async fn an_answer_over_the_clients_limit_fails_only_its_call() {
     assert!(
         error
             .to_string()
-            .ends_with("the answer of 2020 bytes is larger than 1000"),
+            .ends_with("the response of 2020 bytes exceeds the limit of 1000"),
         "{error}"
     );
     assert_eq!(call(client.peer(), "echo", b"x").await, Ok(b"x".to_vec()));
@@ -168,7 +169,7 @@ async fn a_thousand_half_open_connections_cost_others_nothing() {
         half_open.push(raw);
     }
     assert!(other.is_alive().await);
-    // One more than allowed is closed at once.
+    // A connection beyond the limit is closed immediately.
     let mut refused = Raw::connect(server.local_addr()).await;
     assert_eq!(refused.receive().await, None);
     assert_eq!(count(&server, "connections_refused"), 1);
@@ -215,7 +216,7 @@ async fn a_peer_that_does_not_read_is_cut_off_with_bounded_memory() {
     let mut greedy = Raw::connect(server.local_addr()).await;
     let frame = request("echo", &[7; 60_000]);
     let flood = async {
-        // 600 MB if the server took it all.
+        // This would be 600 MB if the server read all of it.
         for _ in 0..10_000 {
             greedy.send(&frame).await;
         }
@@ -224,7 +225,7 @@ async fn a_peer_that_does_not_read_is_cut_off_with_bounded_memory() {
     let mut other = Raw::connect(server.local_addr()).await;
     assert!(other.is_alive().await);
     assert_eq!(count(&server, "reader_slow"), 1);
-    // What the kernel's buffers and the outbox hold, far below what was sent.
+    // The server read only as much as the kernel buffers and the outbox hold.
     assert!(
         count(&server, "bytes_in") < 100_000_000,
         "{}",
@@ -290,7 +291,7 @@ async fn oneway_is_never_answered_and_unknown_commands_are() {
     FrameWriter::begin(&mut out, Head::heartbeat(11, 1), b"")
         .finish()
         .unwrap();
-    // An answer to nothing.
+    // A response that matches no request.
     FrameWriter::begin(
         &mut out,
         Head::request(12, 1, 0).response(Status::Success),
@@ -308,7 +309,7 @@ async fn oneway_is_never_answered_and_unknown_commands_are() {
     assert_eq!(count(&server, "responses_unknown"), 1);
 }
 
-/// A second protocol on the port: answers each line that starts with `?`.
+/// A second protocol on the port, which responds to each line that starts with `?`.
 struct Lines;
 
 impl Protocol for Lines {
@@ -334,7 +335,7 @@ struct LineSession(Rc<Connection>);
 
 impl Session for LineSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        // The answer is a Bolt frame only because the test's client can read those.
+        // The response is a Bolt frame only because the test client can parse those.
         let Some(end) = input.iter().position(|byte| *byte == b'\n') else {
             return Ok(Received {
                 consumed: 0,
@@ -377,7 +378,7 @@ async fn a_peer_that_is_only_written_to_is_gone_when_it_is_not_heard() {
     }
 }
 
-/// Writes something every few milliseconds, whatever comes.
+/// A protocol that writes every few milliseconds, regardless of input.
 struct Chatter;
 
 impl Protocol for Chatter {

@@ -238,7 +238,7 @@ async fn heartbeats_keep_an_idle_connection_and_a_silent_server_is_left() {
     assert!(opened.contains(&("connections_opened", 1)), "{opened:?}");
     drop(left);
 
-    // A listener that accepts and never answers.
+    // A listener that accepts but never responds.
     let silent = tokio::net::TcpListener::bind(ANY).await.unwrap();
     let (closed, mut seen) = mpsc::unbounded_channel();
     let _client = Client::connect(
@@ -255,7 +255,7 @@ async fn heartbeats_keep_an_idle_connection_and_a_silent_server_is_left() {
     let Some(ClientEvent::Closed(_, reason)) = seen.recv().await else {
         panic!()
     };
-    assert_eq!(reason, "3 heartbeats without an answer");
+    assert_eq!(reason, "3 heartbeats without a response");
 }
 
 #[tokio::test]
@@ -271,7 +271,8 @@ async fn a_stopping_server_finishes_what_has_begun_and_refuses_the_rest() {
     }
     let stats = server.stats().clone();
     let stopped = tokio::spawn(server.stop(Duration::from_secs(20)));
-    // Refused with a status, not by a closed connection, once the call that had begun is answered.
+    // The new call is rejected with a status instead of a closed connection, after the in-flight
+    // call completes.
     let refused = loop {
         let answer = client.peer().call(Duration::from_secs(5), |out, id| {
             write_request(out, id, "echo", b"");
@@ -311,7 +312,7 @@ async fn workers_can_listen_each_on_a_socket_of_its_own() {
 
 #[tokio::test]
 async fn calls_to_a_peer_that_does_not_read_fail_before_memory_runs_out() {
-    // A listener whose connections nobody reads from.
+    // A listener that never reads from its connections.
     let silent = tokio::net::TcpListener::bind(ANY).await.unwrap();
     let mut options = ClientOptions::default();
     options.limits.outbox_bytes_max = 1 << 20;

@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
-//! What a client says before anything else, and stopping a server whose clients never pause.
+//! Tests of client handshakes, and of stopping a server whose clients are never idle.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use diwan_net::bolt::{
 
 use crate::support::*;
 
-/// Says these words one after the other, and wants each back.
+/// A handshake that sends these words in order and expects each to be echoed.
 struct Words(Vec<&'static str>, usize);
 
 impl Opening for Words {
@@ -46,7 +46,7 @@ fn client(addr: std::net::SocketAddr, words: &[&'static str]) -> Client {
     Client::connect(addr, options).unwrap()
 }
 
-/// Counts what comes on its one connection; the opening must be first.
+/// Counts the requests on one connection, to verify that the handshake comes first.
 struct Ordered(Cell<u32>);
 
 impl Handler for Ordered {
@@ -74,7 +74,7 @@ async fn calls_follow_on_the_opening_of_their_connection() {
         SessionOptions::default(),
     );
     let server = server_with(ServerOptions::default(), vec![protocol]);
-    // Each connection has a handler of its own that counts from the beginning.
+    // Each connection has its own handler, which counts from zero.
     for _ in 0..2 {
         let client = client(server.local_addr(), &["friend", "friend"]);
         let answer = call(client.peer(), "echo", b"x").await.unwrap();
@@ -111,7 +111,7 @@ async fn a_listener_that_does_not_answer_the_opening_is_given_up() {
     );
 }
 
-/// Lets its connections end at any time.
+/// A handler that allows its connections to be closed at any time.
 struct Replaceable;
 
 impl Handler for Replaceable {
@@ -139,7 +139,7 @@ async fn a_stopping_server_does_not_wait_for_clients_that_never_pause_if_they_do
             }
         })
     };
-    // Far less than the drain may take.
+    // The stop must finish long before the drain timeout.
     let stopped = server.stop(Duration::from_secs(600));
     tokio::time::timeout(Duration::from_secs(30), stopped)
         .await

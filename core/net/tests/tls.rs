@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
-//! TLS and mutual TLS with certificates made on the spot.
+//! Tests of TLS and mutual TLS with generated certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ impl Authority {
         self.folder.join(name)
     }
 
-    /// Files of a certificate and its key.
+    /// Issues a certificate and returns the paths of the certificate and its key.
     fn sign(&self, name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(vec![name.into()])
@@ -145,7 +145,7 @@ fn unusable_files_are_named() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.ends_with("empty.pem: no certificate in it"),
+        error.ends_with("empty.pem: the file contains no certificate"),
         "{error}"
     );
 }

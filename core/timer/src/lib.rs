@@ -1,33 +1,35 @@
-//! Timeouts that hardly ever come: [`Wheel`] takes one and gives it back at the cost of a few memory accesses, however many
-//! there are. It reads no clock: its ticks are whatever unit its owner counts in.
+//! A hierarchical timer wheel for timeouts that rarely fire. Inserting into or cancelling from a
+//! [`Wheel`] costs a few memory accesses, regardless of its size. It reads no clock, and the owner
+//! chooses the unit of a tick.
 //!
-//! # Why it is so
-//! Eleven levels of 64 slots, each slot as wide as the whole level below it, cover every 64-bit tick, so that a schedule of
-//! years and a timeout of milliseconds share one wheel and nothing has to be clamped. (Varghese and Lauck, "Hashed and
-//! Hierarchical Timing Wheels", 1987.)
+//! # Design
+//!
+//! There are eleven levels of 64 slots, and each slot spans the whole level below it. This covers
+//! every 64-bit tick, so schedules of years and timeouts of milliseconds share one wheel without
+//! clamping. (Varghese and Lauck, "Hashed and Hierarchical Timing Wheels", 1987.)
 
-/// Bits of a tick that one level looks at.
+/// Number of tick bits that each level covers.
 const SLOT_BITS: u32 = 6;
 const SLOTS: usize = 1 << SLOT_BITS;
 const LEVELS: usize = 64_usize.div_ceil(SLOT_BITS as usize);
-/// The list of what was due already when it came.
+/// Index of the list of entries that were already due when inserted.
 const OVERDUE: usize = LEVELS * SLOTS;
 const NONE: u32 = u32::MAX;
 
-/// Names a timeout, to take it back.
+/// Handle for cancelling a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     index: u32,
     generation: u32,
 }
 
-/// Values with the tick at which each is due.
+/// A timer wheel that stores values until their due tick.
 #[derive(Debug)]
 pub struct Wheel<T> {
     now: u64,
     /// The first entry of each slot.
     heads: Box<[u32; OVERDUE + 1]>,
-    /// Which slots of a level have entries.
+    /// Bitmap of the non-empty slots of each level.
     occupied: [u64; LEVELS],
     entries: Vec<Entry<T>>,
     /// The first free entry.
@@ -46,7 +48,7 @@ struct Entry<T> {
 }
 
 impl<T> Wheel<T> {
-    /// An empty wheel at tick `now`.
+    /// Creates an empty wheel at tick `now`.
     pub fn new(now: u64) -> Self {
         Self {
             now,
@@ -58,12 +60,12 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// How many values wait.
+    /// Returns the number of pending values.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether none waits.
+    /// Returns true if no value is pending.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -71,11 +73,13 @@ impl<T> Wheel<T> {
     /// Adds a value that is due at tick `at`.
     ///
     /// # Panics
-    /// With more than four thousand million values.
+    ///
+    /// Panics if the wheel holds more than `u32::MAX` values.
     pub fn insert(&mut self, at: u64, value: T) -> Key {
         let index = match self.free {
             NONE => {
-                let index = u32::try_from(self.entries.len()).expect("entries have 32-bit numbers");
+                let index = u32::try_from(self.entries.len())
+                    .expect("a timer wheel holds at most u32::MAX entries");
                 self.entries.push(Entry {
                     at,
                     value: None,
@@ -100,7 +104,8 @@ impl<T> Wheel<T> {
         Key { index, generation }
     }
 
-    /// Takes a value back; `None` if it was due or taken back before.
+    /// Cancels a timeout and returns its value, or `None` if it has already fired or been
+    /// cancelled.
     pub fn cancel(&mut self, key: Key) -> Option<T> {
         let entry = self.entries.get(key.index as usize)?;
         if entry.generation != key.generation || entry.value.is_none() {
@@ -110,7 +115,8 @@ impl<T> Wheel<T> {
         self.release(key.index)
     }
 
-    /// The tick to call [`advance`](Self::advance) at: never later than the first value is due, but maybe earlier.
+    /// Returns the tick at which to call [`advance`](Self::advance) next. It may be earlier than
+    /// the first due value, but never later.
     pub fn next(&self) -> Option<u64> {
         if self.heads[OVERDUE] != NONE {
             return Some(self.now);
@@ -118,7 +124,8 @@ impl<T> Wheel<T> {
         self.next_slot().map(|(_, start)| start)
     }
 
-    /// Moves on to tick `now` and hands over what is due: first what was so already when it came, then in the order of the ticks.
+    /// Advances to tick `now` and passes each due value to `due`. Values that were overdue on
+    /// insertion come first, then the rest in tick order.
     pub fn advance(&mut self, now: u64, mut due: impl FnMut(T)) {
         self.take(OVERDUE, &mut due);
         while let Some((list, start)) = self.next_slot()
@@ -130,7 +137,7 @@ impl<T> Wheel<T> {
         self.now = self.now.max(now);
     }
 
-    /// Empties a list: what is due is handed over, the rest moves to a lower level.
+    /// Empties a list. Due values are passed to `due`, and the rest move to a lower level.
     fn take(&mut self, list: usize, due: &mut impl FnMut(T)) {
         while let index = self.heads[list]
             && index != NONE
@@ -144,8 +151,8 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// The first slot with entries, and the tick that it begins at. Lower levels come before higher ones: what is in a higher
-    /// level lies beyond the end of the slot that the lower ones divide.
+    /// Returns the first non-empty slot and its start tick. Lower levels come first, because all
+    /// their entries are due before those of higher levels.
     fn next_slot(&self) -> Option<(usize, u64)> {
         let level = self.occupied.iter().position(|&slots| slots != 0)?;
         let slot = self.occupied[level].trailing_zeros();
@@ -161,7 +168,7 @@ impl<T> Wheel<T> {
         let list = if at <= self.now {
             OVERDUE
         } else {
-            // The highest group of bits in which both ticks differ.
+            // The level is the highest group of bits in which the two ticks differ.
             let level = (63 - (at ^ self.now).leading_zeros()) / SLOT_BITS;
             let slot = at >> (level * SLOT_BITS) & (SLOTS as u64 - 1);
             self.occupied[level as usize] |= 1 << slot;

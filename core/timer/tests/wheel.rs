@@ -1,4 +1,4 @@
-//! The wheel against a sorted map.
+//! Property tests that compare the wheel with a sorted map.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ enum Step {
     Insert(u64),
     Cancel(usize),
     Advance(u64),
-    /// To the tick that the wheel asks for.
+    /// Advances to the tick that `Wheel::next` returns.
     Next,
 }
 

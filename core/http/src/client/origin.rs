@@ -7,7 +7,7 @@ use hyper::Uri;
 /// The reason why a URL is invalid. Each variant contains the URL.
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
-    #[error("{0:?}: begins with http:// or https://")]
+    #[error("{0:?}: the URL must begin with http:// or https://")]
     Scheme(String),
     #[error("{0:?}: {1}")]
     Syntax(String, hyper::http::uri::InvalidUri),

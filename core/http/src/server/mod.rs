@@ -22,8 +22,8 @@ use tower::ServiceExt as _;
 #[cfg(feature = "body-rules")]
 pub use bodies::{BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules, serve, with_body_rules};
 
-/// Time allowed until the head of the next request has arrived. It is longer than the time for
-/// which most clients keep an idle connection, such as Go's 90 s.
+/// Timeout for receiving the head of the next request. It exceeds the idle timeout of most clients,
+/// such as Go's 90 s.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Maximum size of a request line with its headers, and of a connection's read buffer.
 const HEAD_BYTES_MAX: usize = 96 << 10;
@@ -62,7 +62,7 @@ async fn serve_requests(
     tls: Option<OverTls>,
     router: Router,
 ) {
-    // Hyper's clock runs only once the first bytes have told the version of HTTP.
+    // Hyper's header timeout starts only after the first bytes have identified the HTTP version.
     let mut stream = BufReader::with_capacity(64, stream);
     if tokio::time::timeout(IDLE_MAX, stream.fill_buf())
         .await
@@ -90,7 +90,7 @@ async fn serve_requests(
     // An application's own routes may use WebSockets.
     let connection = http.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = connection.await {
-        tracing::debug!(%from, %error, "a connection has ended");
+        tracing::debug!(%from, %error, "HTTP connection closed with an error");
     }
 }
 

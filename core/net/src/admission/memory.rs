@@ -24,7 +24,7 @@ pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum pause of a sender whose request holds a reservation.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum average rate of such a sender.
+/// Minimum average rate of a sender whose request holds a reservation.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 
 /// Returns the time by which more bytes of a request must arrive.

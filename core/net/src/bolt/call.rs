@@ -6,22 +6,22 @@ use thiserror::Error;
 
 use super::{Peer, Responder};
 
-/// A request that came in.
+/// An incoming request.
 pub struct Incoming<'a> {
     /// The request, borrowed from the receive buffer.
     pub frame: Frame<'a>,
-    /// Answers it.
+    /// Handle that sends the response.
     pub responder: Responder,
     pub(super) session: &'a mut dyn PeerSource,
 }
 
-/// Where a handle on the other side can be had.
+/// A source of handles to the remote peer.
 pub(super) trait PeerSource {
     fn peer(&mut self) -> Peer;
 }
 
 impl Incoming<'_> {
-    /// A handle to call the requester on the same connection, now or later.
+    /// Returns a handle for calling the requester on the same connection, now or later.
     pub fn peer(&mut self) -> Peer {
         self.session.peer()
     }
@@ -51,13 +51,13 @@ impl OwnedFrame {
         }
     }
 
-    /// How long it was, in the first version.
+    /// Returns the frame's size as a Bolt version 1 response.
     pub fn bytes(&self) -> usize {
         const FIXED_FIELDS: usize = 20;
         FIXED_FIELDS + self.body.len()
     }
 
-    /// The frame.
+    /// Returns a borrowed view of the frame.
     pub fn frame(&self) -> Frame<'_> {
         let (class, rest) = self.body.split_at(self.class_bytes);
         let (header, content) = rest.split_at(self.header_bytes);
@@ -70,66 +70,68 @@ impl OwnedFrame {
     }
 }
 
-/// Why a call got no answer.
+/// Reason why a call got no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CallError {
-    /// No connection; the request was not sent.
+    /// There is no connection. The request was not sent.
     #[error("{addr}: not connected: {reason}")]
     NotConnected {
-        /// Of the server.
+        /// Address of the server.
         addr: SocketAddr,
-        /// What the last attempt said.
+        /// Error of the last connection attempt.
         reason: String,
     },
-    /// The connection ended after the request was sent: whether it was carried out is unknown.
-    #[error("{addr}: connection ended before the answer came: {reason}")]
+    /// The connection closed after the request was sent. The request may or may not have been
+    /// executed.
+    #[error("{addr}: the connection closed before the response arrived: {reason}")]
     ConnectionClosed {
-        /// Of the peer.
+        /// Address of the peer.
         addr: SocketAddr,
-        /// Why it ended.
+        /// Reason why the connection closed.
         reason: String,
     },
-    /// No answer within the call's time: whether it was carried out is unknown.
-    #[error("{addr}: no answer within {timeout:?}")]
+    /// No response arrived in time. The request may or may not have been executed.
+    #[error("{addr}: no response within {timeout:?}")]
     Timeout {
-        /// Of the peer.
+        /// Address of the peer.
         addr: SocketAddr,
-        /// What was allowed.
+        /// The call's timeout.
         timeout: Duration,
     },
-    /// Too many calls wait for an answer; the request was not sent.
-    #[error("{addr}: {limit} calls wait for an answer already")]
+    /// Too many calls are pending. The request was not sent.
+    #[error("{addr}: too many pending calls (the limit is {limit})")]
     TooManyCalls {
-        /// Of the peer.
+        /// Address of the peer.
         addr: SocketAddr,
-        /// How many may.
+        /// Maximum number of pending calls.
         limit: usize,
     },
-    /// The peer does not read as fast as it is sent to; the request was not sent.
-    #[error("{addr}: {bytes} bytes wait to be written already")]
+    /// The send buffer is full because the peer reads too slowly. The request was not sent.
+    #[error("{addr}: the send buffer is full ({bytes} bytes are waiting to be written)")]
     SendBufferFull {
-        /// Of the peer.
+        /// Address of the peer.
         addr: SocketAddr,
-        /// How many.
+        /// Number of buffered bytes.
         bytes: usize,
     },
-    /// The answer was larger than this side accepts.
-    #[error("{addr}: the answer of {bytes} bytes is larger than {limit}")]
+    /// The response exceeds the frame size limit.
+    #[error("{addr}: the response of {bytes} bytes exceeds the limit of {limit}")]
     ResponseTooLarge {
-        /// Of the peer.
+        /// Address of the peer.
         addr: SocketAddr,
-        /// Its size.
+        /// Size of the response, in bytes.
         bytes: u64,
-        /// What is accepted.
+        /// Maximum frame size, in bytes.
         limit: usize,
     },
-    /// The request cannot be put into a frame.
+    /// The request cannot be encoded as a frame.
     #[error("the request cannot be sent: {0}")]
     Unsendable(String),
 }
 
 impl CallError {
-    /// Whether it is certain that the peer never saw the request, so that repeating it elsewhere is safe.
+    /// Returns true if the peer certainly never received the request, so that retrying it elsewhere
+    /// is safe.
     pub fn was_not_sent(&self) -> bool {
         matches!(
             self,

@@ -20,21 +20,21 @@ use crate::stats::Stats;
 use crate::stream::Stream;
 use crate::{CloseReason, Workers};
 
-/// What becomes of a client's connection.
+/// A change in the state of a client connection.
 #[derive(Clone, Debug)]
 pub enum ClientEvent {
-    /// Connected.
+    /// A connection was established.
     Connected(SocketAddr),
-    /// An attempt failed.
+    /// A connection attempt failed.
     ConnectFailed(SocketAddr, String),
-    /// A connection ended.
+    /// A connection was closed.
     Closed(SocketAddr, String),
 }
 
-/// Is told of every [`ClientEvent`], on a worker thread: it must not block.
+/// Callback for every [`ClientEvent`]. It runs on a worker thread and must not block.
 pub type ClientEvents = Arc<dyn Fn(&ClientEvent) + Send + Sync>;
 
-/// Connections to one address that are made again when they end. Dropping it closes them.
+/// A set of automatically reconnecting Bolt connections to one address. Dropping it closes them.
 pub struct Client {
     peers: Vec<Peer>,
     next: AtomicUsize,
@@ -42,10 +42,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Starts connecting to `addr`, or waits for the first call when lazy. Returns at once.
+    /// Starts connecting to `addr` in the background, or on the first call if the client is lazy.
     ///
     /// # Errors
-    /// When the threads that hold connections cannot be started.
+    ///
+    /// Fails if the shared worker threads cannot be started.
     pub fn connect(addr: SocketAddr, options: ClientOptions) -> io::Result<Self> {
         static NEXT_WORKER: AtomicUsize = AtomicUsize::new(0);
         let workers = Workers::shared()?;
@@ -53,7 +54,8 @@ impl Client {
         Ok(Self::connect_with(workers, next, addr, options))
     }
 
-    /// The same, with all connections on one worker: for who calls from that worker and answers there.
+    /// Like `connect`, but puts all connections on one worker. Use it if the calls originate on
+    /// that worker.
     pub fn connect_on(
         workers: &Workers,
         worker: usize,
@@ -106,7 +108,8 @@ impl Client {
         }
     }
 
-    /// The connection for the next call: the next one round, connected ones before others.
+    /// Returns the connection for the next call, by round robin, preferring established
+    /// connections.
     pub fn peer(&self) -> &Peer {
         let first = self.next.fetch_add(1, Relaxed);
         let mut round =
@@ -116,12 +119,12 @@ impl Client {
             .unwrap_or(&self.peers[first % self.peers.len()])
     }
 
-    /// All connections.
+    /// Returns all connections.
     pub fn peers(&self) -> &[Peer] {
         &self.peers
     }
 
-    /// The best state of its connections.
+    /// Returns the best state among the client's connections.
     pub fn state(&self) -> PeerState {
         let states = || self.peers.iter().map(Peer::state);
         [PeerState::Connected, PeerState::Connecting, PeerState::Down]
@@ -130,7 +133,7 @@ impl Client {
             .unwrap_or(PeerState::Closed)
     }
 
-    /// The counters of these connections.
+    /// Returns the counters of the client's connections.
     pub fn stats(&self) -> &Arc<Stats> {
         &self.stats
     }
@@ -144,7 +147,7 @@ impl Drop for Client {
     }
 }
 
-/// One connection of a client through all its lives.
+/// One of a client's connections, across reconnects.
 struct Slot {
     peer: Arc<PeerShared>,
     commands: mpsc::WeakUnboundedSender<Command>,
@@ -169,7 +172,8 @@ impl Slot {
                         None => break,
                         Some(reason) => {
                             self.report(&ClientEvent::Closed(self.peer.addr, reason.clone()));
-                            // A server that accepts and closes at once is no better than one that does not accept.
+                            // Reset the backoff only if the connection lasted. A server that
+                            // accepts and immediately closes counts as a failure.
                             if began.elapsed() > self.options.connect_timeout {
                                 wait = self.options.reconnect.0;
                                 continue;
@@ -197,15 +201,15 @@ impl Slot {
     }
 
     fn report(&self, event: &ClientEvent) {
-        tracing::debug!(?event, "client connection");
+        tracing::debug!(?event, "client connection event");
         if let Some(events) = &self.options.events {
             events(event);
         }
     }
 
-    /// Waits until something is in the mailbox, without taking it; false when no handle is left.
+    /// Waits for a command without consuming it. Returns false if all handles have been dropped.
     async fn wait_for_command(&self) -> bool {
-        // A receiver cannot be peeked at with a waker, so the command goes round once.
+        // The channel has no asynchronous peek, so receive the command and queue it again.
         let command = poll_fn(|cx| self.mailbox.borrow_mut().poll_recv(cx)).await;
         match (command, self.commands.upgrade()) {
             (Some(command), Some(commands)) => commands.send(command).is_ok(),
@@ -241,7 +245,8 @@ impl Slot {
         }
     }
 
-    /// Runs one connection to its end; the reason, or `None` when it was closed from this side for good.
+    /// Runs one connection until it closes. Returns the reason, or `None` if this side closed it
+    /// permanently.
     async fn live(&self, stream: Stream) -> Option<String> {
         let commands = self.commands.upgrade()?;
         let connection = Connection::new(self.peer.addr, self.options.limits, self.shared.clone());
@@ -272,7 +277,7 @@ impl Slot {
         }
     }
 
-    /// Answers calls with the reason until `end`; false when the client is closed.
+    /// Fails all calls with `reason` until `end`. Returns false if the client was closed.
     async fn fail_calls_until(&self, end: Instant, reason: &str) -> bool {
         let fail = async {
             loop {
@@ -300,7 +305,8 @@ impl Slot {
     }
 }
 
-/// Between half of `wait` and all of it, so that clients of a server that went down do not come back in step.
+/// Returns a random delay between `wait / 2` and `wait`, so that the clients of a failed server do
+/// not reconnect in step.
 fn jittered(wait: Duration) -> Duration {
     let share = (diwan_random::random() >> 48) as u16;
     wait / 2 + wait.mul_f64(f64::from(share) / f64::from(u16::MAX) / 2.0)

@@ -1,4 +1,4 @@
-//! Bolt connections: a server's, a client's, and calls in both directions on either.
+//! Bolt server and client connections. Either side can call the other.
 
 mod call;
 mod client;
@@ -20,36 +20,37 @@ pub use responder::Responder;
 
 use crate::{Connection, Protocol, ProtocolWorker, Recognition, Session};
 
-/// Serves the requests that come in on Bolt connections of one worker thread.
+/// Handles the incoming Bolt requests of one worker thread.
 pub trait Handler {
-    /// Answers one request, at once or later, through its [`Responder`]. The frame is only borrowed.
+    /// Handles one request and responds, immediately or later, through its [`Responder`]. The frame
+    /// is only borrowed.
     fn request(&self, incoming: Incoming<'_>);
 
-    /// A response to a request that no [`Peer`] has sent: of a handler that writes requests to the connection itself, and
-    /// waits for their answers in its own way. Whether it is its.
+    /// Handles a response that matches no call of a [`Peer`], for handlers that write their own
+    /// requests to the connection. Returns true if the response was expected.
     fn response(&self, frame: &diwan_bolt::Frame<'_>) -> bool {
         let _ = frame;
         false
     }
 
-    /// The handler of one new connection of a server, for one that keeps something with each connection; without it this
-    /// one serves them all.
+    /// Returns a dedicated handler for a new server connection, for per-connection state. With
+    /// `None`, this handler serves the connection.
     fn for_connection(&self) -> Option<Rc<dyn Handler>> {
         None
     }
 }
 
-/// Makes the handler of each worker.
+/// Creates the handler of each worker.
 pub type HandlerFactory = Arc<dyn Fn() -> Rc<dyn Handler> + Send + Sync>;
 
-/// Bolt on a [`Server`](crate::Server)'s port.
+/// The Bolt protocol for a [`Server`](crate::Server).
 pub struct Bolt {
     handler: HandlerFactory,
     options: SessionOptions,
 }
 
 impl Bolt {
-    /// Bolt with the requests answered by what `handler` makes on each worker.
+    /// Creates the protocol. `handler` is called once on each worker to create its request handler.
     pub fn new(handler: HandlerFactory, options: SessionOptions) -> Arc<Self> {
         Arc::new(Self { handler, options })
     }
@@ -57,7 +58,7 @@ impl Bolt {
 
 impl Protocol for Bolt {
     fn recognize(&self, first: &[u8]) -> Recognition {
-        // Protocol 1 has its type byte second, protocol 2 its version.
+        // The second byte is the frame type in Bolt 1, and the version in Bolt 2.
         match first {
             [1] | [2] => Recognition::More,
             [1, 0..=2, ..] | [2, 1..=2, ..] => Recognition::Yes,

@@ -7,22 +7,26 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::OwnedFrame;
 use crate::stream::Stream;
 
-/// What a client says on each new connection before anything else: requests, each of which follows on the answer to the one
-/// before. Calls wait until it is over; if it fails, the connection is given up as one that was never made.
+/// A handshake that a client performs on each new connection, as a sequence of requests and
+/// responses. Calls wait until it completes. A failed handshake counts as a failed connection
+/// attempt.
 pub trait Opening {
-    /// The next request, a whole frame with this id; None when everything is said. The first time there is no answer yet.
+    /// Returns the next request as a complete frame with this `id`, or `None` when the handshake is
+    /// done. `answer` is the previous response, if any.
+    ///
     /// # Errors
-    /// Why the connection is not to be used, in words.
+    ///
+    /// Returns the reason why the connection must not be used.
     fn next(&mut self, id: u32, answer: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String>;
 }
 
-/// Makes the opening of each connection.
+/// Creates the handshake of each connection.
 pub type OpeningFactory = Arc<dyn Fn() -> Box<dyn Opening> + Send + Sync>;
 
-/// Longer answers are not read.
+/// Maximum size of a handshake response.
 const ANSWER_BYTES_MAX: usize = 4096;
 
-/// Says everything on a new connection.
+/// Performs the handshake on a new connection.
 pub(super) async fn run(stream: &mut Stream, opening: &mut dyn Opening) -> io::Result<()> {
     let mut answer: Option<OwnedFrame> = None;
     for id in 1.. {
@@ -51,14 +55,14 @@ async fn read(stream: &mut Stream, id: u32) -> io::Result<OwnedFrame> {
                     Ok(OwnedFrame::copy(&frame))
                 } else {
                     Err(wrong(
-                        "something else than the answer to the opening".into(),
+                        "received an unexpected frame instead of the handshake response".into(),
                     ))
                 };
             }
             Ok(Decoded::Incomplete { .. }) => {}
             Ok(Decoded::TooLarge(frame)) => {
                 return Err(wrong(format!(
-                    "an answer to the opening of {} bytes",
+                    "the handshake response of {} bytes is too large",
                     frame.bytes
                 )));
             }
@@ -66,7 +70,7 @@ async fn read(stream: &mut Stream, id: u32) -> io::Result<OwnedFrame> {
         }
         let mut piece = [0; 512];
         match stream.read(&mut piece).await? {
-            0 => return Err(wrong("closed by the peer during the opening".into())),
+            0 => return Err(wrong("closed by the peer during the handshake".into())),
             count => bytes.extend_from_slice(&piece[..count]),
         }
     }

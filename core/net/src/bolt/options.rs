@@ -7,12 +7,12 @@ use super::client::ClientEvents;
 use super::{HandlerFactory, OpeningFactory};
 use crate::{ClientTls, ConnectionLimits};
 
-/// What both ends of a Bolt connection can set.
+/// Options that apply to both sides of a Bolt connection.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionOptions {
-    /// Longer frames are skipped and refused.
+    /// Maximum frame size. Larger frames are skipped and rejected.
     pub frame_bytes_max: usize,
-    /// Calls of this side that wait for an answer; one more fails at once.
+    /// Maximum number of pending outgoing calls. Further calls fail immediately.
     pub calls_max: usize,
 }
 
@@ -25,35 +25,35 @@ impl Default for SessionOptions {
     }
 }
 
-/// How a [`Client`](super::Client) connects and keeps its connections. Defaults are the original's
+/// Connection options of a [`Client`](super::Client). The defaults match SOFABolt
 /// (`sofastack/sofa-bolt:com/alipay/remoting/config/Configs.java`).
 #[derive(Clone)]
 pub struct ClientOptions {
     /// Frame and call limits.
     pub session: SessionOptions,
-    /// Bounds of each connection; the idle limit does not apply to clients, heartbeats do.
+    /// Limits of each connection. Clients rely on heartbeats instead of the idle timeout.
     pub limits: ConnectionLimits,
-    /// Connections to the address; calls go round.
+    /// Number of connections. Calls use them in round-robin order.
     pub connections: usize,
-    /// Connect at the first call instead of at once.
+    /// Connects on the first call instead of immediately.
     pub lazy: bool,
-    /// A connection must be made within this.
+    /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// First and largest wait between two attempts; doubled after each failure, with jitter of a half.
+    /// Initial and maximum reconnect backoff. It doubles after each failure, with up to 50% jitter.
     pub reconnect: (Duration, Duration),
-    /// A heartbeat is sent after so long without a byte.
+    /// Time without incoming data after which a heartbeat is sent.
     pub heartbeat_interval: Duration,
-    /// A heartbeat is lost after so long without its answer.
+    /// Time after which a heartbeat without a response counts as lost.
     pub heartbeat_timeout: Duration,
-    /// The connection is closed after so many lost heartbeats in a row.
+    /// Number of consecutive lost heartbeats after which the connection is closed.
     pub heartbeat_failures_max: u32,
-    /// Speak TLS.
+    /// TLS settings. `None` means plaintext.
     pub tls: Option<ClientTls>,
-    /// What is said on each connection before anything else, within the time that connecting may take.
+    /// Handshake to perform on each new connection. It counts toward the connect timeout.
     pub opening: Option<OpeningFactory>,
-    /// Answers requests that the server makes on the connection.
+    /// Handler for requests that the server sends on the connection.
     pub handler: Option<HandlerFactory>,
-    /// Is told what becomes of the connections.
+    /// Callback for connection events.
     pub events: Option<ClientEvents>,
 }
 

@@ -10,17 +10,17 @@ use tokio::time::Instant;
 
 use super::{CallError, OwnedFrame};
 
-/// Whether calls to a peer can go out now.
+/// Connection state of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PeerState {
-    /// Nothing has been tried yet, or an attempt is under way: calls wait for it.
+    /// No attempt has finished yet, or an attempt is in progress. Calls wait for it.
     Connecting = 0,
-    /// Connected.
+    /// The connection is established.
     Connected = 1,
-    /// Not connected: calls fail until the next attempt succeeds.
+    /// Disconnected. Calls fail until the next connection attempt.
     Down = 2,
-    /// Closed for good.
+    /// Permanently closed.
     Closed = 3,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Command {
     Oneway {
         frame: Vec<u8>,
     },
-    /// Nobody waits for this call any more.
+    /// The caller has dropped this call.
     Forget {
         id: u32,
     },
@@ -47,14 +47,14 @@ pub(super) enum Command {
 #[derive(Debug)]
 pub(super) struct PeerShared {
     pub(super) addr: SocketAddr,
-    /// This end of the last connection.
+    /// Local address of the latest connection.
     local: RwLock<Option<SocketAddr>>,
     state: AtomicU8,
     next_id: AtomicU32,
-    /// Calls sent or queued that have no answer yet.
+    /// Number of queued or sent calls that have no response yet.
     pub(super) calls: AtomicUsize,
     pub(super) calls_max: usize,
-    /// Oneway requests that wait in the mailbox.
+    /// Number of oneway requests queued in the mailbox.
     pub(super) oneways: AtomicUsize,
 }
 
@@ -84,7 +84,7 @@ impl PeerShared {
     }
 }
 
-/// A handle on the other end of a connection, to be used from any thread and any runtime.
+/// A handle for calling the remote side of a connection. It works on any thread and in any runtime.
 #[derive(Clone)]
 pub struct Peer {
     pub(super) shared: Arc<PeerShared>,
@@ -92,18 +92,18 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Address of the other end.
+    /// Returns the remote address.
     pub fn addr(&self) -> SocketAddr {
         self.shared.addr
     }
 
-    /// Address of this end of the connection, once there was one.
+    /// Returns the local address of the latest connection, if there has been one.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         let local = &self.shared.local;
         *local.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether calls can go out now.
+    /// Returns the connection state.
     pub fn state(&self) -> PeerState {
         match self.shared.state.load(Relaxed) {
             0 => PeerState::Connecting,
@@ -113,13 +113,13 @@ impl Peer {
         }
     }
 
-    /// Calls that have no answer yet.
+    /// Returns the number of calls that have no response yet.
     pub fn calls_in_flight(&self) -> usize {
         self.shared.calls.load(Relaxed)
     }
 
-    /// Sends the request that `write` puts into the buffer, whole frame with the id it is given, and waits for the
-    /// answer for at most `timeout`. Dropping the returned future forgets the call.
+    /// Sends a request and waits up to `timeout` for the response. `write` must append a complete
+    /// frame with the given ID. Dropping the returned future abandons the call.
     pub fn call(
         &self,
         timeout: Duration,
@@ -162,10 +162,11 @@ impl Peer {
         call
     }
 
-    /// Sends a request that is never answered. It goes out when there is a connection and is lost otherwise.
+    /// Sends a oneway request. It is dropped if no connection can be established.
     ///
     /// # Errors
-    /// When the connection is closed for good, too many wait to be sent, or `write` fails.
+    ///
+    /// Fails if the peer is permanently closed, the queue is full, or `write` fails.
     pub fn oneway(
         &self,
         write: impl FnOnce(&mut Vec<u8>, u32) -> Result<(), CallError>,
@@ -185,7 +186,7 @@ impl Peer {
             .map_err(|_| self.closed())
     }
 
-    /// Closes the connection once what was sent before is written, and never connects again.
+    /// Closes the connection permanently, after writing the requests that are already queued.
     pub fn close(&self) {
         let _ = self.commands.send(Command::Close);
     }
@@ -198,8 +199,8 @@ impl Peer {
     }
 }
 
-/// A call that waits for its answer.
-#[must_use = "a call does nothing for its caller unless it is awaited"]
+/// A future that resolves to a call's response.
+#[must_use = "await the call to receive its response"]
 pub struct Call {
     id: u32,
     peer: Peer,

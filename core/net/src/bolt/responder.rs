@@ -5,8 +5,8 @@ use diwan_bolt::{FrameTooLarge, FrameWriter, Head, Status};
 use crate::Connection;
 use crate::stats::Stats;
 
-/// Answers one request. Dropped without an answer, it answers a two-way request with status `ERROR`; a oneway
-/// request is never answered, whatever is called.
+/// Sends the response to one request. If it is dropped without responding, it sends the status
+/// `ERROR`. For a oneway request, nothing is ever sent.
 #[derive(Debug)]
 pub struct Responder {
     connection: Rc<Connection>,
@@ -25,22 +25,22 @@ impl Responder {
         }
     }
 
-    /// The head of the request.
+    /// Returns the head of the request.
     pub fn head(&self) -> &Head {
         &self.head
     }
 
-    /// Whether an answer is expected at all.
+    /// Returns false for a oneway request.
     pub fn wants_response(&self) -> bool {
         self.head.wants_response()
     }
 
-    /// The connection the request came on.
+    /// Returns the connection on which the request arrived.
     pub fn connection(&self) -> &Rc<Connection> {
         &self.connection
     }
 
-    /// The answer will come later: from now on the request counts as in flight.
+    /// Declares that the response will be sent later. The request counts as in flight until then.
     pub fn defer(&mut self) {
         if !self.counted {
             self.counted = true;
@@ -48,15 +48,16 @@ impl Responder {
         }
     }
 
-    /// Answers in another codec than the request's.
+    /// Sets the codec of the response, which defaults to the request's.
     pub fn use_codec(&mut self, codec: u8) {
         self.head.codec = codec;
     }
 
-    /// Answers with `status` and what `write` puts into the frame.
+    /// Sends a response with `status` and the content that `write` produces.
     ///
     /// # Errors
-    /// When a part is too long for a frame; nothing is sent then, and another answer can be given.
+    ///
+    /// Fails if a part is too long for a frame. Nothing is sent, so another response can follow.
     pub fn send<R>(
         &mut self,
         status: Status,
@@ -75,13 +76,13 @@ impl Responder {
         Ok(())
     }
 
-    /// Answers with a bare status.
+    /// Sends a response that has only a status.
     pub fn send_status(&mut self, status: Status) {
         // A frame without parts always fits.
         let _ = self.send(status, b"", |_| ());
     }
 
-    /// Answers that there is no capacity for this request; it has not begun.
+    /// Responds that the server is busy and has not executed the request.
     pub fn send_busy(&mut self) {
         Stats::add(&self.connection.stats().requests_busy, 1);
         self.send_status(Status::ServerThreadPoolBusy);

@@ -19,10 +19,10 @@ use super::{CallError, Handler, Incoming, OwnedFrame, Peer, Responder, SessionOp
 use crate::stats::Stats;
 use crate::{CloseReason, Connection, Received, Session};
 
-/// Commands from other threads, shared between the connections that follow each other on one client slot.
+/// Commands from other threads. Successive connections of one client slot share the mailbox.
 pub(super) type Mailbox = Rc<RefCell<mpsc::UnboundedReceiver<Command>>>;
 
-/// Heartbeats that a client sends.
+/// Heartbeat settings of a client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heartbeats {
     pub(super) interval: Duration,
@@ -30,20 +30,21 @@ pub(super) struct Heartbeats {
     pub(super) failures_max: u32,
 }
 
-/// One Bolt connection of either end.
+/// A Bolt connection, on either the client or the server side.
 pub(super) struct BoltSession {
     connection: Rc<Connection>,
     handler: Option<Rc<dyn Handler>>,
     options: SessionOptions,
-    /// Outgoing calls; a server's connection has none until a handler asks for its peer.
+    /// Outgoing calls. On a server connection, it is `None` until a handler requests its peer.
     calls: Option<Calls>,
     heartbeats: Option<HeartbeatState>,
-    /// Requests that came while the server is stopping, and when the first of them did.
+    /// Requests that arrived while the server is stopping. `held_since` is the arrival time of the
+    /// first.
     held: Vec<Responder>,
     held_since: Option<Instant>,
 }
 
-/// Busy answers of a stopping server are held back for at most so long.
+/// Maximum time for which a stopping server delays its busy responses.
 const HOLD: Duration = Duration::from_secs(1);
 
 struct Calls {
@@ -51,7 +52,7 @@ struct Calls {
     commands: mpsc::WeakUnboundedSender<Command>,
     mailbox: Mailbox,
     pending: HashMap<u32, PendingCall>,
-    /// Deadlines of calls, answered ones among them until they come up or are too many.
+    /// Call deadlines. Entries of completed calls stay until they expire or are compacted.
     deadlines: BinaryHeap<Reverse<(Instant, u32)>>,
 }
 
@@ -62,7 +63,7 @@ struct PendingCall {
 
 struct HeartbeatState {
     rule: Heartbeats,
-    /// Id and deadline of the heartbeat that is under way.
+    /// ID and deadline of the heartbeat in flight.
     waiting: Option<(u32, Instant)>,
     failures: u32,
     next: Instant,
@@ -124,9 +125,10 @@ impl BoltSession {
         let stats = self.connection.stats();
         let mut responder = Responder::new(self.connection.clone(), frame.head);
         if self.connection.is_draining() && responder.wants_response() {
-            // To be refused with the one status on which the original's client goes to another server. It does so at
-            // once, and would come back here by chance: so the refusal is held until the connection can close with
-            // it, when every caller of the connection waits and nothing is on its way.
+            // Reject with "busy", the only status on which SOFARPC's Java client fails over. It
+            // retries immediately and might pick this server again. So delay the rejection until
+            // the connection can close with it, when all of its callers are waiting and nothing is
+            // in flight.
             Stats::add(&stats.requests_draining, 1);
             self.held.push(responder);
             self.held_since.get_or_insert(self.connection.now());
@@ -179,7 +181,7 @@ impl BoltSession {
         }
     }
 
-    /// Answers for a frame that is too large to be read.
+    /// Rejects a frame that exceeds the size limit.
     fn refuse(&mut self, refused: RefusedFrame) {
         Stats::add(&self.connection.stats().frames_too_large, 1);
         let (addr, bytes, limit) = (
@@ -187,7 +189,7 @@ impl BoltSession {
             refused.bytes,
             self.options.frame_bytes_max,
         );
-        tracing::warn!(remote = %addr, id = refused.head.id, bytes, limit, "frame refused: too large");
+        tracing::warn!(remote = %addr, id = refused.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
         if refused.head.wants_response() {
             Responder::new(self.connection.clone(), refused.head)
                 .send_status(Status::ServerDeserialException);
@@ -215,7 +217,7 @@ impl BoltSession {
         if state.failures >= state.rule.failures_max {
             return Err(CloseReason::Heartbeat(state.failures));
         }
-        // Bytes that came since are as good as an answer.
+        // Any received data shows that the peer is alive, so postpone the heartbeat.
         let quiet_until = self.connection.last_read() + state.rule.interval;
         if quiet_until > state.next && state.failures == 0 {
             state.next = quiet_until;
@@ -309,7 +311,7 @@ impl Session for BoltSession {
             }));
         }
         if self.heartbeats.is_none() {
-            // A server's connection does not come back.
+            // A server connection never reconnects.
             calls.shared.set_state(PeerState::Closed);
             calls.mailbox.borrow_mut().close();
         }
@@ -372,7 +374,7 @@ impl Calls {
                             bytes: waiting,
                         }));
                     } else if !reply.is_closed() {
-                        // A call that nobody waits for any more is not worth sending.
+                        // Send only calls whose caller is still waiting.
                         self.pending.insert(id, PendingCall { reply, timeout });
                         self.deadlines.push(Reverse((deadline, id)));
                         connection.write(|outbox| outbox.push(frame));
@@ -400,9 +402,9 @@ impl Calls {
         }
     }
 
-    /// Fails the calls whose time is over; says when the next one's is.
+    /// Fails the calls that have timed out, and returns the next deadline.
     fn expire(&mut self, now: Instant, connection: &Connection) -> Option<Instant> {
-        // Answered calls leave their deadline behind.
+        // Remove the deadlines of completed calls once too many have accumulated.
         if self.deadlines.len() > 1024 + 2 * self.pending.len() {
             self.deadlines
                 .retain(|Reverse((_, id))| self.pending.contains_key(id));

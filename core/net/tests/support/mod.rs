@@ -1,4 +1,4 @@
-//! A Bolt server with a handler for every kind of answer, and a raw client socket.
+//! Test support: a Bolt server that can produce every kind of response, and a raw client socket.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 
 pub const ANY: &str = "127.0.0.1:0";
 
-/// Does what the class of the request says.
+/// A handler that performs the action named by the request's class.
 pub struct Actions;
 
 impl Handler for Actions {
@@ -112,7 +112,7 @@ pub async fn call_within(
     Ok(answer.frame().content.to_vec())
 }
 
-/// A client without manners: bytes as the test wants them.
+/// A raw client that sends arbitrary bytes.
 pub struct Raw {
     stream: TcpStream,
     received: Vec<u8>,
@@ -127,11 +127,11 @@ impl Raw {
     }
 
     pub async fn send(&mut self, bytes: &[u8]) {
-        // The server may have closed already: what it said before is what the test looks at.
+        // Ignore errors: the server may have closed already, and tests check what it sent before.
         let _ = self.stream.write_all(bytes).await;
     }
 
-    /// Id, status and content of the next frame; `None` when the server closes.
+    /// Returns the ID, status and content of the next frame, or `None` when the server closes.
     pub async fn receive(&mut self) -> Option<(u32, u16, Vec<u8>)> {
         loop {
             match decode(&self.received, 1 << 30).unwrap() {

@@ -103,7 +103,7 @@ async fn cases(run: &mut Run, prefix: &str, caller: &Caller) {
             .greet(caller.head, GREETING_CLASS, &greeting, short)
             .await;
         let text = outcome.err().unwrap_or_else(|| "an answer".into());
-        is_true(&text, text.contains("no answer within"))?;
+        is_true(&text, text.contains("no response within"))?;
         sleep(Duration::from_millis(500)).await;
         equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
     })
