@@ -1,5 +1,6 @@
-//! `/actuator`: what operators and their tools ask an application, in the JSON of SOFABoot and Spring.
-//! (sofastack/sofa-boot:sofa-boot-project/sofa-boot-actuator; spring-projects/spring-boot:spring-boot-project/spring-boot-actuator)
+//! The `/actuator` endpoints for operators and monitoring tools. Responses use the JSON formats of
+//! SOFABoot and Spring Boot. (sofastack/sofa-boot:sofa-boot-project/sofa-boot-actuator;
+//! spring-projects/spring-boot:spring-boot-project/spring-boot-actuator)
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -22,35 +23,35 @@ use crate::log::{Levels, ROOT};
 use crate::metrics;
 use crate::settings::Framework;
 
-/// How far an application is.
+/// Lifecycle phase of an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Checks and callbacks are under way.
+    /// Startup health checks and `on_ready` callbacks are in progress.
     Starting,
-    /// Its services are published, unless a check fails.
+    /// The services are published, unless a required health check is failing.
     Serving,
-    /// It has been told to end.
+    /// The application has received a shutdown signal.
     Stopping,
 }
 
-/// What the answers are made of. Cheap to clone.
+/// Application state that the actuator endpoints report. Cheap to clone.
 #[derive(Clone)]
 pub struct Facts {
-    /// Who it is.
+    /// Framework settings, including the application's name and version.
     pub framework: Arc<Framework>,
-    /// Its checks.
+    /// The application's health checks.
     pub checks: Checks,
-    /// The levels of its log, if they can be changed.
+    /// Handle for changing log levels. `None` if the application installed its own subscriber.
     pub levels: Option<Levels>,
-    /// How far it is.
+    /// Current lifecycle phase.
     pub phase: watch::Receiver<Phase>,
-    /// Its services.
+    /// The RPC server that hosts the application's services.
     pub server: Weak<Server>,
-    /// When it was started.
+    /// Time at which the application started.
     pub began: Instant,
 }
 
-/// What Spring's tools look for.
+/// Content type that Spring Boot Actuator clients expect.
 const JSON: &str = "application/vnd.spring-boot.actuator.v3+json";
 
 fn answer(code: StatusCode, body: Value) -> Response {
@@ -62,7 +63,7 @@ fn answer(code: StatusCode, body: Value) -> Response {
         .into_response()
 }
 
-/// The routes below `/actuator`, for any server of axum's.
+/// Returns the `/actuator` routes, which can be mounted on any axum server.
 pub fn router(facts: Facts) -> Router {
     Router::new()
         .route("/actuator/readiness", get(readiness))
@@ -162,7 +163,8 @@ async fn health(State(facts): State<Facts>) -> Response {
 async fn health_group(State(facts): State<Facts>, Path(group): Path<String>) -> Response {
     let is_ready = facts.checks.is_up() && *facts.phase.borrow() == Phase::Serving;
     match group.as_str() {
-        // A sick database is no reason to kill a healthy program.
+        // Liveness ignores health checks: a failing database is no reason to restart a healthy
+        // process.
         "liveness" => answer(StatusCode::OK, json!({ "status": "UP" })),
         "readiness" if is_ready => answer(StatusCode::OK, json!({ "status": "UP" })),
         "readiness" => answer(
@@ -225,7 +227,7 @@ async fn rpc(State(facts): State<Facts>) -> Response {
 fn describe_level(levels: &Levels, name: &str) -> Value {
     let all = levels.all();
     let upper = |level: &String| level.to_uppercase();
-    // The longest beginning that has a level.
+    // The effective level is that of the longest target prefix that has a level.
     let mut known = all.iter().filter(|(target, _)| {
         let rest = name.strip_prefix(target.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
@@ -237,7 +239,8 @@ fn describe_level(levels: &Levels, name: &str) -> Value {
     })
 }
 
-const OWN_LOG: &str = "the application has a log of its own";
+const OWN_LOG: &str =
+    "log levels are unavailable: the application installed its own tracing subscriber";
 
 async fn loggers(State(facts): State<Facts>) -> Response {
     let Some(levels) = &facts.levels else {
@@ -276,12 +279,13 @@ async fn set_logger(
     let Some(levels) = &facts.levels else {
         return answer(StatusCode::NOT_FOUND, json!({ "error": OWN_LOG }));
     };
-    // Spring's tools give it several content types.
+    // Parse the body regardless of its content type, because Spring's tools send several different
+    // types.
     let set = serde_json::from_slice(&body).map_err(|error| error.to_string());
     let set = set.and_then(|level: Level| levels.set(&name, level.configured_level.as_deref()));
     match set {
         Ok(()) => {
-            tracing::info!(target: "diwan_boot", logger = name, "level changed");
+            tracing::info!(target: "diwan_boot", logger = name, "log level changed");
             StatusCode::NO_CONTENT.into_response()
         }
         Err(why) => answer(StatusCode::BAD_REQUEST, json!({ "error": why })),

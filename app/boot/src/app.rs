@@ -1,4 +1,4 @@
-//! What an application is made of.
+//! The [`App`] builder, which collects an application's services, health checks and callbacks.
 
 use std::error::Error;
 use std::future::Future;
@@ -10,18 +10,19 @@ use diwan_rpc::server::{HealthCheck, Published, ServerFilter};
 use crate::checks::{Check, CheckOptions};
 use crate::settings::Framework;
 
-/// Any error ends the start.
+/// Result of a startup step. Any error aborts startup.
 pub type Result<T, E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
 
 pub(crate) type Callback =
     Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = Result<()>> + Send>> + Send>;
 
-/// An application: given with its settings, and returned with what it offers.
-#[must_use = "return it: nothing is served otherwise"]
+/// An application builder. The start function receives it with the loaded settings, adds services
+/// and health checks, and returns it.
+#[must_use = "return the `App` from the start function, or nothing is served"]
 pub struct App<S = ()> {
-    /// What the application reads from its file and the environment.
+    /// The application's own settings, read from the settings file and the environment.
     pub settings: S,
-    /// The same for what every application has.
+    /// Framework settings that are common to all applications.
     pub framework: Framework,
     pub(crate) parts: Parts,
 }
@@ -60,32 +61,35 @@ impl<S> App<S> {
         }
     }
 
-    /// Serves a service, once all checks that are required have passed.
+    /// Adds a service. It is published once all required health checks have passed.
     pub fn serve(self, service: impl Into<Published>) -> App {
         self.with(|parts| parts.services.push(service.into()))
     }
 
-    /// Goes on asking this check: while it fails the services are off the registries' lists.
+    /// Adds a health check that runs periodically. While it fails, the services are deregistered
+    /// from the registry.
     pub fn check(self, check: impl HealthCheck) -> App {
         self.check_with(check, CheckOptions::default())
     }
 
-    /// The same, with its own timeout and tries, or for information only.
+    /// Adds a health check with custom options, such as a timeout, a failure threshold or
+    /// informational-only status.
     pub fn check_with(self, check: impl HealthCheck, options: CheckOptions) -> App {
         self.with(|parts| parts.checks.push(Check::new(check, options)))
     }
 
-    /// A filter around every call.
+    /// Adds a filter that runs around every incoming call.
     pub fn filter(self, filter: impl ServerFilter) -> App {
         self.with(|parts| parts.filters.push(Box::new(|server| server.filter(filter))))
     }
 
-    /// Limits, threads and TLS of the services' port.
+    /// Sets the limits, threads and TLS options of the RPC server.
     pub fn server(self, options: ServerOptions) -> App {
         self.with(|parts| parts.server = Some(options))
     }
 
-    /// Is carried out once all checks have passed, before the services are published; an error ends the start.
+    /// Adds a callback that runs after all required health checks have passed and before the
+    /// services are published. An error from the callback aborts startup.
     pub fn on_ready<F>(
         self,
         name: impl Into<String>,
@@ -98,7 +102,8 @@ impl<S> App<S> {
         self.with(|parts| parts.ready.push((name.into(), callback)))
     }
 
-    /// Is carried out at the end, when no call is under way any more; the last one first.
+    /// Adds a callback that runs at shutdown, after in-flight calls have finished. Callbacks run in
+    /// reverse order of registration.
     pub fn on_stop<F>(
         self,
         name: impl Into<String>,
@@ -111,7 +116,7 @@ impl<S> App<S> {
         self.with(|parts| parts.stopped.push((name.into(), callback)))
     }
 
-    /// More pages for operators, beside `/actuator`.
+    /// Adds HTTP routes to the admin port, next to `/actuator`.
     pub fn routes(self, routes: axum::Router) -> App {
         self.with(|parts| {
             let before = parts.routes.take().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Health checks that go on for as long as the application runs.
+//! Health checks that run periodically for the lifetime of the application.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,23 +11,24 @@ use tokio::task::JoinHandle;
 
 use crate::thread;
 
-/// Between two tries before the first one that passes.
+/// Delay between attempts at startup, until a check passes for the first time.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// So many of those; then it is asked as one that fails.
+/// Number of fast attempts at startup. After that, the check is retried at the rate of a failing
+/// check.
 const FIRST_TRIES: u32 = 20;
-/// Between two tries while it fails.
+/// Maximum delay between attempts while a check is failing.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How a check is asked.
+/// Options that control how a health check runs.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckOptions {
-    /// An answer that takes longer is a failure.
+    /// Maximum duration of one attempt. A slower attempt counts as a failure.
     pub timeout: Duration,
-    /// It is down after so many failures in a row.
+    /// Number of consecutive failures after which the check is down.
     pub tries: u32,
-    /// Pause after one that passed.
+    /// Delay after a successful attempt.
     pub every: Duration,
-    /// Without it nothing is served.
+    /// Whether the check must be up for the services to be published.
     pub required: bool,
 }
 
@@ -42,7 +43,7 @@ impl Default for CheckOptions {
     }
 }
 
-/// A check with how it is asked.
+/// A health check together with its options.
 #[derive(Clone)]
 pub struct Check {
     check: Arc<dyn HealthCheck>,
@@ -50,14 +51,14 @@ pub struct Check {
 }
 
 impl Check {
-    /// Of any health check.
+    /// Combines a health check with its options.
     pub fn new(check: impl HealthCheck, options: CheckOptions) -> Self {
         let check = Arc::new(check);
         Self { check, options }
     }
 }
 
-/// Makes a health check of a function.
+/// Creates a health check from an async function.
 pub fn check<F>(
     name: impl Into<String>,
     ask: impl Fn() -> F + Send + Sync + 'static,
@@ -90,31 +91,33 @@ where
     }
 }
 
-/// What is known of a check.
+/// Current status of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckState {
-    /// Its name.
+    /// Name of the check.
     pub name: String,
-    /// Whether nothing is served without it.
+    /// Whether the check must be up for the services to be published.
     pub required: bool,
-    /// It has passed, and has not failed too often since.
+    /// Whether the check has passed at least once and is below its threshold of consecutive
+    /// failures.
     pub is_up: bool,
-    /// What it said last, if that was no success; it may be up yet.
+    /// Error of the latest attempt, if it failed. The check may still be up.
     pub problem: Option<String>,
 }
 
-/// Checks that go on. Cheap to clone.
+/// Handle to a set of running health checks. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Checks(watch::Receiver<Vec<CheckState>>);
 
 impl Checks {
-    /// Begins to ask them, in a runtime of tokio's. It ends with the last clone.
+    /// Starts the checks on the current Tokio runtime. They stop when the last clone of the handle
+    /// is dropped.
     pub fn start(checks: Vec<Check>) -> Self {
         let states = checks.iter().map(|check| CheckState {
             name: check.check.name().to_owned(),
             required: check.options.required,
             is_up: false,
-            problem: Some("not asked yet".to_owned()),
+            problem: Some("the check has not run yet".to_owned()),
         });
         let (tell, states) = watch::channel(states.collect());
         let tell = Arc::new(tell);
@@ -124,17 +127,18 @@ impl Checks {
         Self(states)
     }
 
-    /// All of them.
+    /// Returns the current status of every check.
     pub fn states(&self) -> Vec<CheckState> {
         self.0.borrow().clone()
     }
 
-    /// Whether all that are required are up.
+    /// Returns true if all required checks are up.
     pub fn is_up(&self) -> bool {
         is_up(&self.0.borrow())
     }
 
-    /// Waits until all that are required are up, or one of them is not.
+    /// Waits until all required checks are up (`wanted` is true) or until one of them is down
+    /// (`wanted` is false).
     pub async fn until(&self, wanted: bool) {
         let mut states = self.0.clone();
         if states
@@ -142,7 +146,8 @@ impl Checks {
             .await
             .is_err()
         {
-            // There are none, or they have ended: nothing changes any more.
+            // There are no checks, or all check tasks have exited, so the status can no longer
+            // change.
             if self.is_up() != wanted {
                 std::future::pending::<()>().await;
             }
@@ -175,7 +180,7 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
                 (false, true) => tracing::info!(check = name, "passed"),
                 (true, false) => tracing::warn!(check = name, problem, "failed"),
                 _ if !has_passed && state.problem != problem => {
-                    tracing::warn!(check = name, problem, "has not passed yet");
+                    tracing::warn!(check = name, problem, "health check has not passed yet");
                 }
                 _ => {}
             }
@@ -192,13 +197,14 @@ async fn go_on(check: Check, place: usize, tell: Arc<watch::Sender<Vec<CheckStat
     }
 }
 
-/// On a thread of its own: a check that panics, hangs or blocks is one that has failed. While a try blocks there is no other.
+/// Runs one attempt on a separate thread, so a check that panics, hangs or blocks is reported as
+/// failed. No new attempt starts while the previous one is still blocking.
 async fn ask(
     check: &Check,
     unfinished: &mut Option<JoinHandle<Option<Result<(), String>>>>,
 ) -> Result<(), String> {
     let timeout = check.options.timeout;
-    let late = || format!("no answer within {timeout:?}");
+    let late = || format!("the check timed out after {timeout:?}");
     let (_waits, given_up) = oneshot::channel::<()>();
     unfinished.take_if(|task| task.is_finished());
     let task = unfinished.get_or_insert_with(|| {

@@ -1,12 +1,19 @@
-//! Starts a service and stops it, as SOFABoot does for Java: settings, log, traces, ports, health checks, callbacks, then registries; and back at
-//! SIGTERM. `#[diwan::main]` makes a program of a function from [`App`] to [`App`].
+//! Application startup and shutdown, modelled on SOFABoot.
 //!
-//! There is no container: what a part needs is an argument of it, so that what is missing does not compile. Each piece works without the others:
-//! [`settings`], [`log`], [`Checks`], [`actuator::router`].
+//! Startup loads the settings, sets up logging and tracing, binds the ports, runs health checks and
+//! callbacks, and then registers the services. SIGTERM reverses these steps. Start reading at
+//! [`App`]: `#[diwan::main]` turns a function from [`App`] to [`App`] into a `main` function.
 //!
-//! # Why it is so
-//! - Health checks go on after the start: a service whose database goes away leaves the registry, and comes back with it. SOFABoot looks once.
-//! - The last instance stays: a sick one answers better than none.
+//! There is no dependency injection container. Dependencies are passed as arguments, so a missing
+//! one is a compile error. Each component can be used on its own: [`settings`], [`log`],
+//! [`Checks`], [`actuator::router`].
+//!
+//! # Design
+//!
+//! - Health checks keep running after startup. A service that loses its database is deregistered,
+//!   and is registered again when the database recovers. SOFABoot checks only once.
+//! - The last instance of a service stays registered, because an unhealthy instance is better than
+//!   none.
 
 #![warn(missing_docs)]
 

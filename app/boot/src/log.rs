@@ -1,5 +1,5 @@
-//! The log: lines on standard error, whose levels can be changed while the application runs. A subscriber of `tracing` that the application
-//! installed itself stays.
+//! Logging to standard error, with levels that can be changed at run time. If the application has
+//! installed its own `tracing` subscriber, that subscriber is kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,16 +12,17 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::settings::Format;
 
-/// How SOFABoot and Spring call the level that counts where no other does.
+/// Name of the root logger in SOFABoot and Spring. Its level applies to all targets that have no
+/// level of their own.
 pub const ROOT: &str = "ROOT";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 type Apply = Arc<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
-/// The levels that count. Cheap to clone.
+/// Handle for reading and changing the current log levels. Cheap to clone.
 #[derive(Clone)]
 pub struct Levels {
-    /// By target.
+    /// Log level of each target.
     levels: Arc<Mutex<BTreeMap<String, String>>>,
     apply: Apply,
 }
@@ -32,9 +33,12 @@ impl fmt::Debug for Levels {
     }
 }
 
-/// Begins to log. `RUST_LOG` counts more than `level`. None if the application has its own subscriber.
+/// Installs the log subscriber. `RUST_LOG` takes precedence over `level`. Returns `None` if the
+/// application has already installed a subscriber.
+///
 /// # Errors
-/// `level` is none.
+///
+/// Fails if `level` or `RUST_LOG` is invalid.
 pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     let set = std::env::var("RUST_LOG").unwrap_or_default();
     let levels = if set.is_empty() {
@@ -42,7 +46,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     } else {
         parse(&with_levels(&set)).map_err(|why| format!("RUST_LOG: {why}"))?
     };
-    // Both forms are types of their own.
+    // A macro is needed because the text and JSON subscribers have different types.
     macro_rules! install {
         ($lines:expr) => {{
             let lines = $lines
@@ -68,7 +72,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     Ok(installed.ok().map(|()| Levels { levels, apply }))
 }
 
-/// In `RUST_LOG` a target alone wants all its lines.
+/// Expands each bare target to `target=trace`, which is its meaning in `RUST_LOG`.
 fn with_levels(text: &str) -> String {
     let parts = text.split(',').map(str::trim).map(|part| {
         let is_level = LEVELS.contains(&&*part.to_lowercase());
@@ -81,7 +85,7 @@ fn with_levels(text: &str) -> String {
     parts.collect::<Vec<String>>().join(",")
 }
 
-/// `info,shop=debug`.
+/// Parses a level specification such as `info,shop=debug`.
 fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut levels = BTreeMap::from([(ROOT.to_owned(), "error".to_owned())]);
     for part in text
@@ -93,7 +97,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         let level = level.to_lowercase();
         if !LEVELS.contains(&&*level) {
             return Err(format!(
-                "`{part}` is no level: want {}, or TARGET=LEVEL",
+                "invalid log level `{part}`: expected {}, or TARGET=LEVEL",
                 LEVELS.join(", ")
             ));
         }
@@ -116,21 +120,25 @@ impl Levels {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// By target; [`ROOT`] for the rest.
+    /// Returns the level of each target. The [`ROOT`] entry applies to all other targets.
     pub fn all(&self) -> BTreeMap<String, String> {
         self.lock().clone()
     }
 
-    /// Sets the level of a target (`shop::db`), or takes it back.
+    /// Sets the log level of a target such as `shop::db`. `None` removes the target's level.
+    ///
     /// # Errors
-    /// There is no such level, or the target is none.
+    ///
+    /// Fails if the level or the target is invalid, or on an attempt to remove the root level.
     pub fn set(&self, target: &str, level: Option<&str>) -> Result<(), String> {
         let is_plain =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':' | b'-');
         if target.is_empty() || target.len() > 200 || !target.bytes().all(is_plain) {
-            return Err("a target is a crate or module, such as shop::db".to_owned());
+            return Err(
+                "invalid log target: expected a crate or module path, such as shop::db".to_owned(),
+            );
         }
-        // As Spring's.
+        // The name of the root logger is case-insensitive, as in Spring.
         let target = if target.eq_ignore_ascii_case(ROOT) {
             ROOT
         } else {
@@ -148,7 +156,7 @@ impl Levels {
             None => drop(changed.remove(target).filter(|_| target != ROOT)),
         }
         if level.is_none() && target == ROOT {
-            return Err("the level of all others can be changed, but not taken back".to_owned());
+            return Err("the root log level can be changed but not removed".to_owned());
         }
         (self.apply)(filter(&changed)?)?;
         *levels = changed;

@@ -1,4 +1,4 @@
-//! What an application counts, by name.
+//! Built-in application metrics for the actuator endpoints.
 
 use std::sync::Weak;
 use std::time::Instant;
@@ -6,7 +6,7 @@ use std::time::Instant;
 use diwan_metrics::{Format, Meter};
 use diwan_rpc::Server;
 
-/// A value with its name in Spring's metrics, whether it only grows, and what it is.
+/// A metric value with its Spring-style name. `is_total` marks a monotonic counter.
 pub(crate) struct Metric {
     pub(crate) name: String,
     pub(crate) is_total: bool,
@@ -39,7 +39,7 @@ pub(crate) fn all(began: Instant, server: &Weak<Server>) -> Vec<Metric> {
     metrics
 }
 
-/// As Prometheus reads them, with all that the process's meter has.
+/// Renders `metrics` and all metrics of the global meter in a Prometheus exposition format.
 pub(crate) fn text(metrics: &[Metric], app: &str, format: Format) -> String {
     let readings = Meter::global().readings();
     for metric in metrics {

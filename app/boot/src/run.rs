@@ -1,4 +1,4 @@
-//! The order in which an application starts and stops.
+//! The startup and shutdown sequence of an application.
 
 use std::future::Future;
 use std::io;
@@ -26,20 +26,24 @@ use crate::log::{self, Levels};
 use crate::settings::{self, Framework};
 use crate::thread;
 
-/// Where operators ask, and how many ports behind it are tried.
+/// Default admin port. If it is in use, the following ports are tried, up to `ADMIN_PORTS` in
+/// total.
 const ADMIN_PORT: u16 = 8780;
 const ADMIN_PORTS: u16 = 100;
-/// One that has left the registry looks so often whether it is the last: well within the notice of another that stops.
+/// Interval at which a deregistered instance checks whether it has become the last provider. It is
+/// much shorter than the notice period of another instance that is shutting down.
 const AWAY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Runs an application until it is told to stop: what `#[diwan::main]` makes of a function. The exit code is 0 if it was stopped, 1 if it could
-/// not start, 2 if its settings are wrong.
+/// Runs an application until it receives SIGTERM or SIGINT. `#[diwan::main]` expands to a call of
+/// this function.
+///
+/// The exit code is 0 after a shutdown, 1 if startup failed, and 2 if the settings are invalid.
 pub fn run<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     name: &str,
     version: &str,
     start: impl FnOnce(App<S>) -> F,
 ) -> ExitCode {
-    // Two: a task that blocks its thread does not block the stop.
+    // Use two workers, so that a task that blocks one thread cannot block shutdown.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -49,7 +53,7 @@ pub fn run<S: DeserializeOwned, F: Future<Output = Result<App>>>(
         Err(error) => return wrong(&error),
     };
     let code = runtime.block_on(run_async(name, version, start));
-    // What blocks a thread ends with the process.
+    // Do not wait for blocked threads. They are terminated when the process exits.
     runtime.shutdown_background();
     code
 }
@@ -59,7 +63,10 @@ fn wrong(why: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// [`run`] on a Tokio runtime of the application's own. End that by `shutdown_background`: its drop waits for checks and callbacks that block.
+/// Like [`run`], but on the application's own Tokio runtime.
+///
+/// Shut that runtime down with `shutdown_background`, because dropping it waits for blocked health
+/// checks and callbacks.
 pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
     name: &str,
     version: &str,
@@ -100,7 +107,8 @@ impl Signals {
     }
 }
 
-/// The last spans reach their node within this, or are lost.
+/// Timeout for exporting the remaining spans at shutdown. Spans that are not exported in time are
+/// lost.
 const TRACES_WITHIN: Duration = Duration::from_secs(2);
 
 async fn live<S, F: Future<Output = Result<App>>>(
@@ -122,7 +130,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
             .connect(options)
             .map_err(|error| format!("trace.node = {node:?}: {error}"))?;
     } else if app.framework.trace.logs.is_some() {
-        tracing::warn!("trace.logs: none are written without trace.node");
+        tracing::warn!("trace.logs is ignored because trace.node is not set");
     }
     let watchdog = tokio::spawn(exit_after(Signals::new()?, within));
     let app = tokio::select! {
@@ -149,7 +157,8 @@ async fn live<S, F: Future<Output = Result<App>>>(
     let (phase, phases) = watch::channel(Phase::Starting);
     let (open, gate) = watch::channel(false);
 
-    // Ports: one that is taken ends the start before anything else happens.
+    // Bind the ports first, so that a port that is in use aborts startup before anything else
+    // happens.
     let admin = if framework.admin.enabled {
         Some(listen(framework.admin.listen).await?)
     } else {
@@ -228,63 +237,73 @@ async fn live<S, F: Future<Output = Result<App>>>(
     phase.send_replace(Phase::Stopping);
     tracing::info!(app = framework.app.name, "stopping");
     let stop = async {
-        // A registry that is silent and a call that does not end must leave the callbacks their time.
+        // Reserve time for the `on_stop` callbacks, in case the registry is unresponsive or a call
+        // never finishes.
         let share = within * if stopped.is_empty() { 4 } else { 3 } / 4;
         let stopping = tokio::spawn(stop_server(server, share));
         if timeout(share, stopping).await.is_err() {
-            tracing::warn!(within = ?share, "the server has not stopped yet");
+            tracing::warn!(within = ?share, "the RPC server did not stop in time; continuing shutdown");
         }
         for (name, callback) in stopped.into_iter().rev() {
             if let Err(error) = call(callback).await {
-                tracing::warn!(name, %error, "failed while stopping");
+                tracing::warn!(name, %error, "on_stop callback failed");
             }
         }
     };
     tokio::select! {
         ended = timeout(within, stop) => if ended.is_err() {
-            tracing::warn!(?within, "not everything that had begun was finished");
+            tracing::warn!(?within, "shutdown timed out with work still in progress");
         },
-        () = signals.next() => tracing::warn!("asked twice: stopped at once"),
+        () = signals.next() => tracing::warn!("received a second shutdown signal; exiting immediately"),
     }
-    // Nothing else is left to be done by this thread.
+    // Blocking is acceptable here, because this thread has no other work left.
     diwan_trace::Tracer::global().close(TRACES_WITHIN);
     was_started.map(drop).map_err(Into::into)
 }
 
-/// Ends the process if it is told to stop while the application's function blocks its thread.
+/// Exits the process if a shutdown signal arrives while the application's start function is
+/// blocking its thread.
 async fn exit_after(mut signals: Signals, within: Duration) {
     signals.next().await;
     sleep(within).await;
-    tracing::warn!(?within, "the start blocks: stopped without it");
+    tracing::warn!(
+        ?within,
+        "the start function is still blocking after the shutdown signal; exiting"
+    );
     std::process::exit(0);
 }
 
-/// On a thread of its own, so that one that blocks or panics holds up no stop. It is given up with its caller.
+/// Runs a callback on a separate thread, so that it cannot delay shutdown by blocking or panicking.
+/// Dropping the returned future cancels the callback.
 async fn call(callback: Callback) -> Result<()> {
     let (_waits, given_up) = oneshot::channel::<()>();
     match thread::spawn(given_up, async { callback().await }).await {
         Ok(result) => result.unwrap_or(Ok(())),
-        Err(_) => Err("it panicked".into()),
+        Err(_) => Err("the callback panicked".into()),
     }
 }
 
-/// Leaves the registries while a check that is required fails, and comes back.
+/// Deregisters the services while a required health check is failing, and registers them again when
+/// it recovers.
 async fn follow(checks: &Checks, server: &Server) {
     loop {
         checks.until(false).await;
-        tracing::warn!("a check that is required fails: leaving the registry");
+        tracing::warn!("a required health check is failing; deregistering the services");
         tokio::select! {
             () = stay_away(server) => {}
             () = checks.until(true) => {}
         }
         match server.return_to_registries() {
-            Ok(()) => tracing::info!("all checks pass again: back in the registry"),
-            Err(error) => tracing::error!(%error, "not back in the registry"),
+            Ok(()) => {
+                tracing::info!("all required health checks pass again; the services are registered")
+            }
+            Err(error) => tracing::error!(%error, "failed to register the services again"),
         }
     }
 }
 
-/// Others come and go meanwhile: whether this one is the last is asked again and again.
+/// Keeps the services deregistered, except those that have no other provider. The check is repeated
+/// because other providers can start and stop at any time.
 async fn stay_away(server: &Server) {
     let mut before = Vec::new();
     loop {
@@ -292,7 +311,7 @@ async fn stay_away(server: &Server) {
         if !only.is_empty() && only != before {
             tracing::warn!(
                 services = only.join(", "),
-                "stays in the registry, for nobody else offers it"
+                "keeping the services registered because they have no other provider"
             );
         }
         before = only;
@@ -301,7 +320,7 @@ async fn stay_away(server: &Server) {
 }
 
 async fn stop_server(mut server: Arc<Server>, within: Duration) {
-    // Whoever asks for metrics just now holds it for a moment.
+    // A concurrent metrics request may briefly hold a reference to the server.
     loop {
         match Arc::try_unwrap(server) {
             Ok(server) => return server.stop(within).await,
@@ -324,7 +343,7 @@ fn registry(framework: &Framework) -> Result<Option<RegistryClient>> {
     Ok(Some(RegistryClient::start(options)?))
 }
 
-/// The address that was set, or the first default one that is free.
+/// Binds the configured admin address or, if there is none, the first free default port.
 async fn listen(set: Option<SocketAddr>) -> Result<TcpListener> {
     if let Some(at) = set {
         let listener = TcpListener::bind(at).await;
@@ -337,10 +356,13 @@ async fn listen(set: Option<SocketAddr>) -> Result<TcpListener> {
             Err(error) => last = error,
         }
     }
-    Err(format!("admin.listen: no port from {ADMIN_PORT} on is free: {last}").into())
+    Err(
+        format!("admin.listen: no free port in the default range starting at {ADMIN_PORT}: {last}")
+            .into(),
+    )
 }
 
-/// Opens once all checks and callbacks are done.
+/// A health check that passes once all startup checks and callbacks have completed.
 struct Gate(watch::Receiver<bool>);
 
 impl HealthCheck for Gate {
@@ -354,7 +376,7 @@ impl HealthCheck for Gate {
             let opened = gate.wait_for(|is_open| *is_open).await;
             opened
                 .map(drop)
-                .map_err(|_| "the start was given up".to_owned())
+                .map_err(|_| "startup was aborted".to_owned())
         })
     }
 }

@@ -10,14 +10,14 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use toml::{Table, Value};
 
-/// Tables of the file that every application has. The rest is the application's.
+/// TOML tables that the framework reads. All other keys belong to the application.
 const TABLES: [&str; 6] = ["app", "server", "registry", "admin", "log", "trace"];
-/// The file that is read where none is named; it may be missing.
+/// Default settings file. It is not an error if this file does not exist.
 const FILE: &str = "settings.toml";
-/// Where SOFARPC's clients look for services.
+/// Default address of the RPC server. 12200 is SOFARPC's default Bolt port.
 const SERVER: &str = "127.0.0.1:12200";
 
-/// Why settings are refused.
+/// Error returned when the settings are unreadable or invalid.
 #[derive(Debug)]
 pub struct SettingsError(String);
 
@@ -29,42 +29,43 @@ impl std::fmt::Display for SettingsError {
 
 impl std::error::Error for SettingsError {}
 
-/// What every application has.
+/// Framework settings that are common to all applications.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Framework {
-    /// Who it is.
+    /// Name and version of the application.
     pub app: AppTable,
-    /// Where it is called.
+    /// RPC server settings.
     pub server: ServerTable,
-    /// Where it is found.
+    /// Service registry settings.
     pub registry: RegistryTable,
-    /// Where operators ask.
+    /// Settings of the admin port, which serves `/actuator`.
     pub admin: AdminTable,
-    /// What it logs.
+    /// Logging settings.
     pub log: LogTable,
-    /// Where its calls' spans go.
+    /// Tracing settings.
     pub trace: TraceTable,
 }
 
-/// `[app]`
+/// The `[app]` table of the settings file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AppTable {
-    /// Its name in the registry, in traces and on pages; that of its crate if left out.
+    /// Application name shown in the registry, in traces and in the console. Defaults to the crate
+    /// name.
     pub name: String,
-    /// Its version.
+    /// Application version.
     #[serde(skip)]
     pub version: String,
 }
 
-/// `[server]`
+/// The `[server]` table of the settings file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServerTable {
-    /// `HOST:PORT` of its services; `127.0.0.1:12200` if left out.
+    /// `HOST:PORT` on which the RPC server listens. Defaults to `127.0.0.1:12200`.
     pub listen: String,
-    /// A stop takes no longer, whatever its callers do.
+    /// Maximum duration of a graceful shutdown, in milliseconds, even if calls are still in flight.
     pub stop_ms: u64,
 }
 
@@ -77,23 +78,25 @@ impl Default for ServerTable {
     }
 }
 
-/// `[registry]`
+/// The `[registry]` table of the settings file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RegistryTable {
-    /// `HOST:PORT` of the registry's nodes over HTTP, such as `127.0.0.1:9603`; none if the services are not to be published.
+    /// HTTP addresses (`HOST:PORT`) of the registry nodes, such as `127.0.0.1:9603`. If empty, the
+    /// services are not registered.
     pub servers: Vec<String>,
-    /// Keeps the last lists for a start without a registry.
+    /// Path for caching the latest provider lists, so that the application can start while the
+    /// registry is unreachable.
     pub snapshot: Option<PathBuf>,
 }
 
-/// `[admin]`
+/// The `[admin]` table of the settings file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminTable {
-    /// Address of `/actuator`. If it is left out: 127.0.0.1:8780, or the next port that is free.
+    /// Address that serves `/actuator`. Defaults to 127.0.0.1:8780, or the next free port.
     pub listen: Option<SocketAddr>,
-    /// Whether there is one.
+    /// Whether the admin port is opened.
     pub enabled: bool,
 }
 
@@ -106,13 +109,13 @@ impl Default for AdminTable {
     }
 }
 
-/// `[log]`
+/// The `[log]` table of the settings file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogTable {
-    /// `error` to `trace`, or by target: `info,shop=debug`.
+    /// Log level, from `error` to `trace`. Levels can also be set per target: `info,shop=debug`.
     pub level: String,
-    /// `text` or `json`.
+    /// Log format: `text` or `json`.
     pub format: Format,
 }
 
@@ -125,33 +128,41 @@ impl Default for LogTable {
     }
 }
 
-/// How a log line looks.
+/// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// JSON, with one object per line.
     Json,
 }
 
-/// `[trace]`
+/// The `[trace]` table of the settings file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TraceTable {
-    /// `HOST:PORT` of a node that keeps traces, such as `127.0.0.1:4318`; none if nobody is told.
+    /// `HOST:PORT` of the node that collects traces, such as `127.0.0.1:4318`. If unset, spans are
+    /// not exported.
     pub node: Option<String>,
-    /// Where digest and statistics logs are written as SOFATracer does; nowhere if it is left out. They need `node`.
+    /// Directory for digest and statistics logs in SOFATracer's format. If unset, these logs are
+    /// not written. Requires `node`.
     pub logs: Option<PathBuf>,
-    /// `json` or `comma`: SOFATracer's `global_json_format_output`.
+    /// Format of the trace logs: `json` or `comma`. Corresponds to SOFATracer's
+    /// `global_json_format_output`.
     pub log_format: LogFormat,
 }
 
-/// Reads the settings of the application `name`: the file of `--config FILE`, else `settings.toml` where the program is started, if there is
-/// one; then the environment.
+/// Reads the settings of the application `name`.
+///
+/// The file is the one given with `--config FILE`, or else `settings.toml` in the working
+/// directory, if it exists. Environment variables override the file.
+///
 /// # Errors
-/// Something is not as it should be; what, where and by whom is in the text.
+///
+/// Fails if the file cannot be read or a setting is invalid. The message names the setting and the
+/// file or variables involved.
 pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsError> {
     let mut arguments = std::env::args().skip(1);
     let mut named = None;
@@ -160,9 +171,11 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
             (_, Some(path)) => named = Some(path.to_owned()),
             ("--config", _) => {
                 let path = arguments.next();
-                named = Some(path.ok_or_else(|| SettingsError("--config needs a file".into()))?);
+                named = Some(
+                    path.ok_or_else(|| SettingsError("--config requires a file path".into()))?,
+                );
             }
-            // The application's own.
+            // Other arguments belong to the application.
             _ => {}
         }
     }
@@ -180,9 +193,12 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
     from(name, &path.display().to_string(), &text, variables)
 }
 
-/// The same of a text and variables.
+/// Parses settings from the TOML string `text` and overrides them with `variables`. `file` is only
+/// used in error messages.
+///
 /// # Errors
-/// As [`read`].
+///
+/// Fails if a setting is invalid, as [`read`] does.
 pub fn from<S: DeserializeOwned>(
     name: &str,
     file: &str,
@@ -204,7 +220,8 @@ pub fn from<S: DeserializeOwned>(
     } else {
         format!("{file} with {}", names.join(", "))
     };
-    // Only the application's types know whether `123456` is a number or a password.
+    // Only the application's types determine whether `123456` is a number or a string. On a type
+    // error, retry with the variable's next candidate value.
     let (settings, mut framework) = loop {
         let why = match typed(all.clone()) {
             Ok(read) => break read,
@@ -226,7 +243,7 @@ fn typed<S: DeserializeOwned>(all: Table) -> Result<(S, Framework), toml::de::Er
         .into_iter()
         .partition(|(key, _)| TABLES.contains(&key.as_str()));
     let framework = own.try_into()?;
-    // An application without settings of its own has `()`.
+    // An application without its own settings uses `()`, which cannot be deserialized from a table.
     let none =
         || S::deserialize(IntoDeserializer::<serde::de::value::Error>::into_deserializer(()));
     let settings = Value::Table(rest).try_into();
@@ -354,7 +371,7 @@ mod tests {
             (
                 "db = 1",
                 &[("MY_SHOP__DB__URL", "x")],
-                "MY_SHOP__DB__URL: db is no table",
+                "MY_SHOP__DB__URL: db is not a table",
             ),
         ] {
             let error = read(text, variables).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! An application's own code, on a thread where it may block or panic.
+//! Runs application code on a thread where it can safely block or panic.
 
 use std::future::Future;
 
@@ -6,7 +6,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Comes to None once the sender of `given_up` is dropped, unless `work` blocks.
+/// Runs `work` on a blocking thread. Resolves to `None` when the sender of `given_up` is dropped,
+/// unless `work` is blocking the thread.
 pub(crate) fn spawn<T: Send + 'static>(
     given_up: oneshot::Receiver<()>,
     work: impl Future<Output = T> + Send + 'static,

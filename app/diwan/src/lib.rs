@@ -1,7 +1,8 @@
-//! The facade that an application depends on.
+//! The Diwan SDK: the single crate that an application depends on.
 //!
-//! Write a service as a trait of async functions and mark it with [`macro@service`]; publish its implementation with an
-//! [`rpc::Server`]; call it with the client that the macro makes. Types that travel derive [`Hessian`].
+//! Define a service as a trait of async functions and annotate it with [`macro@service`]. Publish
+//! its implementation with an [`rpc::Server`], and call it with the client that the macro
+//! generates. Argument and result types derive [`Hessian`].
 //!
 //! ```
 //! use diwan::rpc::{ConsumerOptions, Server, ServiceClient, client::block_on};
@@ -29,12 +30,12 @@
 
 #![warn(missing_docs)]
 
-/// The documents' examples.
+/// Compiles the examples in the documentation as doc tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/tx.md")]
 struct Transactions;
 
-/// Limits and circuit breakers, by Sentinel's rules.
+/// Rate limiting and circuit breaking with Sentinel rules.
 pub mod guard {
     pub use diwan_guard::*;
     pub use diwan_rpc::guard::{
@@ -51,7 +52,7 @@ pub mod guard {
 pub mod raft {
     /// Bolt frames, for serving an application's own requests on the node's port.
     pub use diwan_bolt as bolt;
-    /// Logs in etcd or PostgreSQL instead of a Raft group.
+    /// Logs stored in etcd or PostgreSQL instead of a Raft group.
     pub use diwan_external as external;
     /// The state machine interface.
     pub use diwan_log as log;

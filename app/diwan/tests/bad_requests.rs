@@ -1,4 +1,5 @@
-//! Requests that are well-formed Bolt and nothing else: each gets a typed answer, and its connection goes on.
+//! Tests of requests with valid Bolt framing but invalid content. Each gets a typed error response,
+//! and the connection stays usable.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan::hessian::{Decode, Decoder, Dialect, Encoder, Throwable};
@@ -41,7 +42,7 @@ fn request(
     .unwrap();
 }
 
-/// A request whose content is what `write` makes of it.
+/// Writes a request with the given raw content.
 fn request_with_content(out: &mut Vec<u8>, id: u32, content: &[u8]) {
     let mut writer = FrameWriter::begin(out, Head::request(id, 1, 1000), REQUEST_CLASS.as_bytes());
     writer.header(|out| {
@@ -52,7 +53,7 @@ fn request_with_content(out: &mut Vec<u8>, id: u32, content: &[u8]) {
     writer.finish().unwrap();
 }
 
-/// What an answer says, in a line.
+/// Summarizes a response in one line.
 fn says(frame: &diwan::net::bolt::OwnedFrame) -> String {
     let frame = frame.frame();
     let Kind::Response { status } = frame.head.kind else {
@@ -114,7 +115,8 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         assert_eq!(says(&answer), expected);
     }
 
-    // Too few arguments behind the signatures, one of another type, a gadget's class where a person is expected.
+    // Three invalid requests: fewer arguments than signatures, an argument of the wrong type, and a
+    // gadget class in place of a `Person`.
     let string = &["java.lang.String"];
     let answer = raw
         .call(|out, id| request(out, id, 1, (HELLO, "say"), string, |_| ()))
@@ -193,7 +195,7 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         );
     }
 
-    // A header map with no end.
+    // A truncated header map.
     let answer = raw
         .call(|out, id| {
             let mut writer =
@@ -214,7 +216,7 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
     assert_eq!(
         says(&answer),
         "value \"Hello, Ann!\"",
-        "the same connection goes on"
+        "the connection is still usable"
     );
     assert_eq!(server.connections(), 1);
 }
@@ -242,19 +244,19 @@ async fn hostile_hessian_is_refused_within_bounds() {
         content
     };
     let cases: [(&str, Vec<u8>); 4] = [
-        // Lists within lists, 100,000 deep.
+        // Lists nested 100,000 deep.
         (
             "nested",
             body(&|out| out.extend_from_slice(&b"Vn\x01".repeat(100_000))),
         ),
-        // A list whose only item is the list: numbers 0 to 2 are the request's own containers.
+        // A list that contains itself. References 0 to 2 are the request's own containers.
         (
             "cycle",
             body(&|out| out.extend_from_slice(b"Vn\x01\x4a\x03z")),
         ),
-        // A string that says it is longer than everything.
+        // A string whose declared length exceeds the request.
         ("length", body(&|out| out.extend_from_slice(b"S\xff\xffab"))),
-        // A list of 2 billion.
+        // A list with a declared length of 2 billion.
         (
             "count",
             body(&|out| out.extend_from_slice(b"Vl\x7f\xff\xff\xff")),
@@ -268,7 +270,8 @@ async fn hostile_hessian_is_refused_within_bounds() {
         assert!(said.starts_with("status 0x12 "), "{name}: {said}");
     }
 
-    // A bomb: each list holds the one before twice, so that reading it out would take 2^64 steps.
+    // An expansion bomb: each list references the previous one twice, so expanding it would take
+    // 2^64 steps.
     let mut bomb = Vec::new();
     let mut encoder = Encoder::new(Dialect::Draft, &mut bomb);
     encoder.list_begin(None, 0);

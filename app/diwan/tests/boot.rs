@@ -1,4 +1,5 @@
-//! An application from its start to its end, in a process of its own, as operators see it.
+//! Tests of an application's whole lifecycle. The application runs in a child process and is
+//! observed through its admin port.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -20,9 +21,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 struct Settings {
-    /// The database is there as long as this file is.
+    /// Path of a file that simulates the database. The database is up while the file exists.
     db: String,
-    /// What is done before the services are published.
+    /// Selects the startup behaviour under test.
     #[serde(default)]
     mode: String,
 }
@@ -90,7 +91,8 @@ async fn start(app: App<Settings>) -> Result<App> {
     Ok(app.serve(service("booted")))
 }
 
-/// The application itself: the tests below start this process again, with this test alone.
+/// The application under test. The other tests run it by starting the test binary again with only
+/// this test selected.
 #[test]
 #[ignore = "child process of another test"]
 fn the_application() {
@@ -187,7 +189,7 @@ impl Shop {
         }
     }
 
-    /// Waits until a check says what is wrong with it.
+    /// Waits until the health check `name` reports an error that contains `says`.
     fn until_check(&self, name: &str, says: &str) {
         let began = Instant::now();
         loop {
@@ -252,7 +254,7 @@ fn a_service_is_there_when_its_database_is() {
     assert_eq!(health["status"], "UP");
     shop.until_check("panics", "the check panicked");
     for name in ["hangs", "blocks", "blocks too"] {
-        shop.until_check(name, "no answer within");
+        shop.until_check(name, "the check timed out after");
     }
     assert_eq!(
         shop.get("info").1["app"],
@@ -295,7 +297,7 @@ fn a_service_is_there_when_its_database_is() {
     let one = shop.get("metrics/rpc.server.connections").1;
     assert_eq!(one["measurements"][0]["value"], 1.0);
 
-    // Nobody looked at it only once.
+    // Health checks keep running after startup.
     shop.set_database(false);
     let away = shop.until("readiness", 503);
     assert_eq!(away["status"], "DOWN");
@@ -303,7 +305,7 @@ fn a_service_is_there_when_its_database_is() {
     shop.set_database(true);
     shop.until("readiness", 200);
 
-    // An idle connection holds up no stop.
+    // An idle connection does not delay shutdown.
     let _idle = TcpStream::connect(&shop.listen).unwrap();
     let began = Instant::now();
     shop.terminate();

@@ -1,4 +1,4 @@
-//! Which server a call goes to, and what happens when one fails.
+//! Tests of load balancing, routing and failure handling.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::support::*;
 
 const NAME: &str = "com.x.Hello:1.0";
 
-/// Servers called `a`, `b`, ... and a discovery that knows them.
+/// Starts servers named `a`, `b`, ... and returns them with a discovery that lists them.
 fn cluster(count: usize) -> (Vec<Server>, StaticDiscovery) {
     let servers: Vec<_> = (0..count)
         .map(|index| {
@@ -38,7 +38,7 @@ fn cluster(count: usize) -> (Vec<Server>, StaticDiscovery) {
     (servers, discovery)
 }
 
-/// How many of `calls` calls each server answered.
+/// Makes `calls` calls and returns the number that each server handled.
 async fn spread(hello: &HelloClient, calls: usize) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for number in 0..calls {
@@ -183,11 +183,11 @@ async fn routers_narrow_the_choice() {
             .await
             .unwrap_err()
             .to_string()
-            .ends_with("routing leaves no server")
+            .ends_with("the routing rules exclude every provider")
     );
 }
 
-/// An address where nobody listens.
+/// Returns an address with no listener.
 fn nobody() -> SocketAddr {
     ([127, 0, 0, 1], crate::free_port::free_port()).into()
 }
@@ -295,7 +295,7 @@ async fn client_filters_add_and_refuse() {
 #[tokio::test]
 async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
     let (servers, discovery) = cluster(8);
-    // One address answers nothing: its calls time out.
+    // One address never responds, so calls to it time out.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut providers: Vec<_> = servers
         .iter()
@@ -323,14 +323,15 @@ async fn fault_tolerance_takes_calls_from_a_server_that_fails() {
             let hello = hello.clone();
             tokio::spawn(async move { drop(hello.say("x".into()).await) })
         };
-        // All at once: the calls to the silent address time out together and end the window.
+        // Call concurrently, so that the calls to the unresponsive address time out together and
+        // close the measurement window.
         for call in (0..180).map(call).collect::<Vec<_>>() {
             call.await.unwrap();
         }
         std::mem::take(&mut *to_silent.count.lock().unwrap())
     };
     let before = round().await;
-    // Judged when the next burst ends its window.
+    // The provider is evaluated when the next burst closes its window.
     round().await;
     let after = round().await;
     assert_eq!(before, 20, "an equal share of 180 calls");
@@ -356,7 +357,7 @@ impl ClientFilter for Tally {
     }
 }
 
-/// One of two servers stops while eight callers are at it: nobody notices.
+/// Stopping one of two servers while eight callers are active fails no call.
 #[tokio::test]
 async fn a_graceful_stop_under_load_fails_no_call() {
     let (mut servers, discovery) = cluster(2);

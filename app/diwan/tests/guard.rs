@@ -1,4 +1,5 @@
-//! Limits and circuit breakers of services, consumers and functions. Rules are the program's: each test has resources of its own.
+//! Tests of rate limits and circuit breakers on services, consumers and functions. Rules are
+//! process-wide, so each test uses its own resources.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::sync::Mutex;
@@ -43,7 +44,8 @@ fn add_flow(rules: &str) {
 
 #[tokio::test]
 async fn calls_above_a_limit_are_told_when_to_come_back() {
-    // Both sides are in this program: a caller of one's own would be limited first.
+    // Client and server share this process's rules, so the typed client is blocked before it sends
+    // the request.
     add_flow(r#"[{"resource": "com.x.Limited#say(java.lang.String)", "count": 0}]"#);
     let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(Polite));
     let server = server.start().unwrap();
@@ -52,7 +54,7 @@ async fn calls_above_a_limit_are_told_when_to_come_back() {
     let error = client.say("Ann".into()).await.unwrap_err();
     assert!(error.retry_after().is_some(), "{error}");
     assert!(error.kind().is_some_and(ErrorKind::was_not_executed));
-    // Whoever has no limits of its own is told by the server.
+    // A call that no client-side rule matches is blocked by the server.
     let consumer = Consumer::direct("com.x.Limited", &url, ConsumerOptions::default()).unwrap();
     let other = consumer
         .generic(
@@ -73,7 +75,7 @@ async fn a_value_of_an_argument_has_a_limit_of_its_own() {
     let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(Polite));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
-    // Both sides are in this program and count: two calls are one of each.
+    // Client and server share this process's counters, so each call is counted twice.
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
     for name in ["Ann", "Bob"] {
         assert!(client.greet(name.into(), 1).await.is_ok());
@@ -94,7 +96,8 @@ async fn a_server_lets_calls_wait_for_their_turn() {
     for _ in 0..4 {
         assert_eq!(client.paced().await.unwrap(), 1);
     }
-    // Here and there: eight turns of 50 ms, the first at once.
+    // The client and the server each pace the 4 calls. That makes 8 slots of 50 ms, and the first
+    // has no delay.
     assert!(
         began.elapsed() >= Duration::from_millis(300),
         "{:?}",
@@ -172,6 +175,6 @@ async fn functions_and_layers_are_resources() {
     for _ in 0..3 {
         refused += u32::from(layered.ready().await.unwrap().call(7).await.is_err());
     }
-    // A new half second may have begun between them.
+    // A new 500 ms bucket may have started between the calls.
     assert!(refused >= 2, "{refused}");
 }

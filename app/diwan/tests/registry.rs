@@ -1,4 +1,4 @@
-//! Services that find each other through a registry: Diwan's own, over real sockets.
+//! Tests of service discovery through Diwan's registry, over real sockets.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::net::{SocketAddr, TcpListener};
@@ -27,7 +27,7 @@ use crate::support::{HelloClient, builder, service};
 const SERVICE: &str = "com.x.Hello:1.0";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A registry at an address, port 0 for any.
+/// Starts a registry on `listen`. Port 0 selects a free port.
 fn registry(listen: SocketAddr) -> Handle {
     let options = api::Options {
         listen,
@@ -46,7 +46,7 @@ fn any_port() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
-/// An address at which nobody listens.
+/// Returns an address with no listener.
 fn nobody() -> SocketAddr {
     TcpListener::bind(any_port()).unwrap().local_addr().unwrap()
 }
@@ -55,7 +55,7 @@ fn at(addr: SocketAddr) -> RegistryOptions {
     RegistryOptions::new(Servers::Fixed(vec![addr.to_string()]))
 }
 
-/// A client and what happens to it.
+/// Starts a registry client and returns it with a channel of its events.
 fn watched(
     mut options: RegistryOptions,
 ) -> (RegistryClient, mpsc::UnboundedReceiver<RegistryEvent>) {
@@ -81,7 +81,7 @@ async fn until(
 
 type List = watch::Receiver<Arc<[Provider]>>;
 
-/// Waits until so many providers are listed.
+/// Waits until `count` providers are listed.
 async fn listed(list: &mut List, count: usize) -> Arc<[Provider]> {
     let wait = list.wait_for(|providers| providers.len() == count);
     timeout(WAIT_TIMEOUT, wait).await.unwrap().unwrap().clone()
@@ -119,7 +119,7 @@ async fn a_consumer_finds_what_a_server_publishes() {
     .await;
 
     let here = RegistryClient::start(at(registry.addr())).unwrap();
-    // The first call waits for the list; nobody else does.
+    // Only the first call has to wait for the provider list.
     let hello = HelloClient::discovered(&here, ConsumerOptions::default()).unwrap();
     assert_eq!(hello.say("Ann".into()).await.unwrap(), "Hello, Ann!");
     let providers = here.subscribe(SERVICE).borrow().clone();
@@ -128,7 +128,7 @@ async fn a_consumer_finds_what_a_server_publishes() {
     assert_eq!((providers[0].weight, providers[0].warmup_weight), (30, 3));
     assert!(providers[0].warmup_until.is_some());
     assert_eq!(providers[0].attributes["color"], "blue");
-    // A second consumer knows at once, and one without a runtime does, too.
+    // A second consumer has the list immediately, even without a runtime.
     let again = HelloClient::discovered(&here, ConsumerOptions::default()).unwrap();
     let call = move || block_on(again.say("Bob".into()));
     let said = tokio::task::spawn_blocking(call).await.unwrap();
@@ -147,7 +147,10 @@ async fn without_any_list_a_call_says_so() {
     let error = hello.say("Ann".into()).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoList), "{error}");
     assert!(ErrorKind::NoList.was_not_executed());
-    assert!(error.to_string().contains("no list of servers"), "{error}");
+    assert!(
+        error.to_string().contains("no provider list arrived"),
+        "{error}"
+    );
     let error = hello.note("oneway".into()).unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoList), "{error}");
     until(&mut events, |event| {
@@ -214,7 +217,7 @@ async fn a_server_that_stops_costs_no_call() {
     let (stays, goes) = (publish(&there, "a "), publish(&there, "b "));
     let mut list = here.subscribe(SERVICE);
     listed(&mut list, 2).await;
-    // Nothing is repeated: each call shows itself what the list was worth.
+    // Disable retries, so that a stale provider list shows up as a failed call.
     let options = ConsumerOptions {
         cluster: Cluster::Failfast,
         ..ConsumerOptions::default()
@@ -259,7 +262,7 @@ async fn a_registry_that_forgot_everything_empties_no_list() {
     let registered = |event: &RegistryEvent| matches!(event, RegistryEvent::Registered { .. });
     until(&mut events, registered).await;
     until(&mut here_events, registered).await;
-    // A newcomer sees what the new registry knows.
+    // A new client sees the contents of the new registry.
     let newcomer = RegistryClient::start(at(addr)).unwrap();
     let mut seen = newcomer.subscribe(SERVICE);
     assert_eq!(listed(&mut seen, 1).await[0].addr, server.local_addr());
@@ -283,7 +286,7 @@ async fn a_registry_that_knows_nobody_is_not_believed_at_once() {
     });
     let mut list = here.subscribe(SERVICE);
     listed(&mut list, 1).await;
-    // The consumer goes to another server of the registry, where the provider never is.
+    // The consumer fails over to another registry server, where the provider is never registered.
     let second = registry(second);
     first.stop().await;
     let held = |event: &RegistryEvent| matches!(event, RegistryEvent::ListHeldBack { .. });
@@ -362,7 +365,7 @@ async fn another_server_of_the_registry_takes_over() {
     stays.stop().await;
 }
 
-/// Takes every registration for nonsense, and says nonsense of its own.
+/// A faulty registry that responds to every registration with garbage and sends malformed pushes.
 struct Liar;
 
 impl Handler for Liar {

@@ -39,7 +39,7 @@ async fn values_objects_and_nothing_come_back() {
     assert_eq!(hello.block(5).await.unwrap(), 5);
 }
 
-/// As SOFARPC has it: the call's, the consumer's, the provider's, the default one.
+/// Timeout precedence follows SOFARPC: call, consumer, provider, default.
 #[tokio::test]
 async fn a_provider_says_how_long_its_callers_wait() {
     let server = start();
@@ -52,7 +52,7 @@ async fn a_provider_says_how_long_its_callers_wait() {
         ..CallOptions::default()
     });
     assert_eq!(longer.sleep(300).await.unwrap(), 300);
-    // Also where it is what the default would be.
+    // The consumer's timeout also takes precedence when it equals the default.
     let options = ConsumerOptions {
         timeout: Duration::from_secs(3),
         ..ConsumerOptions::default()
@@ -108,7 +108,8 @@ async fn a_declared_exception_is_told_from_failures() {
     );
 }
 
-/// The same service with other types: `fail` declares another exception, `say` has another argument, `gone` is missing.
+/// An incompatible version of the service: `fail` declares a different exception, `say` has a
+/// different argument, and `gone` does not exist on the server.
 #[diwan::service(interface = "com.x.Hello")]
 pub trait Older {
     async fn fail(&self, code: i32) -> Result<String, diwan::hessian::Throwable>;
@@ -153,7 +154,7 @@ async fn oneway_is_carried_out_and_not_waited_for() {
     for _ in 0..10 {
         hello.note("x".into()).unwrap();
     }
-    // On one connection requests begin in their order.
+    // Requests on one connection start in the order in which they were sent.
     assert_eq!(hello.notes().await.unwrap(), 10);
 }
 
@@ -225,7 +226,7 @@ async fn generic_calls_carry_any_value() {
     }
 }
 
-/// JSON and Hessian.
+/// A service that supports JSON and Hessian.
 #[diwan::service(interface = "com.x.Json", codecs(json, hessian))]
 pub trait Jsonic {
     async fn join(&self, parts: Vec<String>, separator: String) -> String;
@@ -250,7 +251,7 @@ impl Jsonic for JsonService {
     }
 }
 
-/// Protocol buffers.
+/// A Protocol Buffers message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Text {
     #[prost(string, tag = "1")]
@@ -330,7 +331,7 @@ async fn json_and_protobuf_are_spoken_beside_hessian() {
     assert_eq!(refused.kind(), Some(ErrorKind::Codec));
 }
 
-/// Passes a call on to the next server.
+/// A service that forwards each call to the next server.
 #[diwan::service(interface = "com.x.Relay")]
 pub trait Relay {
     async fn context(&self, baggage: String) -> Vec<String>;
@@ -344,7 +345,7 @@ impl Relay for RelayService {
     }
 }
 
-/// Adds what a tracer of the first caller would add.
+/// Adds the trace header that the first caller's tracer would add.
 struct Tracer;
 
 impl ClientFilter for Tracer {
@@ -495,7 +496,7 @@ fn a_service_published_twice_is_refused() {
     assert_eq!(error.to_string(), "com.x.Hello:1.0 is published twice");
 }
 
-/// `serde` types travel by JSON only; this is checked by the compiler.
+/// A type with only `serde` support, so it can only be sent as JSON. The compiler enforces this.
 #[derive(Serialize, Deserialize)]
 pub struct OnlyJson {
     pub text: String,

@@ -1,5 +1,7 @@
-//! Finds methods whose types nobody has said. A server compares a signature literally, and one that cannot find it has carried nothing out:
-//! others that fit the values are asked for, and the one that is found is remembered.
+//! Resolves method signatures when the caller gives no parameter types.
+//!
+//! A server matches signatures exactly and executes nothing if none matches. It is therefore safe
+//! to try other signatures that fit the arguments. The signature that matches is cached.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,48 +13,51 @@ use serde_json::Value as Json;
 use diwan_java::Types;
 use diwan_java::{Guess, guess, to_value};
 
-/// Signatures that are asked for before a method counts as not there.
+/// Maximum number of signatures to try before reporting that the method does not exist.
 const ASKED_MAX: usize = 400;
-/// Signatures whose values a server may refuse to read.
+/// Maximum number of retries after the server fails to deserialize the arguments.
 const UNREAD_MAX: usize = 16;
-/// Arguments that nobody gives, and signatures with them that are asked for.
+/// Maximum number of missing arguments to fill with null. `FILLED_ASKED_MAX` limits the signatures
+/// tried for each count.
 const FILLED_MAX: usize = 2;
 const FILLED_ASKED_MAX: usize = 100;
-/// Signatures that are remembered of one name.
+/// Maximum number of cached signatures per method name and argument count.
 const OVERLOADS_MAX: usize = 8;
-/// Methods that are remembered.
+/// Maximum number of cached methods.
 const FOUND_MAX: usize = 10_000;
 
-/// The signatures of a service's methods that were found, by name and number of arguments.
+/// Cache of a service's resolved method signatures, keyed by method name and argument count.
 #[derive(Default)]
 pub struct SignatureCache(Mutex<HashMap<(String, usize), Vec<Signature>>>);
 
-/// The types of a method's arguments.
+/// The parameter types of a method.
 type Signature = Vec<String>;
 
-/// What is called, with what.
+/// A method to call, with its JSON arguments and any known parameter types.
 pub struct MethodCall<'a, J> {
     pub interface: &'a str,
     pub method: &'a str,
     pub arguments: &'a [J],
     pub declared: Option<&'a [String]>,
     pub types: &'a Types,
-    /// A method may have more arguments than are given, which are null, or fewer, as of Seata's engine
-    /// (`apache/incubator-seata:saga/seata-saga-spring`, `SpringBeanServiceInvoker.java`).
+    /// Allows the method to have more parameters than there are arguments (the rest are null), or
+    /// fewer. Seata's saga engine does the same (`apache/incubator-seata:saga/seata-saga-spring`,
+    /// `SpringBeanServiceInvoker.java`).
     pub fills: bool,
 }
 
-/// Why there is no answer.
+/// Error of a generic call.
 pub enum CallError {
-    /// No value of these types; nothing was sent.
+    /// The arguments cannot be converted to the parameter types. No request was sent.
     Argument(String),
-    /// The server has no such method: the signature that was sought first, and how many others were.
+    /// The server has no such method. Holds the error, the first signature tried, and the number of
+    /// other signatures tried.
     NoMethod(Box<RpcError<Throwable>>, String, usize),
     Call(Box<RpcError<Throwable>>),
 }
 
 impl<J: AsRef<Json>> MethodCall<'_, J> {
-    /// The types of the arguments, the likeliest first.
+    /// Returns the candidate signatures, most likely first.
     fn signatures(&self, found: &SignatureCache) -> Vec<Vec<String>> {
         let count = self.arguments.len();
         let mut all = Vec::new();
@@ -77,7 +82,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             0
         };
         for filled in 0..=more {
-            // Those first that are all together the nearest to what the values look like.
+            // Order the combinations by their total distance from the best guess for each argument.
             let most: usize = choices.iter().map(|of| of.len() - 1).sum();
             let room = all.len()
                 + if filled == 0 {
@@ -93,9 +98,13 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         all
     }
 
-    /// Calls, and calls again with other types as long as the server finds no method. `attempt` is given the signature and the values.
+    /// Calls the method, retrying with other signatures while the server finds no match. `attempt`
+    /// sends one request with the given signature and values.
+    ///
     /// # Errors
-    /// No value fits, no method is found, or the call failed.
+    ///
+    /// Fails if the arguments fit no signature, the method does not exist, or the call itself
+    /// fails.
     pub async fn call<F>(
         &self,
         found: &SignatureCache,
@@ -124,14 +133,15 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                     missing.get_or_insert(error);
                     asked.push(signature);
                 }
-                // With the type that the server has said.
+                // Retry with the type that the server's error message revealed.
                 Err(error)
                     if error.kind() == Some(ErrorKind::BadRequest)
                         && self.types.learn(&error.to_string()) =>
                 {
                     again = Some(types);
                 }
-                // A server that is not particular about signatures may still want another type.
+                // A server that matches signatures loosely may still need a different argument
+                // type.
                 Err(error)
                     if error.kind() == Some(ErrorKind::BadRequest)
                         && !self.is_declared()
@@ -193,7 +203,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         let known = found
             .entry((self.method.to_owned(), self.arguments.len()))
             .or_default();
-        // The latest first: a server that is replaced may have others.
+        // Put the latest match first, because a redeployed server may have different signatures.
         if known.first() != Some(&types) {
             known.retain(|other| *other != types);
             known.insert(0, types);
@@ -206,7 +216,8 @@ fn is_no_method(error: &RpcError<Throwable>) -> bool {
     error.kind() == Some(ErrorKind::NotFound) && error.to_string().contains("find invoke method")
 }
 
-/// All combinations whose places add up to a distance.
+/// Appends to `all` each combination of `choices` whose indexes sum to `distance`, up to `room`
+/// entries in total.
 fn combine(
     choices: &[Vec<String>],
     distance: usize,
@@ -278,7 +289,7 @@ const TEXT: &[&str] = &[
     "java.io.Serializable",
 ];
 
-/// The types that a value may be meant for, the likeliest first.
+/// Returns the Java types that a JSON value may represent, most likely first.
 fn suggested(argument: &Json, types: &Types) -> Vec<String> {
     let guess = guess(argument);
     let first = guess.signature().to_owned();
@@ -350,7 +361,8 @@ mod tests {
 
     use super::*;
 
-    /// A server in Java, which compares the types literally; what it was asked, and how it ended.
+    /// Calls a mock Java server that matches types exactly. Returns the number of attempts and the
+    /// outcome.
     fn ask(
         found: &SignatureCache,
         types: &Types,
@@ -420,7 +432,7 @@ mod tests {
         assert_eq!(said, r#"["b1",7,{"$decimal":"99.5"},2]"#);
         assert!((2..100).contains(&asked), "{asked}");
         assert_eq!(ask(&found, &types, has, arguments, None).0, 1);
-        // Values that look otherwise are of the same types.
+        // The cached signature also applies to values that suggest other types.
         let other = ask(
             &found,
             &types,
@@ -456,7 +468,8 @@ mod tests {
         );
     }
 
-    /// A step without `Input`, as Seata's own first sample has it, calls a method that takes something.
+    /// A saga step without `Input`, as in Seata's first sample, can call a method that has
+    /// parameters.
     #[test]
     fn what_is_not_given_is_null() {
         let (found, types) = (SignatureCache::default(), Types::default());

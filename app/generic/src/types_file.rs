@@ -7,7 +7,7 @@ use diwan_java::Types;
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// A types file cannot be read.
+/// Error returned when a types file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TypesFileError {
     #[error("{0}: {1}")]

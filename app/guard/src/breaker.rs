@@ -1,31 +1,32 @@
-//! Circuit breakers (`alibaba/Sentinel:sentinel-core/.../degrade/circuitbreaker/`).
+//! Circuit breakers, following `alibaba/Sentinel:sentinel-core/.../degrade/circuitbreaker/`.
 
 use crate::rule::{DegradeRule, Trip};
 use crate::window::JITTER_MS;
 
-/// Whether a breaker lets calls through.
+/// State of a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BreakerState {
-    /// All.
+    /// All calls pass.
     Closed,
-    /// None.
+    /// All calls are blocked.
     Open,
-    /// One is on its way, and its result decides.
+    /// A probe call is in flight. Its result closes or reopens the breaker.
     HalfOpen,
 }
 
-/// What each call changes is apart from the rule, so that threads that call at once hand one cache line to each other.
+/// A circuit breaker. The fields that every call writes precede the rule, so concurrent threads
+/// contend for only one cache line.
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
 pub(crate) struct Breaker {
     pub(crate) state: BreakerState,
     retry_ms: u64,
-    /// One bucket, aligned to the clock.
+    /// Start of the single statistics bucket, which is aligned to the clock.
     start_ms: u64,
     total: u64,
     bad: u64,
-    /// Calls that it would have refused, if it only counts them.
+    /// Number of calls that this breaker would have blocked, if it is in shadow mode.
     pub(crate) shadowed: u64,
     pub(crate) rule: DegradeRule,
 }
@@ -43,7 +44,7 @@ impl Breaker {
         }
     }
 
-    /// Whether a call may pass; if not, for how many milliseconds.
+    /// Checks whether a call may pass. The error is the remaining open time, in milliseconds.
     #[inline]
     pub(crate) fn check(&mut self, now_ms: u64) -> Result<(), u64> {
         match self.state {
@@ -51,7 +52,7 @@ impl Breaker {
             BreakerState::HalfOpen => Err(0),
             BreakerState::Open => {
                 let left = self.retry_ms.saturating_sub(now_ms);
-                // More than all of it is left only if the clock was set back.
+                // The remaining time exceeds the full open duration only if the clock was set back.
                 if left > 0 && left <= self.open_ms() {
                     return Err(left);
                 }
@@ -61,7 +62,8 @@ impl Breaker {
         }
     }
 
-    /// The call that it let through on trial was stopped by another rule: that says nothing.
+    /// Reopens the breaker after another rule blocked its probe call, because the probe produced no
+    /// result.
     pub(crate) fn probe_stopped(&mut self) {
         if self.state == BreakerState::HalfOpen {
             self.state = BreakerState::Open;
@@ -71,7 +73,8 @@ impl Breaker {
     #[inline]
     pub(crate) fn ended(&mut self, now_ms: u64, rt_ms: u64, error: bool) {
         let interval = u64::from(self.rule.interval_ms);
-        // Most calls end in the bucket of the one before: that spares a division.
+        // Most calls finish in the same bucket as the previous call, so this check avoids a
+        // division.
         if now_ms >= self.start_ms + interval || now_ms + JITTER_MS < self.start_ms {
             self.start_ms = now_ms - now_ms % interval;
             (self.total, self.bad) = (0, 0);
@@ -109,14 +112,15 @@ impl Breaker {
         }
         let ratio = self.bad as f64 / self.total as f64;
         match self.rule.trip {
-            // Nothing is above 1, so that all of them are enough there.
+            // A ratio cannot exceed 1, so a threshold of 1 trips when all calls are slow.
             Trip::SlowRatio { ratio: max, .. } => ratio > max || (ratio == max && max == 1.0),
             Trip::ErrorRatio(max) => ratio > max,
             Trip::Errors(max) => self.bad as f64 > max,
         }
     }
 
-    /// Everything that was counted under an equal rule.
+    /// Returns the breaker in `known` that has an equal rule, which preserves its counters, or else
+    /// `self`.
     pub(crate) fn or_known(self, known: &[Self]) -> Self {
         let same = known.iter().find(|breaker| breaker.rule == self.rule);
         same.cloned().unwrap_or(self)

@@ -1,4 +1,5 @@
-//! Rules from outside: out of a file that is watched, or from a node, which gets the program's figures in return.
+//! Dynamic rule sources: a watched file, or a Diwan node, which also receives the application's
+//! statistics.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,70 +22,73 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The response contains all rules of the application, so it can be large.
 const LIMITS: Limits =
     Limits::new(Duration::from_secs(6), 64 << 20).with_connect_timeout(Duration::from_secs(3));
-/// Resources that are told of in one message: those with the most calls.
+/// Maximum number of resources in one report. Those with the most calls are sent.
 const RESOURCES_TOLD: usize = 1_000;
 
-/// What a program tells a node once a second.
+/// Report that an application sends to a node once per second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Message {
-    /// The program's name.
+    /// Application name.
     pub app: String,
-    /// Tells programs of one name apart.
+    /// Process ID, which distinguishes instances of the same application.
     pub process: u32,
-    /// Its rules' revision at the node.
+    /// Revision of the rules that the application last received from the node.
     pub revision: u64,
-    /// What its resources did since the last message.
+    /// Statistics of each resource since the previous report.
     pub resources: Vec<ResourceFigures>,
-    /// Calls that the node wants to see.
+    /// Individual calls that the node asked the application to record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<Recorded>,
 }
 
-/// What a resource did in a second.
+/// Statistics of one resource over one second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ResourceFigures {
-    /// Its name.
+    /// Resource name.
     pub resource: String,
-    /// Calls that passed.
+    /// Number of calls that passed.
     pub pass: u64,
-    /// Calls that were refused.
+    /// Number of calls that were blocked.
     pub refused: u64,
-    /// Calls that failed.
+    /// Number of calls that failed.
     pub errors: u64,
-    /// Calls that rules would have refused which only count them.
+    /// Number of calls that shadow rules would have blocked.
     pub shadowed: u64,
-    /// Calls that had to wait before they began, or do so still.
+    /// Number of calls that were queued before they started, including those still queued.
     #[serde(default)]
     pub waiting: u64,
-    /// Calls under way.
+    /// Number of calls in flight.
     pub threads: u64,
-    /// Within which 99 of 100 ended, in microseconds.
+    /// 99th percentile of the response time, in microseconds.
     pub p99_us: Option<u64>,
-    /// What its circuit breakers do.
+    /// State of each circuit breaker of the resource.
     pub breakers: Vec<crate::BreakerState>,
-    /// What would refuse a call now.
+    /// Description of the rule that would block a call now, if any.
     pub why: Option<String>,
 }
 
-/// What the node answers.
+/// A node's response to a report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeResponse {
-    /// The revision of the program's rules.
+    /// Current revision of the application's rules.
     pub revision: u64,
-    /// All of them, if they are others than the program has.
+    /// All rules of the application. Present only if they differ from the reported revision.
     pub rules: Option<Json>,
-    /// Resources whose calls it wants to see.
+    /// Resources whose calls the application should record.
     #[serde(default)]
     pub record: Vec<String>,
-    /// Where there are tokens for limits of the whole cluster.
+    /// Address of the token server for cluster flow rules.
     #[serde(default)]
     pub tokens: Option<String>,
 }
 
 impl Guard {
-    /// Takes the rules of a file, now and whenever it changes. A file that cannot be used later changes nothing, and is told in the log.
+    /// Loads rules from a file and reloads them whenever it changes. If a later version of the file
+    /// is invalid, the error is logged and the current rules stay in effect.
+    ///
     /// # Errors
-    /// It cannot be read now, or has no rules.
+    ///
+    /// Fails if the file cannot be read initially or contains invalid rules.
     pub fn watch_file(&self, file: impl Into<PathBuf>) -> io::Result<()> {
         self.go_live();
         let file = file.into();
@@ -104,9 +108,9 @@ impl Guard {
                     };
                     if text != known {
                         match take(&guard, &text) {
-                            Ok(()) => tracing::info!(file = %file.display(), "rules have changed"),
+                            Ok(()) => tracing::info!(file = %file.display(), "reloaded the guard rules"),
                             Err(error) => {
-                                tracing::error!(file = %file.display(), %error, "the rules stay as they were");
+                                tracing::error!(file = %file.display(), %error, "invalid rules file; keeping the current rules");
                             }
                         }
                         known = text;
@@ -116,18 +120,24 @@ impl Guard {
         Ok(())
     }
 
-    /// Limits of the whole cluster are those of this token server from now on, `HOST:PORT`, where the program is one of `app`. Programs that
-    /// [connect](Self::connect) to a node are told of one.
+    /// Uses the token server at `server` (`HOST:PORT`) for cluster flow rules, with `app` as the
+    /// namespace. An application that [connects](Self::connect) to a node gets the token server's
+    /// address from that node.
+    ///
     /// # Errors
-    /// There is no thread for it.
+    ///
+    /// Fails if the background thread cannot be spawned.
     pub fn share_limits(&self, server: &str, app: &str) -> io::Result<()> {
         tokens::connect(server, app)
     }
 
-    /// Takes the rules of `app` from a node, `HOST:PORT` of its command centre, and tells it once a second what its resources do. While no node
-    /// answers, the last rules hold.
+    /// Fetches the rules of `app` from a node and reports resource statistics to it once per
+    /// second. `node` is the `HOST:PORT` of the node's command center. While the node is
+    /// unreachable, the last rules stay in effect.
+    ///
     /// # Errors
-    /// There is no thread for it.
+    ///
+    /// Fails if the background thread cannot be spawned.
     pub fn connect(&self, node: impl Into<String>, app: impl Into<String>) -> io::Result<()> {
         self.go_live();
         let (node, guard) = (node.into(), self.weak());
@@ -155,7 +165,8 @@ impl Guard {
                             if let Some(tokens) = answer.tokens
                                 && let Err(error) = tokens::connect(&tokens, &message.app)
                             {
-                                tracing::error!(%error, "limits of the cluster are kept here alone");
+                                tracing::error!(%error, "failed to start the token client; cluster flow rules fall \
+                                     back to local limits");
                             }
                             if let Some(rules) = answer.rules {
                                 guard.take(&rules);
@@ -163,7 +174,7 @@ impl Guard {
                         }
                         Err(error) if !is_told => {
                             is_told = true;
-                            tracing::warn!(node, %error, "no rules from this node now");
+                            tracing::warn!(node, %error, "failed to fetch rules from the node; keeping the current rules");
                         }
                         Err(_) => {}
                     }
@@ -176,15 +187,18 @@ impl Guard {
         match Rules::from_json(rules) {
             Ok((rules, skipped)) => {
                 for error in skipped {
-                    tracing::error!(%error, "a rule is left out");
+                    tracing::error!(%error, "skipped an invalid rule from the node");
                 }
                 self.set_rules(rules);
             }
-            Err(error) => tracing::error!(%error, "the rules stay as they were"),
+            Err(error) => {
+                tracing::error!(%error, "received invalid rules from the node; keeping the current rules")
+            }
         }
     }
 
-    /// What the resources did since the last time.
+    /// Returns each resource's statistics since the previous call. `known` holds the previous
+    /// totals.
     fn figures(&self, known: &mut HashMap<Arc<str>, Report>) -> Vec<ResourceFigures> {
         let mut told = Vec::new();
         for report in self.report() {
@@ -228,7 +242,7 @@ impl Guard {
     }
 }
 
-/// Waits a moment; the guard, if anybody still has it.
+/// Sleeps for one period, then returns the guard unless it has been dropped.
 pub(crate) fn again(guard: &Weak<Shared>) -> Option<Guard> {
     thread::sleep(PERIOD);
     guard.upgrade().map(Guard)

@@ -1,4 +1,4 @@
-//! Calls of functions, for who has no record of them.
+//! Guards function calls, for callers that do not track call timestamps themselves.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use diwan_call::{Record, now_ns};
 use crate::guard::{Decision, Entry, Resource};
 use crate::state::{Call, Rejection};
 
-/// A call was refused by a limit or a breaker: it was not carried out.
+/// Error returned when a rule blocks a call. The call was not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{resource} is refused by a {} rule, and was not carried out; come back in {:?}", .refusal.kind, .refusal.retry_after)]
+#[error("{resource} was blocked by a {} rule and not executed; retry after {:?}", .refusal.kind, .refusal.retry_after)]
 pub struct Refused {
-    /// What was called.
+    /// Name of the blocked resource.
     pub resource: Arc<str>,
-    /// By what, and for how long.
+    /// The rule that blocked the call, and the suggested retry delay.
     pub refusal: Rejection,
 }
 
-/// A call under way. It ends when this is dropped.
+/// A call in flight. Dropping this value records the end of the call.
 pub struct Running<'a> {
     resource: &'a Resource,
     call: Call<'a>,
@@ -29,12 +29,12 @@ pub struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// It has failed, for breakers.
+    /// Marks the call as failed, which counts toward opening circuit breakers.
     pub fn fail(&mut self) {
         self.has_failed = true;
     }
 
-    /// Ends it, and says when it was for everybody else who looks at it.
+    /// Ends the call and returns its timestamps, so that tracing and metrics can reuse them.
     pub fn end(mut self) -> Record {
         self.end_now()
     }
@@ -58,9 +58,12 @@ impl Drop for Running<'_> {
 }
 
 impl Resource {
-    /// Begins a call once the rules let it, or not at all. `sleep` waits in the runtime of whoever asks.
+    /// Checks the rules and starts a call, waiting first if a rule queues it. `sleep` is the sleep
+    /// function of the caller's async runtime.
+    ///
     /// # Errors
-    /// A rule refuses it.
+    ///
+    /// Fails if a rule blocks the call.
     pub async fn enter<'a, F: Future>(
         &'a self,
         call: Call<'a>,
@@ -69,9 +72,12 @@ impl Resource {
         self.enter_at(call, &mut now_ns(), sleep).await
     }
 
-    /// The same at a moment that somebody has read already. It is moved on to the last question if the call has to wait.
+    /// Like `enter`, but uses the timestamp `moment_ns` instead of reading the clock. If the call
+    /// has to wait, `moment_ns` is updated to the time of the last check.
+    ///
     /// # Errors
-    /// A rule refuses it.
+    ///
+    /// Fails if a rule blocks the call.
     pub async fn enter_at<'a, F: Future>(
         &'a self,
         call: Call<'a>,
@@ -89,16 +95,20 @@ impl Resource {
         }
     }
 
-    /// The same for a thread that may wait.
+    /// Like `enter`, but blocks the current thread if the call has to wait.
+    ///
     /// # Errors
-    /// A rule refuses it.
+    ///
+    /// Fails if a rule blocks the call.
     pub fn enter_blocking<'a>(&'a self, call: Call<'a>) -> Result<Running<'a>, Refused> {
         self.enter_blocking_at(call, &mut now_ns())
     }
 
-    /// The same at a moment that somebody has read already, as [`Resource::enter_at`] has it.
+    /// Like [`Resource::enter_at`], but blocks the current thread if the call has to wait.
+    ///
     /// # Errors
-    /// A rule refuses it.
+    ///
+    /// Fails if a rule blocks the call.
     pub fn enter_blocking_at<'a>(
         &'a self,
         call: Call<'a>,
@@ -125,7 +135,7 @@ impl Resource {
         }
     }
 
-    /// A refusal with the resource's name.
+    /// Converts a rejection into an error that includes this resource's name.
     pub fn refused(&self, refusal: Rejection) -> Refused {
         Refused {
             resource: self.name().clone(),

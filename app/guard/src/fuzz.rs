@@ -1,9 +1,9 @@
-//! What the fuzz targets run.
+//! Entry points of the fuzz targets.
 
 use crate::Timeline;
 use crate::rule::Rules;
 
-/// Takes bytes for rules, and for a timeline of its own if it is a short one.
+/// Parses `data` as rules and as a timeline. Plays the timeline if it is short.
 pub fn fuzz_rules(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
@@ -18,7 +18,7 @@ pub fn fuzz_rules(data: &[u8]) {
     }
 }
 
-/// What to begin with.
+/// Returns the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let timelines = include_str!("../tests/timelines/named.jsonl").lines();
     timelines.map(|line| line.as_bytes().to_vec()).collect()

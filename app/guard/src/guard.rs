@@ -1,4 +1,4 @@
-//! Resources that threads share.
+//! Thread-safe resources and the guard that owns them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -17,50 +17,52 @@ use crate::state::{Call, Check, Kind, Progress, Rejection, ResourceRules, State}
 use crate::system::{System, Watcher};
 use crate::window::{Figures, Node};
 
-/// Names beyond these share one resource.
+/// Maximum number of resources. Further names share a single overflow resource.
 const RESOURCES_MAX: usize = 1_000_000;
 const OTHERS: &str = "(others)";
 const MS: u64 = 1_000_000;
 
-/// What becomes of a call.
+/// Result of checking a call against the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It may begin.
+    /// The call may start.
     Pass,
-    /// It is to wait, and to ask again then.
+    /// The caller must wait for this duration and then check again.
     Wait(Duration),
-    /// It may not, and is not carried out.
+    /// The call is blocked and must not be executed.
     Refused(Rejection),
 }
 
-/// A call between its first question and its end.
+/// State of one call, from its first rule check until it ends.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Entry {
     began_ns: u64,
     progress: Progress,
     has_asked: bool,
-    /// A resource without rules only counts its calls.
+    /// False if the resource has no rules, in which case the call is only counted.
     is_tracked: bool,
     is_in_system: bool,
 }
 
 impl Entry {
-    /// When it first asked.
+    /// Returns the time of the call's first rule check, in nanoseconds.
     pub fn began_ns(&self) -> u64 {
         self.began_ns
     }
 }
 
-/// Threads that call the same resource hand its memory to each other: what each call changes begins with the lock, and is one cache line.
+/// Shared state of one resource. The data that every call writes follows the lock in the same cache
+/// line, which reduces contention between threads.
 #[repr(C, align(64))]
 struct Cell {
-    /// Held for some ten nanoseconds, twice a call. To give it back costs no atomic operation, as it does with the standard library's.
+    /// Held for tens of nanoseconds, twice per call. Unlike the standard mutex, a spin lock needs
+    /// no atomic read-modify-write to unlock.
     state: SpinMutex<State, Yield>,
     name: Arc<str>,
     is_tracked: AtomicBool,
-    /// Whether anybody looks at the arguments of calls.
+    /// Whether a rule or a recording needs the call arguments.
     has_arguments: AtomicBool,
-    /// Calls that ended while there were no rules.
+    /// Number of calls that ended while the resource had no rules.
     calls: AtomicU64,
     errors: AtomicU64,
 }
@@ -70,50 +72,53 @@ pub(crate) struct Shared {
     cells: RwLock<HashMap<Arc<str>, Arc<Cell>>>,
     rules: Mutex<(Rules, Index)>,
     has_system: AtomicBool,
-    /// It guards a program, and not a timeline.
+    /// True for a guard in a real application, false for one that replays a timeline.
     is_live: AtomicBool,
     system: Mutex<System>,
-    /// Resources whose calls are kept.
+    /// Names of the resources whose calls are being recorded.
     recorded: Mutex<Vec<String>>,
 }
 
-/// All resources of a program, and their rules. Cheap to clone.
+/// The resources of an application and their rules. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Guard(pub(crate) Arc<Shared>);
 
-/// Something that rules guard. Cheap to clone; whoever calls often keeps it.
+/// A named resource that rules protect. Cheap to clone. Keep the handle to avoid a lookup on every
+/// call.
 #[derive(Clone)]
 pub struct Resource {
     shared: Arc<Shared>,
     cell: Arc<Cell>,
 }
 
-/// What a resource has done.
+/// Cumulative statistics of a resource.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Its name.
+    /// Resource name.
     pub resource: Arc<str>,
-    /// Since the program began.
+    /// Call counters since the application started.
     pub figures: Figures,
-    /// How long calls took, since the program began; a resource without rules does not know.
+    /// Response time distribution since the application started. Not recorded while the resource
+    /// has no rules.
     pub times: Times,
-    /// Calls that had to wait before they began.
+    /// Number of calls that were queued before they started.
     pub waited: u64,
-    /// Calls under way.
+    /// Number of calls in flight.
     pub threads: u64,
-    /// What its circuit breakers do.
+    /// State of each circuit breaker of the resource.
     pub breakers: Vec<BreakerState>,
-    /// Calls that would have been refused by rules that only count.
+    /// Number of calls that shadow rules would have blocked.
     pub shadowed: u64,
 }
 
-/// Nothing is left half done when a thread panics: all is numbers.
+/// Locks `mutex` and ignores poisoning. The data consists of counters, so a panic cannot leave it
+/// inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Guard {
-    /// The one that a program's services and clients share.
+    /// Returns the process-wide guard, which all services and clients share.
     pub fn global() -> &'static Self {
         static GLOBAL: OnceLock<Guard> = OnceLock::new();
         GLOBAL.get_or_init(|| {
@@ -123,7 +128,7 @@ impl Guard {
         })
     }
 
-    /// Rules may look at the machine from now on.
+    /// Allows monitoring of the host's load and CPU usage for system rules.
     pub(crate) fn go_live(&self) {
         self.0.is_live.store(true, Relaxed);
         self.watch_machine();
@@ -140,7 +145,8 @@ impl Guard {
         }
     }
 
-    /// Replaces the rules of those kinds that `rules` speaks of. Rules that stay keep what they have counted.
+    /// Replaces the rules of each kind that is present in `rules`. Unchanged rules keep their
+    /// counters.
     pub fn set_rules(&self, rules: Rules) {
         let mut known = lock(&self.0.rules);
         known.0.replace(rules);
@@ -162,21 +168,22 @@ impl Guard {
         Arc::downgrade(&self.0)
     }
 
-    /// The machine's load and the share of its processors that is busy, for rules that look at them. On Linux a program's guard sees both by
-    /// itself; once this is called it does not any more.
+    /// Sets the host's load average and CPU usage (0 to 1) for system rules. On Linux the guard
+    /// measures both itself, until this method is first called.
     pub fn set_machine(&self, load: f64, cpu: f64) {
         lock(&self.0.system).watcher = Watcher::Program;
         self.update_machine(Some(load), Some(cpu));
     }
 
-    /// The same, of which only what is given has changed.
+    /// Updates the host's load and CPU usage. `None` leaves a value unchanged.
     pub(crate) fn update_machine(&self, load: Option<f64>, cpu: Option<f64>) {
         let mut system = lock(&self.0.system);
         system.load = load.unwrap_or(system.load);
         system.cpu = cpu.unwrap_or(system.cpu);
     }
 
-    /// Takes what a thread of ours has seen, unless the program says it by itself.
+    /// Stores a sample from the monitoring thread. Returns false, and ignores the sample, if the
+    /// application supplies the values itself.
     pub(crate) fn saw_machine(&self, load: Option<f64>, cpu: Option<f64>) -> bool {
         let is_wanted = lock(&self.0.system).watcher == Watcher::Own;
         if is_wanted {
@@ -185,7 +192,7 @@ impl Guard {
         is_wanted
     }
 
-    /// A resource by its name.
+    /// Returns the resource with the given name, creating it if necessary.
     pub fn resource(&self, name: &str) -> Resource {
         let known = self.known(name);
         let cell = known.unwrap_or_else(|| self.add(name));
@@ -199,7 +206,7 @@ impl Guard {
     }
 
     fn add(&self, name: &str) -> Arc<Cell> {
-        // In the order of `set_rules`.
+        // Take the locks in the same order as `set_rules`, to avoid a deadlock.
         let rules = lock(&self.0.rules);
         let mut cells = self.0.cells.write().unwrap_or_else(PoisonError::into_inner);
         let name = if cells.len() < RESOURCES_MAX {
@@ -225,7 +232,8 @@ impl Guard {
         cells.entry(name.into()).or_insert_with(add).clone()
     }
 
-    /// Keeps each call of these resources, and of no others, for [`Guard::take_recorded`].
+    /// Records every call of the given resources for [`Guard::take_recorded`], and stops recording
+    /// all other resources.
     pub fn record(&self, resources: &[String]) {
         let mut recorded = lock(&self.0.recorded);
         if *recorded == resources {
@@ -240,7 +248,7 @@ impl Guard {
         }
     }
 
-    /// The calls that were kept since the last time.
+    /// Returns and clears the recorded calls.
     pub fn take_recorded(&self) -> Vec<Recorded> {
         let recorded = lock(&self.0.recorded);
         let all = recorded.iter().filter_map(|name| {
@@ -251,7 +259,7 @@ impl Guard {
         all.filter(|one| !one.calls.is_empty()).collect()
     }
 
-    /// What all resources have done.
+    /// Returns the statistics of all resources.
     pub fn report(&self) -> Vec<Report> {
         let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
         let cells: Vec<_> = cells.values().cloned().collect();
@@ -260,7 +268,7 @@ impl Guard {
 }
 
 impl Cell {
-    /// Takes other rules.
+    /// Replaces the resource's rules.
     fn set(&self, rules: Option<ResourceRules>) {
         let mut state = self.state.lock();
         let is_recorded = state.recording.is_some();
@@ -292,23 +300,26 @@ impl Cell {
 }
 
 impl Resource {
-    /// Whether any rule looks at it, so that it is worth while to say who calls.
+    /// Returns true if any rule applies to this resource. Otherwise the caller's identity need not
+    /// be supplied.
     pub fn has_rules(&self) -> bool {
         self.cell.is_tracked.load(Relaxed)
     }
 
-    /// Whether it is worth while to say with which arguments.
+    /// Returns true if a rule or a recording needs the call's arguments.
     pub fn looks_at_arguments(&self) -> bool {
         self.cell.has_arguments.load(Relaxed)
     }
 
-    /// Its name.
+    /// Returns the resource name.
     pub fn name(&self) -> &Arc<str> {
         &self.cell.name
     }
 
-    /// Asks whether a call may begin, at a time by [`diwan_call::now_ns`]. One that is to wait asks again with the same entry; one that
-    /// passed is to tell its [end](Self::end).
+    /// Checks whether a call may start. `now_ns` is a timestamp from [`diwan_call::now_ns`].
+    ///
+    /// A call that has to wait must check again with the same `entry`. A call that passes must
+    /// report its [end](Self::end).
     #[inline]
     pub fn ask(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
         if !entry.has_asked {
@@ -351,7 +362,7 @@ impl Resource {
         self.answer(call, entry, now_ns, check)
     }
 
-    /// Who may call, and what the whole program may do.
+    /// Checks the authority rule and the system rules, which precede all other rules.
     #[cold]
     fn before_all(
         &self,
@@ -407,7 +418,8 @@ impl Resource {
         now_ns: u64,
         mut check: Check,
     ) -> Decision {
-        // Another resource is looked at while this one is free: two that look at each other would wait for ever.
+        // Release this resource's lock before locking the related one. Otherwise two resources that
+        // refer to each other could deadlock.
         while let Check::Ask(place) = check {
             let other = self.cell.state.lock().related(place).map(str::to_owned);
             let node = other.and_then(|other| self.node_of(&other, now_ns));
@@ -430,20 +442,21 @@ impl Resource {
         }
     }
 
-    /// What would refuse a call now, in words: a limit of the whole program, a rule for everybody, or one for those that a rule names.
+    /// Describes the rule that would block a call now, if any. Considers system rules, rules for
+    /// all callers, and rules for specific callers.
     pub fn explain(&self, now_ns: u64) -> Option<String> {
         if self.shared.has_system.load(Relaxed)
             && let Err(limit) = lock(&self.shared.system).check(now_ns / MS, 1)
         {
             return Some(format!(
-                "system rule: the whole program is at its limit of {limit:?}"
+                "system rule: the application has reached its limit of {limit:?}"
             ));
         }
         let copy = self.cell.state.lock().clone();
         copy.explain(now_ns, |other| self.node_of(other, now_ns))
     }
 
-    /// What another resource has counted.
+    /// Returns a copy of another resource's statistics.
     fn node_of(&self, other: &str, now_ns: u64) -> Option<Node> {
         let other = Guard(self.shared.clone()).known(other)?;
         let mut node = other.state.lock().node.clone();
@@ -451,7 +464,7 @@ impl Resource {
         Some(node)
     }
 
-    /// A call that passed has ended.
+    /// Records the end of a call that passed.
     #[inline]
     pub fn end(&self, call: &Call<'_>, entry: &Entry, now_ns: u64, is_error: bool) {
         if !entry.is_tracked {
@@ -461,7 +474,7 @@ impl Resource {
             }
             return;
         }
-        // Whole milliseconds on both sides, as Java's clock has them.
+        // Truncate both timestamps to milliseconds before subtracting, to match Java's clock.
         let rt_ms = (now_ns / MS).saturating_sub(entry.began_ns / MS);
         let mut state = self.cell.state.lock();
         state.ended(now_ns / MS, rt_ms, call, is_error);
@@ -480,9 +493,9 @@ impl Resource {
     }
 }
 
-/// A copy that goes on by itself, for whoever wants to know what would happen.
+/// Independent copies of a guard, for what-if evaluation.
 impl Guard {
-    /// Everything as it is now, apart from this one.
+    /// Returns an independent copy of this guard, with its current rules and counters.
     #[must_use]
     pub fn fork(&self) -> Self {
         let rules = lock(&self.0.rules).clone();

@@ -1,16 +1,18 @@
-//! Hot parameters: a limit for each value (`alibaba/Sentinel:sentinel-extension/sentinel-parameter-flow-control/.../ParamFlowChecker.java`).
+//! Hot parameter rules, which limit each argument value separately
+//! (`alibaba/Sentinel:sentinel-extension/sentinel-parameter-flow-control/.../ParamFlowChecker.java`).
 
 use crate::recent::Recent;
 use crate::rule::{HotLimits, ParamRule};
 use crate::shape::{Verdict, round};
 use crate::value::Value;
 
-/// Values that a rule remembers for each second that it looks back.
+/// Number of argument values that a rule tracks per second of its window.
 const VALUES_A_SECOND: i64 = 4_000;
 const VALUES_MAX: i64 = 200_000;
 const MS: u64 = 1_000_000;
 
-/// A value's bucket, or when its last call passed, or how many are under way.
+/// State of one argument value: a token bucket, the time of the last passed call, or an in-flight
+/// count, depending on the rule.
 #[derive(Clone, Copy, Debug, Default)]
 struct ValueState {
     at_ms: i64,
@@ -20,10 +22,10 @@ struct ValueState {
 #[derive(Clone, Debug)]
 pub(crate) struct HotLimit {
     pub(crate) rule: ParamRule,
-    /// An index from the end is fixed by the first call.
+    /// Resolved argument index. A negative index is resolved once, on the first call.
     index: Option<usize>,
     seen: Recent<ValueState>,
-    /// Calls that it would have refused, if it only counts them.
+    /// Number of calls that this rule would have blocked, if it is a shadow rule.
     pub(crate) shadowed: u64,
 }
 
@@ -38,7 +40,8 @@ impl HotLimit {
         }
     }
 
-    /// Everything that was counted under an equal rule.
+    /// Returns the limit in `known` that has an equal rule, which preserves its counters, or else
+    /// `self`.
     pub(crate) fn or_known(self, known: &[Self]) -> Self {
         let same = known.iter().find(|limit| limit.rule == self.rule);
         same.cloned().unwrap_or(self)
@@ -65,7 +68,8 @@ impl HotLimit {
         }
     }
 
-    /// Asks for one value after the other, from `next` on, which a wait leaves behind the value that waits.
+    /// Checks the argument's values in order, starting at `next`. After a `Wait` verdict, `next`
+    /// points past the value that has to wait.
     pub(crate) fn check(
         &mut self,
         now_ms: u64,
@@ -113,7 +117,7 @@ impl HotLimit {
                     return Verdict::Pass;
                 }
                 let passed = now - seen.at_ms;
-                // One that lies in the future is from before the clock was set back.
+                // A timestamp in the future means that the clock was set back.
                 if passed > duration || passed < -duration {
                     let more =
                         i128::from(passed.max(0)) * i128::from(allowed) / i128::from(duration);
@@ -155,7 +159,7 @@ impl HotLimit {
         }
     }
 
-    /// A value whose next call would be refused, of those that came last.
+    /// Returns a recently seen value whose next call would be blocked, if any.
     pub(crate) fn full_value(&self, now_ms: u64) -> Option<&Value<'static>> {
         const LOOKED_AT: usize = 1_000;
         let duration = self.rule.duration_s * 1_000;
@@ -172,7 +176,7 @@ impl HotLimit {
         newest.find(is_full).map(|(value, _)| value)
     }
 
-    /// Counts calls under way by their values.
+    /// Increments the in-flight count of each argument value.
     pub(crate) fn began(&mut self, arguments: &[Value<'_>]) {
         if self.rule.limits == HotLimits::Threads {
             for value in self.argument(arguments) {

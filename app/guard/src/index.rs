@@ -1,4 +1,4 @@
-//! Which rules are a resource's.
+//! Lookup of rules by resource name.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,12 +8,12 @@ use crate::read::pattern;
 use crate::rule::{AuthorityRule, Counted, DegradeRule, FlowRule, LimitedCaller, ParamRule, Rules};
 use crate::state::ResourceRules;
 
-/// The rules by resource. Those for patterns come after those for the name itself.
+/// Rules indexed by resource. Pattern rules are checked after the rules for the exact name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     named: HashMap<String, ResourceRules>,
     patterns: Vec<(Regex, ResourceRules)>,
-    /// Resources whose figures others' rules look at.
+    /// Resources whose statistics are used by the rules of other resources.
     watched: HashSet<String>,
 }
 
@@ -43,7 +43,7 @@ impl Index {
         }
         let patterned = index.patterns.iter_mut().map(|(_, rules)| rules);
         for rules in index.named.values_mut().chain(patterned) {
-            // Those for single callers first, those of the whole cluster last.
+            // Rules for specific callers are checked first, and cluster rules last.
             let rank = |rule: &FlowRule| (rule.cluster.is_some(), rule.whose == LimitedCaller::All);
             rules.flow.sort_by_key(rank);
         }
@@ -67,7 +67,7 @@ impl Index {
         &mut self.patterns[place].1
     }
 
-    /// The rules of a resource; nothing if none concerns it.
+    /// Returns the rules of a resource, or `None` if no rule involves it.
     pub(crate) fn rules_of(&self, resource: &str) -> Option<ResourceRules> {
         let matching = self.patterns.iter();
         let matching = matching.filter(|(pattern, _)| pattern.is_match(resource));
@@ -85,7 +85,7 @@ impl Index {
     }
 }
 
-/// Equal rules count once.
+/// Adds a rule unless an equal rule is already present.
 fn add<T: Clone + PartialEq>(rules: &mut Vec<T>, rule: &T) {
     if !rules.contains(rule) {
         rules.push(rule.clone());

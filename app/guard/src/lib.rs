@@ -1,10 +1,14 @@
-//! Rate limits and circuit breakers. [`Rules`] are Sentinel's, in its own JSON; a [`Guard`] keeps a program's [resources](Resource), and tells
-//! a call whether it may begin.
+//! Rate limiting and circuit breaking, compatible with Sentinel.
 //!
-//! # Why it is so
-//! - What decides is a plain struct for each resource, without clock or lock, so that recordings of Sentinel can be played through it.
-//! - A resource has one lock, which is held for some twenty nanoseconds: atomic numbers for each window cost more, and let
-//!   simultaneous calls exceed a limit.
+//! Start with [`Rules`], which parses Sentinel's JSON, and [`Guard`], which holds an application's
+//! [resources](Resource) and decides whether each call passes or is blocked.
+//!
+//! # Design
+//!
+//! - The decision logic of a resource is a plain struct with no clock or lock, so recordings of
+//!   Sentinel can be replayed against it.
+//! - Each resource has one lock, held for about 20 ns. Atomic counters per window would cost more
+//!   and would let concurrent calls exceed a limit.
 //! - A resource without rules only counts its calls.
 
 #![warn(missing_docs)]

@@ -1,4 +1,4 @@
-//! Watches what the machine does, for rules that look at it
+//! Monitors the host's load and CPU usage for system rules
 //! (`alibaba/Sentinel:sentinel-core/.../slots/system/SystemStatusListener.java`).
 
 use std::thread;
@@ -8,7 +8,8 @@ use diwan_call::{ProcessorTime, machine_load};
 use crate::connect::again;
 use crate::guard::Guard;
 
-/// Looks at it once a second, while the guard is there and nobody else tells it.
+/// Samples load and CPU usage once per second, until the guard is dropped or the application
+/// supplies the values itself.
 pub(crate) fn watch(guard: &Guard) {
     let guard = guard.weak();
     let thread = thread::Builder::new().name("guard-machine".into());
@@ -26,6 +27,6 @@ pub(crate) fn watch(guard: &Guard) {
         }
     });
     if let Err(error) = watching {
-        tracing::error!(%error, "rules for the machine's load refuse nobody");
+        tracing::error!(%error, "failed to start the host monitoring thread; system rules for load and CPU usage have no effect");
     }
 }

@@ -1,4 +1,5 @@
-//! Sentinel's JSON. Fields, defaults and what is valid: `alibaba/Sentinel:sentinel-core/.../slots/block/*/*Rule.java` and `*RuleUtil.java`.
+//! Parses Sentinel's JSON rules. Fields, defaults and validation follow
+//! `alibaba/Sentinel:sentinel-core/.../slots/block/*/*Rule.java` and `*RuleUtil.java`.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,23 +9,24 @@ use serde_json::{Map, Value as Json};
 use crate::rule::*;
 use crate::value::Value;
 
-/// More rules than this are refused.
+/// Maximum number of rules of one kind.
 const RULES_MAX: usize = 200_000;
-/// Each call asks all rules of its resource.
+/// Maximum number of rules of one kind per resource. Every call is checked against all of them.
 const RULES_OF_ONE_MAX: usize = 1_000;
-/// A pattern's length.
+/// Maximum length of a resource pattern, in bytes.
 const PATTERN_MAX: usize = 1_000;
 
-/// A rule that cannot be meant as it stands.
+/// Error that describes an invalid rule or rule set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct RuleError {
-    /// `flow`, `degrade`, `param`, `system`, `authority`; empty if the text is no set of rules at all.
+    /// Rule kind: `flow`, `degrade`, `param`, `system` or `authority`. Empty if the rule set as a
+    /// whole is invalid.
     pub kind: &'static str,
-    /// Which one of its kind, from 0.
+    /// Zero-based index of the rule within its kind.
     pub index: usize,
-    /// Which field, if it is one.
+    /// Name of the invalid field. Empty if the error is not about one field.
     pub field: &'static str,
-    /// Why.
+    /// Description of the problem.
     pub why: String,
 }
 
@@ -51,30 +53,38 @@ fn whole(why: impl ToString) -> RuleError {
 }
 
 impl Rules {
-    /// Reads `{"flow": [..], "degrade": [..], "param": [..], "system": [..], "authority": [..]}`, each in Sentinel's own JSON. A rule that
-    /// Sentinel would leave out without a word is an error.
+    /// Parses `{"flow": [..], "degrade": [..], "param": [..], "system": [..], "authority": [..]}`,
+    /// where each rule is in Sentinel's JSON format. A rule that Sentinel would silently ignore is
+    /// an error here.
+    ///
     /// # Errors
-    /// The first thing that is wrong.
+    ///
+    /// Returns the first error found.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let (rules, skipped) = Self::parse_lenient(text)?;
         skipped.into_iter().next().map_or(Ok(rules), Err)
     }
 
-    /// The same, but leaves out what Sentinel leaves out, and tells it.
+    /// Like `parse`, but skips invalid rules as Sentinel does. Returns the valid rules and an error
+    /// for each skipped rule.
+    ///
     /// # Errors
-    /// It is no set of rules at all.
+    ///
+    /// Fails if the input as a whole is not a valid rule set.
     pub fn parse_lenient(text: &str) -> Result<(Self, Vec<RuleError>), RuleError> {
         let json: Json = serde_json::from_str(text).map_err(whole)?;
         Self::from_json(&json)
     }
 
-    /// The same of JSON that was read already.
+    /// Like `parse_lenient`, but takes already parsed JSON.
+    ///
     /// # Errors
-    /// It is no set of rules at all.
+    ///
+    /// Fails if the input as a whole is not a valid rule set.
     pub fn from_json(json: &Json) -> Result<(Self, Vec<RuleError>), RuleError> {
-        let kinds = json
-            .as_object()
-            .ok_or_else(|| whole("rules are an object: {\"flow\": [..], \"degrade\": [..]}"))?;
+        let kinds = json.as_object().ok_or_else(|| {
+            whole("rules must be a JSON object: {\"flow\": [..], \"degrade\": [..]}")
+        })?;
         let (mut rules, mut skipped) = (Self::default(), Vec::new());
         for (kind, list) in kinds {
             match kind.as_str() {
@@ -85,7 +95,7 @@ impl Rules {
                 "authority" => {
                     rules.authority = Some(read("authority", list, &mut skipped, authority)?);
                 }
-                other => return Err(whole(format!("there is no kind of rule {other:?}"))),
+                other => return Err(whole(format!("unknown rule kind {other:?}"))),
             }
         }
         Ok((rules, skipped))
@@ -102,7 +112,7 @@ fn read<T: PartialEq>(
         Json::Null => return Ok(Vec::new()),
         Json::Array(list) if list.len() <= RULES_MAX => list,
         Json::Array(_) => return Err(whole(format!("more than {RULES_MAX} {kind} rules"))),
-        _ => return Err(whole(format!("{kind} rules are a list"))),
+        _ => return Err(whole(format!("{kind} rules must be a list"))),
     };
     let mut rules = Vec::with_capacity(list.len());
     let mut counts: HashMap<&str, usize> = HashMap::new();
@@ -112,7 +122,7 @@ fn read<T: PartialEq>(
                 kind,
                 index,
                 field: "",
-                why: "it is no object".into(),
+                why: "the rule must be a JSON object".into(),
             });
             continue;
         };
@@ -127,7 +137,7 @@ fn read<T: PartialEq>(
                 } else {
                     skipped.push(fields.error(
                         "resource",
-                        format!("it has more than {RULES_OF_ONE_MAX} rules"),
+                        format!("the resource has more than {RULES_OF_ONE_MAX} rules"),
                     ))
                 }
             }
@@ -137,7 +147,8 @@ fn read<T: PartialEq>(
     Ok(rules)
 }
 
-/// The fields of a rule. One that is null counts as left out, and a number may be text, as fastjson has it.
+/// Accessor for the fields of a rule. As in fastjson, null means absent, and a number may be given
+/// as a string.
 struct Fields<'a> {
     kind: &'static str,
     index: usize,
@@ -167,11 +178,11 @@ impl Fields<'_> {
             .or_else(|| value.as_str()?.trim().parse().ok());
         match number {
             Some(number) if number.is_finite() => Ok(Some(number)),
-            _ => Err(self.error(field, format!("{value} is no number"))),
+            _ => Err(self.error(field, format!("{value} is not a number"))),
         }
     }
 
-    /// A number that is at least `min`.
+    /// Reads a number that must be at least `min`.
     fn limit(&self, field: &'static str, default: f64, min: f64) -> Result<f64, RuleError> {
         let number = self.number(field)?.unwrap_or(default);
         if number >= min {
@@ -186,7 +197,7 @@ impl Fields<'_> {
         if number.fract() == 0.0 && number <= f64::from(i32::MAX) {
             Ok(number as i32)
         } else {
-            Err(self.error(field, format!("{number} is no 32-bit integer")))
+            Err(self.error(field, format!("{number} is not a 32-bit integer")))
         }
     }
 
@@ -200,7 +211,7 @@ impl Fields<'_> {
             None => Ok(default),
             Some(Json::Bool(value)) => Ok(*value),
             Some(Json::String(text)) if text == "true" || text == "false" => Ok(text == "true"),
-            Some(other) => Err(self.error(field, format!("{other} is neither true nor false"))),
+            Some(other) => Err(self.error(field, format!("expected true or false, found {other}"))),
         }
     }
 
@@ -209,17 +220,17 @@ impl Fields<'_> {
             None => Ok(None),
             Some(Json::String(text)) if text.trim().is_empty() => Ok(None),
             Some(Json::String(text)) => Ok(Some(text)),
-            Some(other) => Err(self.error(field, format!("{other} is no text"))),
+            Some(other) => Err(self.error(field, format!("{other} is not a string"))),
         }
     }
 
     fn needed(&self, field: &'static str) -> Result<String, RuleError> {
         let text = self.text(field)?;
         text.map(str::to_owned)
-            .ok_or_else(|| self.error(field, "it is missing"))
+            .ok_or_else(|| self.error(field, "required field is missing"))
     }
 
-    /// The resource, and whether it is a pattern for several.
+    /// Returns the resource name and whether it is a regular expression.
     fn resource(&self) -> Result<(String, bool), RuleError> {
         let resource = self.needed("resource")?;
         let is_pattern = self.flag("regex", false)?;
@@ -233,7 +244,7 @@ impl Fields<'_> {
     }
 }
 
-/// Matches whole names, in time that grows with their length only.
+/// Compiles a pattern that must match the whole name. Matching takes linear time.
 pub(crate) fn pattern(text: &str) -> Result<regex_lite::Regex, regex_lite::Error> {
     regex_lite::RegexBuilder::new(&format!("^(?:{text})$"))
         .size_limit(1 << 18)
@@ -249,8 +260,8 @@ fn flow(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
         (0, _) => Counted::Own,
         (1, Some(other)) => Counted::Related(other.to_owned()),
         (2, Some(entrance)) => Counted::Entrance(entrance.to_owned()),
-        (1 | 2, None) => return Err(rule.error("refResource", "it is missing")),
-        (other, _) => return Err(rule.error("strategy", format!("{other} is none of 0 to 2"))),
+        (1 | 2, None) => return Err(rule.error("refResource", "required field is missing")),
+        (other, _) => return Err(rule.error("strategy", format!("expected 0 to 2, found {other}"))),
     };
     let limits = match (grade, behaviour) {
         (0, _) => Limits::Threads,
@@ -266,20 +277,20 @@ fn flow(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
             queue_ms: rule.positive("maxQueueingTimeMs", 500)?,
         },
         (1, other) => {
-            return Err(rule.error("controlBehavior", format!("{other} is none of 0 to 3")));
+            return Err(rule.error("controlBehavior", format!("expected 0 to 3, found {other}")));
         }
-        (other, _) => return Err(rule.error("grade", format!("{other} is neither 0 nor 1"))),
+        (other, _) => return Err(rule.error("grade", format!("expected 0 or 1, found {other}"))),
     };
     let is_cluster = rule.flag("clusterMode", false)?;
     if is_pattern && (is_cluster || behaviour != 0) {
         return Err(rule.error(
             "regex",
-            "a pattern goes only with controlBehavior 0 and without clusterMode",
+            "a pattern requires controlBehavior 0 and no clusterMode",
         ));
     }
     let cluster = match rule.get("clusterConfig").and_then(Json::as_object) {
         _ if !is_cluster => None,
-        None => return Err(rule.error("clusterConfig", "it is missing")),
+        None => return Err(rule.error("clusterConfig", "required field is missing")),
         Some(config) => Some(ClusterPart {
             flow_id: config.get("flowId").and_then(Json::as_i64).unwrap_or(0),
             is_kept_locally: config
@@ -313,14 +324,21 @@ fn degrade(rule: &Fields<'_>) -> Result<DegradeRule, RuleError> {
             ratio: match rule.limit("slowRatioThreshold", 1.0, 0.0)? {
                 ratio if ratio <= 1.0 => ratio,
                 ratio => {
-                    return Err(rule.error("slowRatioThreshold", format!("{ratio} is above 1")));
+                    return Err(
+                        rule.error("slowRatioThreshold", format!("{ratio} is greater than 1"))
+                    );
                 }
             },
         },
-        1 if count > 1.0 => return Err(rule.error("count", format!("a ratio of {count}"))),
+        1 if count > 1.0 => {
+            return Err(rule.error(
+                "count",
+                format!("an error ratio must be at most 1, found {count}"),
+            ));
+        }
         1 => Trip::ErrorRatio(count),
         2 => Trip::Errors(count),
-        other => return Err(rule.error("grade", format!("{other} is none of 0 to 2"))),
+        other => return Err(rule.error("grade", format!("expected 0 to 2, found {other}"))),
     };
     Ok(DegradeRule {
         resource,
@@ -336,7 +354,7 @@ fn degrade(rule: &Fields<'_>) -> Result<DegradeRule, RuleError> {
 fn param(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
     let (resource, is_pattern) = rule.resource()?;
     if rule.get("paramIdx").is_none() {
-        return Err(rule.error("paramIdx", "it is missing"));
+        return Err(rule.error("paramIdx", "required field is missing"));
     }
     let behaviour = rule.integer("controlBehavior", 0, 0)?;
     let queue_ms = rule.integer("maxQueueingTimeMs", 0, 0)?.unsigned_abs();
@@ -344,12 +362,12 @@ fn param(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
         (0, _) => HotLimits::Threads,
         (1, 2) => HotLimits::Pacing { queue_ms },
         (1, _) => HotLimits::Rate,
-        (other, _) => return Err(rule.error("grade", format!("{other} is neither 0 nor 1"))),
+        (other, _) => return Err(rule.error("grade", format!("expected 0 or 1, found {other}"))),
     };
     if is_pattern && (rule.flag("clusterMode", false)? || behaviour != 0) {
         return Err(rule.error(
             "regex",
-            "a pattern goes only with controlBehavior 0 and without clusterMode",
+            "a pattern requires controlBehavior 0 and no clusterMode",
         ));
     }
     let mut items = Vec::new();
@@ -368,7 +386,9 @@ fn param(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
         match (value, count) {
             (Some(value), Some(count)) => items.push((value, count)),
             _ => {
-                let why = format!("{item} is no value of its class with a count");
+                let why = format!(
+                    "invalid item {item}: expected an object that matches its classType, and a non-negative count"
+                );
                 return Err(rule.error("paramFlowItemList", why));
             }
         }
@@ -390,7 +410,10 @@ fn system(rule: &Fields<'_>) -> Result<SystemRule, RuleError> {
     let set = |field| Ok(rule.number(field)?.filter(|value| *value >= 0.0));
     let cpu = set("highestCpuUsage")?;
     if cpu.is_some_and(|cpu| cpu > 1.0) {
-        return Err(rule.error("highestCpuUsage", "it is a share, 1 at most"));
+        return Err(rule.error(
+            "highestCpuUsage",
+            "CPU usage is a ratio and must be at most 1",
+        ));
     }
     Ok(SystemRule {
         load: set("highestSystemLoad")?,
@@ -406,7 +429,7 @@ fn authority(rule: &Fields<'_>) -> Result<AuthorityRule, RuleError> {
     let (resource, is_pattern) = rule.resource()?;
     let strategy = rule.integer("strategy", 0, 0)?;
     if strategy > 1 {
-        return Err(rule.error("strategy", format!("{strategy} is neither 0 nor 1")));
+        return Err(rule.error("strategy", format!("expected 0 or 1, found {strategy}")));
     }
     let callers = rule.needed("limitApp")?;
     Ok(AuthorityRule {

@@ -1,4 +1,4 @@
-//! A map that forgets what was used longest ago.
+//! A map with least-recently-used eviction.
 
 use std::hash::BuildHasher as _;
 
@@ -53,7 +53,7 @@ impl<V> Recent<V> {
         Some(&mut self.slots[place as usize].value)
     }
 
-    /// A value, made if it is not there, and whether it was.
+    /// Returns the value for `key`, inserting it if absent, and whether it was already present.
     pub(crate) fn get_or(&mut self, key: &Value<'_>, value: impl FnOnce() -> V) -> (&mut V, bool) {
         let hash = self.hasher.hash_one(key);
         let same = |place: &u32| self.slots[*place as usize].key == *key;
@@ -88,7 +88,7 @@ impl<V> Recent<V> {
         (&mut self.slots[place as usize].value, false)
     }
 
-    /// All there is, what was used last at first.
+    /// Iterates over all entries, most recently used first.
     pub(crate) fn newest(&self) -> impl Iterator<Item = (&Value<'static>, &V)> {
         let slot = |place: u32| self.slots.get(place as usize);
         let slots = std::iter::successors(slot(self.newest), move |one| slot(one.older));

@@ -1,21 +1,21 @@
-//! Calls as they come, for whoever wants to know what other rules would have done to them.
+//! Records live calls, so that they can be replayed against other rules.
 
 use serde::{Deserialize, Serialize};
 
 use crate::state::Call;
 use crate::timeline::Step;
 
-/// Calls of a resource that are kept until somebody takes them.
+/// Maximum number of recorded calls per resource between two collections.
 const CALLS_MAX: usize = 10_000;
 
-/// The calls of a resource since the last time.
+/// The calls of one resource that were recorded since the previous collection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Recorded {
-    /// Its name.
+    /// Resource name.
     pub resource: String,
-    /// At milliseconds since 1970.
+    /// The recorded calls, with times in milliseconds since the Unix epoch.
     pub calls: Vec<Step>,
-    /// Calls beyond those that are kept.
+    /// Number of calls that were not recorded because the buffer was full.
     pub missed: u64,
 }
 
@@ -45,7 +45,8 @@ impl Recording {
         has_room
     }
 
-    /// What was refused would have taken as long as the others did.
+    /// Drains the recording. Blocked calls are assigned the mean response time of the completed
+    /// calls.
     pub(crate) fn take(&mut self, resource: &str) -> Recorded {
         let Self {
             mut ended,

@@ -1,39 +1,39 @@
-//! Rules, as they are decided by. [`crate::read`] makes them of Sentinel's JSON.
+//! Internal representation of rules. [`crate::read`] builds it from Sentinel's JSON.
 
-/// Whose calls a flow rule counts.
+/// The callers that a flow rule applies to (Sentinel's `limitApp`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LimitedCaller {
-    /// Everybody's.
+    /// All callers together.
     All,
-    /// Those of one caller.
+    /// One named caller.
     Caller(String),
-    /// Those of each caller that no rule of the resource names.
+    /// Each caller that no other rule of the resource names.
     Others,
 }
 
-/// Which calls a flow rule counts.
+/// The calls that a flow rule counts (Sentinel's `strategy`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Counted {
-    /// Those of the resource itself.
+    /// Calls of the resource itself.
     Own,
-    /// Those of another resource.
+    /// Calls of a related resource.
     Related(String),
-    /// Those that came in through one entrance.
+    /// Calls that arrived through the named entrance.
     Entrance(String),
 }
 
-/// What a flow rule limits.
+/// The metric that a flow rule limits, and its control behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limits {
-    /// Calls under way.
+    /// Limits the number of calls in flight.
     Threads,
-    /// Calls a second; more are refused.
+    /// Limits calls per second and blocks the excess.
     Rate,
-    /// The same, but a resource that was idle begins with less.
+    /// Limits calls per second, starting from a lower limit after an idle period.
     WarmUp { period_s: u32 },
-    /// The same, but calls wait for their turn.
+    /// Limits calls per second by queueing them at even intervals.
     Pacing { queue_ms: u32 },
-    /// Both.
+    /// Combines warm-up and pacing.
     WarmUpPacing { period_s: u32, queue_ms: u32 },
 }
 
@@ -45,28 +45,29 @@ pub(crate) struct FlowRule {
     pub(crate) count: f64,
     pub(crate) counted: Counted,
     pub(crate) limits: Limits,
-    /// The whole cluster's limit, of which this program is to keep a part of its own, or none.
+    /// Cluster settings, if the limit applies to the whole cluster.
     pub(crate) cluster: Option<ClusterPart>,
-    /// It only counts whom it would refuse.
+    /// Shadow mode: the rule only counts the calls that it would block.
     pub(crate) is_shadow: bool,
 }
 
-/// What a program does with a limit of the whole cluster while it has no token server.
+/// Settings of a cluster flow rule, including whether it is enforced locally when no token server
+/// is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterPart {
-    /// The rule's number at the token server.
+    /// ID of the rule on the token server.
     pub(crate) flow_id: i64,
     pub(crate) is_kept_locally: bool,
 }
 
-/// What opens a circuit breaker.
+/// Condition that opens a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Trip {
-    /// More than this share takes longer.
+    /// The share of calls slower than `longest_ms` exceeds `ratio`.
     SlowRatio { longest_ms: u64, ratio: f64 },
-    /// A larger share fails.
+    /// The share of failed calls exceeds this value.
     ErrorRatio(f64),
-    /// More fail.
+    /// The number of failed calls exceeds this value.
     Errors(f64),
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct DegradeRule {
     pub(crate) is_shadow: bool,
 }
 
-/// What a rule for hot parameters does with more than it allows.
+/// The metric that a hot parameter rule limits, and its control behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HotLimits {
     Threads,
@@ -98,12 +99,12 @@ pub(crate) struct ParamRule {
     pub(crate) burst: i64,
     pub(crate) duration_s: i64,
     pub(crate) limits: HotLimits,
-    /// Values with a count of their own.
+    /// Argument values that have their own limit.
     pub(crate) items: Vec<(crate::Value<'static>, i64)>,
     pub(crate) is_shadow: bool,
 }
 
-/// What the whole program may do; the smallest of each counts.
+/// Limits for the whole application. With several rules, the lowest value of each limit applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct SystemRule {
     pub(crate) load: Option<f64>,
@@ -119,12 +120,12 @@ pub(crate) struct AuthorityRule {
     pub(crate) resource: String,
     pub(crate) is_pattern: bool,
     pub(crate) callers: Vec<String>,
-    /// Only these may call, or all but these.
+    /// True if `callers` is an allow list, false if it is a deny list.
     pub(crate) is_white: bool,
     pub(crate) is_shadow: bool,
 }
 
-/// Rules of all kinds. A kind that is `None` was not spoken of.
+/// A set of rules of all kinds. A kind is `None` if the input did not mention it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rules {
     pub(crate) flow: Option<Vec<FlowRule>>,
@@ -135,7 +136,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// How many there are.
+    /// Returns the total number of rules.
     pub fn count(&self) -> usize {
         fn of<T>(rules: &Option<Vec<T>>) -> usize {
             rules.as_ref().map_or(0, Vec::len)
@@ -147,7 +148,7 @@ impl Rules {
             + of(&self.authority)
     }
 
-    /// Replaces the kinds that `newer` speaks of.
+    /// Replaces the rules of each kind that is present in `newer`.
     pub(crate) fn replace(&mut self, newer: Self) {
         self.flow = newer.flow.or(self.flow.take());
         self.degrade = newer.degrade.or(self.degrade.take());

@@ -1,33 +1,33 @@
-//! Limits whose pace is shaped: warm-up and pacing. The arithmetic is Sentinel's to the last bit
+//! Traffic shaping: warm-up and pacing. The arithmetic matches Sentinel's bit for bit
 //! (`alibaba/Sentinel:sentinel-core/.../flow/controller/`).
 
 use crate::window::Node;
 
-/// A cold resource does a third of its limit.
+/// A cold resource starts at one third of its limit.
 const COLD_FACTOR: i64 = 3;
 const MS: i64 = 1_000_000;
 
-/// What a limit says to a call.
+/// Decision of a single limit about a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Pass,
-    /// It passes after so many nanoseconds.
+    /// The call passes this limit after waiting this many nanoseconds.
     Wait(u64),
-    /// It passes after so many nanoseconds, and nothing else is asked.
+    /// The call passes after waiting this many nanoseconds, and skips the remaining rules.
     Borrowed(u64),
-    /// It may try again after so many nanoseconds.
+    /// The call is blocked and may be retried after this many nanoseconds.
     Refuse(u64),
 }
 
-/// As `Math.round`.
+/// Rounds like Java's `Math.round`.
 pub(crate) fn round(value: f64) -> i64 {
     (value + 0.5).floor() as i64
 }
 
-/// One call after the other.
+/// A limiter that spaces calls at even intervals.
 #[derive(Clone, Debug)]
 pub(crate) struct Pacing {
-    /// When the last call passed, or will.
+    /// Time at which the latest call passed or is scheduled to pass.
     last: i64,
 }
 
@@ -38,10 +38,10 @@ impl Default for Pacing {
 }
 
 impl Pacing {
-    /// All times in one unit of `unit` nanoseconds.
+    /// Schedules one call. `now`, `cost` and `queue` are in units of `unit` nanoseconds.
     fn pass(&mut self, now: i64, cost: i64, queue: i64, unit: i64) -> Verdict {
         let expected = self.last.saturating_add(cost);
-        // Nobody waits longer than the queue is: the clock was set back.
+        // A call scheduled beyond the maximum queueing time means that the clock was set back.
         if expected <= now || self.last - now > queue {
             self.last = now;
             return Verdict::Pass;
@@ -73,7 +73,7 @@ impl Pacing {
     }
 }
 
-/// A limit that grows while it is used.
+/// A limit that rises to its full value under sustained traffic.
 #[derive(Clone, Debug)]
 pub(crate) struct WarmUp {
     count: f64,
@@ -100,7 +100,7 @@ impl WarmUp {
         }
     }
 
-    /// The limit now, if it is not the full one.
+    /// Returns the current reduced limit, or `None` once the resource is warm.
     fn limit(&mut self, now_ms: u64, node: &Node) -> Option<f64> {
         self.fill(now_ms as i64, node.pass_of_previous_second(now_ms) as i64);
         (self.tokens >= self.warning).then(|| {
@@ -128,7 +128,7 @@ impl WarmUp {
         (node.pass() + count) as f64 <= limit
     }
 
-    /// A pace that warms up. It is reckoned in milliseconds, whatever the limit.
+    /// Paces a call at the warm-up rate. Always computes in milliseconds, regardless of the limit.
     pub(crate) fn pace(
         &mut self,
         pacing: &mut Pacing,

@@ -1,4 +1,4 @@
-//! A resource: its rules, what it counted, and what they say to a call. No clock, no lock.
+//! The rules, counters and decision logic of one resource. This module uses no clock and no lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use crate::tokens::{self, TokenAnswer, Tokens};
 use crate::value::Value;
 use crate::window::{BUCKET_MS, Node};
 
-/// Callers, or entrances, whose calls are counted apart.
+/// Maximum number of callers, and of entrances, that have separate statistics.
 const APART_MAX: usize = 1_000;
 const MS: u64 = 1_000_000;
 
-/// A call, as rules see it.
+/// The properties of a call that rules evaluate.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// How many it counts as.
+    /// Number of tokens that the call consumes, normally 1.
     pub count: u32,
-    /// It comes from outside: rules for the whole program look at it.
+    /// Whether the call is inbound. System rules apply only to inbound calls.
     pub is_inbound: bool,
-    /// It may have a part of the next half second.
+    /// Whether the call may borrow capacity from the next 500 ms bucket.
     pub has_priority: bool,
-    /// The application that calls; empty if unknown.
+    /// Name of the calling application. Empty if unknown.
     pub caller: &'a str,
-    /// The way in by which this chain of calls began.
+    /// Name of the entrance through which the call chain started.
     pub entrance: &'a str,
-    /// What hot parameters are looked for in.
+    /// Call arguments, which hot parameter rules inspect.
     pub arguments: &'a [Value<'a>],
 }
 
@@ -49,44 +49,44 @@ impl Default for Call<'_> {
     }
 }
 
-/// Which kind of rule refuses a call.
+/// Kind of the rule that blocked a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// Who may call.
+    /// An authority rule, which allows or denies specific callers.
     Authority,
-    /// What the whole program may do.
+    /// A system rule, which limits the whole application.
     System(crate::SystemLimit),
-    /// A limit for each value of an argument.
+    /// A hot parameter rule, which limits each value of an argument.
     Param,
-    /// A limit.
+    /// A flow rule, which limits the call rate or concurrency.
     Flow,
     /// A circuit breaker.
     Degrade,
 }
 
-/// A refused call. It was not carried out.
+/// Details of why a call was blocked. The call was not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// Which kind of rule.
+    /// Kind of the rule that blocked the call.
     pub kind: Kind,
-    /// Which one of this kind, in the order in which the resource's rules are asked.
+    /// Index of the rule among the resource's rules of that kind, in evaluation order.
     pub rule: u32,
-    /// When it makes sense to come back; zero if nobody can say.
+    /// Suggested delay before a retry. Zero if unknown.
     pub retry_after: Duration,
 }
 
-/// Where a call is on its way through the rules.
+/// The stage of rule evaluation that a call has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     #[default]
     Param,
     Flow,
-    /// It passed, and was counted when it borrowed.
+    /// The call borrowed from the next bucket and has already been counted as passed.
     Borrowed,
 }
 
-/// The place to go on at after a wait.
+/// Position at which rule evaluation resumes after a wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     stage: Stage,
@@ -101,13 +101,14 @@ impl Progress {
     }
 }
 
-/// What a resource's rules say.
+/// Result of evaluating a resource's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     Pass,
     Wait(u64),
     Refuse(Rejection),
-    /// The flow rule at this place wants to know another resource's figures: they go to [`State::check`].
+    /// The flow rule at this index needs the statistics of a related resource. Pass them to
+    /// [`State::check`].
     Ask(u32),
 }
 
@@ -116,7 +117,7 @@ struct FlowLimit {
     rule: FlowRule,
     pacing: Pacing,
     warm_up: Option<WarmUp>,
-    /// Those of the whole cluster, if it is its limit.
+    /// Tokens from the token server, if this is a cluster rule.
     tokens: Option<Arc<Tokens>>,
     shadowed: u64,
 }
@@ -172,7 +173,7 @@ impl FlowLimit {
     }
 }
 
-/// The rules of one resource, in the order in which they are asked.
+/// The rules of one resource, in evaluation order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResourceRules {
     pub(crate) authority: Option<AuthorityRule>,
@@ -189,19 +190,20 @@ pub(crate) struct State {
     params: Vec<HotLimit>,
     flows: Vec<FlowLimit>,
     pub(crate) breakers: Vec<Breaker>,
-    /// Calls that had to wait before they began.
+    /// Number of calls that were queued before they started.
     pub(crate) waited: u64,
-    /// Calls that rules for callers or the whole program would have refused which only count them.
+    /// Number of calls that shadow authority rules or shadow system rules would have blocked.
     pub(crate) shadowed_before: u64,
-    /// If somebody wants to see each call.
+    /// Present while the resource's calls are being recorded.
     pub(crate) recording: Option<Box<Recording>>,
-    /// The most that passes in a second, if that is all that flow rules ask for, there are no rules but those and breakers, and calls are counted
-    /// nowhere else.
+    /// Per-second limit for the fast path. Set only if the resource has nothing but simple rate
+    /// rules and circuit breakers, and is not being recorded.
     plain_limit: Option<u64>,
-    /// Calls by caller and by entrance, if a rule looks at them.
+    /// Statistics per caller and per entrance. Present only if a rule needs them.
     callers: Option<Box<Recent<Node>>>,
     entrances: Option<Box<Recent<Node>>>,
-    /// Quick calls come first in it, away from what does not change.
+    /// Response time histogram. Placed last, so that its hot buckets for fast calls are away from
+    /// the read-only fields.
     pub(crate) times: Times,
 }
 
@@ -225,7 +227,7 @@ impl State {
         state
     }
 
-    /// Takes other rules. What an equal rule has counted is kept.
+    /// Replaces the rules. Unchanged rules keep their counters.
     pub(crate) fn set(&mut self, rules: ResourceRules) {
         let apart = |is_needed: bool, known: Option<Box<Recent<Node>>>| {
             is_needed.then(|| known.unwrap_or_else(|| Box::new(Recent::new(APART_MAX))))
@@ -274,7 +276,7 @@ impl State {
         self.authority.as_ref().is_some_and(|rule| rule.is_shadow)
     }
 
-    /// Whether the caller may call at all.
+    /// Returns true if the authority rule allows `caller`.
     pub(crate) fn admits(&self, caller: &str) -> bool {
         caller.is_empty()
             || self.authority.as_ref().is_none_or(|rule| {
@@ -282,7 +284,7 @@ impl State {
             })
     }
 
-    /// Lets a call pass if it is certain at once that it may: most do.
+    /// Fast path: counts the call as passed and returns true if no further checks are needed.
     #[inline]
     pub(crate) fn passes_at_once(&mut self, now_ms: u64, count: u64) -> bool {
         let Some(limit) = self.plain_limit else {
@@ -297,7 +299,7 @@ impl State {
         passes
     }
 
-    /// Asks the rules, from where the call waited. If it passes or is refused, it is counted.
+    /// Evaluates the rules, resuming at `progress`. Counts the call if it passes or is blocked.
     pub(crate) fn check(
         &mut self,
         now_ns: u64,
@@ -403,7 +405,7 @@ impl State {
                 }
                 Counted::Entrance(_) => None,
                 Counted::Related(_) if related.is_none() => return Check::Ask(place),
-                // Priority entries would borrow from a copy.
+                // This is a copy, so priority calls must not borrow from it.
                 Counted::Related(_) => related.as_mut().and_then(Option::as_mut),
             };
             let verdict = node.map_or(Verdict::Pass, |node| limit.check(node, now_ns, call));
@@ -436,7 +438,7 @@ impl State {
         Check::Pass
     }
 
-    /// Whether a flow rule looks at calls of this caller.
+    /// Returns true if the flow rule at index `place` applies to `caller`.
     fn is_concerned(&self, place: usize, caller: &str) -> bool {
         let rule = &self.flows[place].rule;
         if rule.cluster.is_some_and(|part| !part.is_kept_locally) {
@@ -450,7 +452,7 @@ impl State {
         }
     }
 
-    /// The resource whose figures a flow rule looks at.
+    /// Returns the name of the related resource of the flow rule at index `place`.
     pub(crate) fn related(&self, place: u32) -> Option<&str> {
         match &self.flows.get(place as usize)?.rule.counted {
             Counted::Related(name) => Some(name),
@@ -469,7 +471,8 @@ impl State {
                 breaker.shadowed += 1;
                 continue;
             }
-            // None of those before it was half open when it was asked: if one is now, this call was its probe.
+            // No earlier breaker was half-open before this check. If one is now, this call was its
+            // probe.
             for earlier in &mut self.breakers[..place] {
                 earlier.probe_stopped();
             }
@@ -488,7 +491,7 @@ impl State {
         })
     }
 
-    /// Counts a call that something refused.
+    /// Counts a blocked call.
     pub(crate) fn refused(&mut self, now_ms: u64, call: &Call<'_>) {
         if let Some(recording) = &mut self.recording {
             recording.refused(now_ms, call);
@@ -496,7 +499,7 @@ impl State {
         self.each(now_ms, call, |node| node.refused(call.count.into()));
     }
 
-    /// Does something with all nodes that a call belongs to.
+    /// Applies `what` to every statistics node that the call belongs to.
     #[inline]
     fn each(&mut self, now_ms: u64, call: &Call<'_>, mut what: impl FnMut(&mut Node)) {
         self.node.turn(now_ms);
@@ -518,7 +521,7 @@ impl State {
         }
     }
 
-    /// A call that passed has ended.
+    /// Records the end of a call that passed.
     #[inline]
     pub(crate) fn ended(&mut self, now_ms: u64, rt_ms: u64, call: &Call<'_>, error: bool) {
         match self.plain_limit {
@@ -546,23 +549,24 @@ impl State {
         }
     }
 
-    /// What would refuse a call now: one of nobody in particular, or one of a caller or through an entrance that a rule names. `related` knows
-    /// what other resources have counted. This state is used up.
+    /// Describes the rule that would block a call now. Tries an anonymous call, then each caller
+    /// and entrance that a rule names. `related` returns the statistics of another resource.
     pub(crate) fn explain(
         mut self,
         now_ns: u64,
         related: impl Fn(&str) -> Option<Node>,
     ) -> Option<String> {
-        // To ask is not to take.
+        // Explaining must not consume cluster tokens.
         self.flows.iter_mut().for_each(|limit| limit.tokens = None);
         let full = self.params.iter().enumerate().find_map(|(place, limit)| {
             let value = limit.full_value(now_ns / MS)?;
             let value = serde_json::Value::from(value);
             Some(format!(
-                "param rule {place}: calls with {value} have had all that they may"
+                "param rule {place}: calls with {value} have reached their limit"
             ))
         });
-        // Calls without arguments pass them, and they are long to copy for each.
+        // The trial calls have no arguments and always pass these rules, which are expensive to
+        // clone.
         self.params.clear();
         let named =
             self.flows
@@ -579,10 +583,10 @@ impl State {
             let whose = match (caller, entrance) {
                 ("", "") => String::new(),
                 ("", entrance) => format!("calls through {entrance}: "),
-                (caller, _) => format!("calls of {caller}: "),
+                (caller, _) => format!("calls from {caller}: "),
             };
             if !self.admits(caller) && !self.has_authority_shadow() {
-                return Some(format!("{whose}authority rule: they may not call"));
+                return Some(format!("{whose}authority rule: the caller is not allowed"));
             }
             let call = Call {
                 is_inbound: false,
@@ -605,17 +609,17 @@ impl State {
         let only = only.filter(|rule| !rule.is_shadow);
         refused.or(full).or_else(|| {
             let callers = only?.callers.join(", ");
-            Some(format!("authority rule: nobody but {callers} may call"))
+            Some(format!("authority rule: only {callers} may call"))
         })
     }
 
-    /// A refusal by the words of its rule.
+    /// Describes a rejection in terms of the rule that caused it.
     pub(crate) fn describe(&self, refusal: &Rejection) -> String {
         let place = refusal.rule as usize;
         let rule = match refusal.kind {
             Kind::Flow => self.flows.get(place).map(|limit| match limit.rule.limits {
-                Limits::Threads => format!("at most {} calls under way", limit.rule.count),
-                _ => format!("at most {} calls a second", limit.rule.count),
+                Limits::Threads => format!("at most {} concurrent calls", limit.rule.count),
+                _ => format!("at most {} calls per second", limit.rule.count),
             }),
             Kind::Degrade => self.breakers.get(place).map(|breaker| {
                 format!(
@@ -625,7 +629,7 @@ impl State {
             }),
             Kind::Param => self.params.get(place).map(|limit| {
                 format!(
-                    "at most {} calls with one value of argument {}",
+                    "at most {} calls per value of argument {}",
                     limit.rule.count, limit.rule.index
                 )
             }),
@@ -633,12 +637,12 @@ impl State {
         };
         let rule = rule.unwrap_or_default();
         format!(
-            "{} rule {place}: {rule}; come back in {:?}",
+            "{} rule {place}: {rule}; retry after {:?}",
             refusal.kind, refusal.retry_after
         )
     }
 
-    /// Calls that rules would have refused which only count them.
+    /// Returns the number of calls that shadow rules would have blocked.
     pub(crate) fn shadowed(&self) -> u64 {
         let params = self.params.iter().map(|limit| limit.shadowed);
         let flows = self.flows.iter().map(|limit| limit.shadowed);
@@ -647,7 +651,7 @@ impl State {
     }
 }
 
-/// Calls of one caller, or through one entrance.
+/// Returns the statistics of one caller or entrance, creating them if necessary.
 fn node_of<'a>(
     nodes: &'a mut Option<Box<Recent<Node>>>,
     of: &str,

@@ -1,45 +1,46 @@
-//! What the whole program may do (`alibaba/Sentinel:sentinel-core/.../slots/system/SystemRuleManager.java`).
+//! System rules, which limit the whole application
+//! (`alibaba/Sentinel:sentinel-core/.../slots/system/SystemRuleManager.java`).
 
 use crate::rule::SystemRule;
 use crate::window::Node;
 
-/// Which of the program's limits refuses a call.
+/// The system limit that blocked a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SystemLimit {
-    /// Calls a second.
+    /// Inbound calls per second.
     Qps,
-    /// Calls under way.
+    /// Number of inbound calls in flight.
     Thread,
-    /// How long they take.
+    /// Average response time.
     Rt,
-    /// The machine's load.
+    /// Load average of the host.
     Load,
-    /// The machine's processors.
+    /// CPU usage of the host.
     Cpu,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct System {
-    /// All calls that come in.
+    /// Statistics of all inbound calls.
     pub(crate) node: Node,
     limits: SystemRule,
-    /// Those that only count whom they would refuse.
+    /// Limits of the shadow rules, which only count the calls that they would block.
     shadows: SystemRule,
-    /// What the machine does; below zero while nobody knows.
+    /// Load average of the host. This and `cpu` are negative while unknown.
     pub(crate) load: f64,
     pub(crate) cpu: f64,
     pub(crate) watcher: Watcher,
 }
 
-/// Who says what the machine does.
+/// Source of the host's load and CPU usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Watcher {
     #[default]
     Nobody,
-    /// A thread of ours.
+    /// The guard's monitoring thread.
     Own,
-    /// The program itself.
+    /// The application, through `Guard::set_machine`.
     Program,
 }
 
@@ -64,7 +65,7 @@ fn smaller(a: Option<f64>, b: Option<f64>) -> Option<f64> {
 }
 
 impl System {
-    /// Takes other rules; whether there is any limit.
+    /// Replaces the system rules. Returns true if any limit is set.
     pub(crate) fn set(&mut self, rules: &[SystemRule]) -> bool {
         let smallest = |is_shadow| {
             let rules = rules.iter().filter(|rule| rule.is_shadow == is_shadow);
@@ -81,7 +82,7 @@ impl System {
         [self.limits, self.shadows] != [SystemRule::default(); 2]
     }
 
-    /// Whether any rule wants to know what the machine does.
+    /// Returns true if any rule limits the host's load or CPU usage.
     pub(crate) fn looks_at_machine(&self) -> bool {
         let mut limits = [&self.limits, &self.shadows].into_iter();
         limits.any(|limits| limits.load.is_some() || limits.cpu.is_some())
@@ -92,7 +93,7 @@ impl System {
         self.compare(&self.limits, count)
     }
 
-    /// Whether a rule that only counts would refuse a call that [`check`](Self::check) lets pass.
+    /// Returns true if a shadow rule would block a call that passed [`check`](Self::check).
     pub(crate) fn would_refuse(&self, count: u64) -> bool {
         self.compare(&self.shadows, count).is_err()
     }

@@ -1,4 +1,5 @@
-//! Timelines: rules and calls at given times, and what was decided. The form is that of recordings of the original.
+//! Timelines: scripts of rules and timed calls, with the expected decisions. The format is that of
+//! the recordings of Java Sentinel.
 
 use std::collections::BTreeMap;
 
@@ -12,34 +13,36 @@ use crate::state::{Call, Kind};
 use crate::value::Value;
 
 const MS: u64 = 1_000_000;
-/// Calls that one timeline may make.
+/// Maximum number of calls in one timeline.
 const CALLS_MAX: u64 = 10_000_000;
-/// In the year 2286. Nanoseconds since 1970 end in 2554, and nobody waits for so long.
+/// Latest supported time, in the year 2286. This leaves a margin for waits before 64-bit nanosecond
+/// timestamps overflow in 2554.
 const LATEST_MS: u64 = 10_000_000_000_000;
 
-/// Rules, calls, and what is expected.
+/// A script of rules and timed calls, with the expected decisions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Timeline {
-    /// What it is called.
+    /// Name of the timeline.
     pub name: String,
-    /// When it begins; windows are aligned to it.
+    /// Start time, in milliseconds since the Unix epoch. It determines the alignment of the
+    /// windows.
     #[serde(default)]
     pub epoch_ms: u64,
-    /// Sentinel's rules by kind.
+    /// Initial rules in Sentinel's JSON format, keyed by kind.
     #[serde(default)]
     pub rules: Json,
-    /// What happens.
+    /// The steps to play.
     pub script: Vec<Step>,
-    /// The decisions, if they are known.
+    /// The expected decisions, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
 }
 
-/// Calls, other rules, or what the machine does.
+/// One step of a timeline: calls, a rule change, or new load and CPU values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Step {
-    /// Milliseconds after the beginning.
+    /// Time of the step, in milliseconds after the start of the timeline.
     pub at: u64,
     #[serde(skip_serializing_if = "is_default")]
     times: Option<u64>,
@@ -75,24 +78,24 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Why a timeline cannot be played.
+/// Error returned when a timeline cannot be parsed or played.
 #[derive(Debug, thiserror::Error)]
 pub enum TimelineError {
-    /// Its text means nothing.
-    #[error("it is no timeline: {0}")]
+    /// The input is not valid timeline JSON.
+    #[error("invalid timeline: {0}")]
     Form(#[from] serde_json::Error),
-    /// It has no rules, but something else in their place.
+    /// The timeline's rule set is invalid.
     #[error(transparent)]
     Rules(#[from] RuleError),
-    /// It would take too long.
-    #[error("more than {CALLS_MAX} calls")]
+    /// The timeline has too many calls.
+    #[error("the timeline has more than {CALLS_MAX} calls")]
     TooLong,
-    /// It is about a time that no clock shows.
-    #[error("it goes on until {0} ms after 1970, at most {LATEST_MS} can be played")]
+    /// The timeline extends beyond the latest supported time.
+    #[error("the timeline ends at {0} ms after the Unix epoch; the maximum is {LATEST_MS}")]
     TooLate(u64),
 }
 
-/// Somebody who calls.
+/// A simulated call.
 struct Caller {
     step: usize,
     arguments: Vec<Value<'static>>,
@@ -107,20 +110,22 @@ enum Event {
 }
 
 impl Timeline {
-    /// Reads one.
+    /// Parses a timeline from JSON.
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// Fails if the input is not a valid timeline.
     pub fn parse(line: &str) -> Result<Self, TimelineError> {
         Ok(serde_json::from_str(line)?)
     }
 
-    /// How many calls it makes.
+    /// Returns the number of calls in the timeline.
     pub(crate) fn calls(&self) -> u64 {
         let steps = self.script.iter().map(|step| step.times.unwrap_or(1));
         steps.fold(0, u64::saturating_add)
     }
 
-    /// When the last call ends, if nobody waits.
+    /// Returns the time at which the last call ends, assuming that no call is queued.
     fn ends_ms(&self) -> u64 {
         let ends = self.script.iter().map(|step| {
             let repeated = step.times.unwrap_or(1).saturating_sub(1);
@@ -130,16 +135,21 @@ impl Timeline {
         self.epoch_ms.saturating_add(ends.max().unwrap_or(0))
     }
 
-    /// Plays it, and tells the decisions, equal neighbours as `decision*times`.
+    /// Plays the timeline and returns the decisions. A run of equal decisions is written as
+    /// `decision*times`.
+    ///
     /// # Errors
-    /// Its rules are none, or it is too long.
+    ///
+    /// Fails if the rule set is invalid or the timeline is too long.
     pub fn play(&self) -> Result<String, TimelineError> {
         self.play_cut(u64::MAX)
     }
 
-    /// The same, but at `cut_ms` a copy of all that was counted takes over.
+    /// Like `play`, but switches to a fork of the guard at `cut_ms`.
+    ///
     /// # Errors
-    /// As [`Timeline::play`].
+    ///
+    /// Fails in the same cases as [`Timeline::play`].
     pub fn play_cut(&self, cut_ms: u64) -> Result<String, TimelineError> {
         let mut guard = Guard::default();
         set(&guard, &self.rules)?;
@@ -150,7 +160,7 @@ impl Timeline {
         if ends_ms > LATEST_MS {
             return Err(TimelineError::TooLate(ends_ms));
         }
-        // By time, then in the order in which it was scheduled.
+        // Events are ordered by time, then by the order in which they were scheduled.
         let mut due = BTreeMap::new();
         let mut number = 0_u64;
         let epoch = self.epoch_ms;
@@ -245,7 +255,7 @@ impl Timeline {
 }
 
 impl Step {
-    /// A call as it was made.
+    /// Creates a step that reproduces a recorded call.
     pub(crate) fn of(call: &Call<'_>, at_ms: u64, rt_ms: u64, is_error: bool) -> Self {
         Self {
             at: at_ms,
@@ -275,7 +285,7 @@ impl Step {
 
 fn set(guard: &Guard, rules: &Json) -> Result<(), RuleError> {
     if !rules.is_null() {
-        // What Sentinel leaves out is left out here, too.
+        // Skip invalid rules, as Sentinel does.
         guard.set_rules(Rules::from_json(rules)?.0);
     }
     Ok(())

@@ -1,5 +1,8 @@
-//! Limits of a whole cluster: a thread fetches tokens from a token server, Diwan's or Sentinel's, as many at once as calls want. A call
-//! never waits for the network itself: it asks again a moment later, and goes by its local rule if there is no answer in time.
+//! Client for cluster flow rules.
+//!
+//! A background thread fetches tokens in batches from a Diwan or Sentinel token server. A call
+//! never blocks on the network. It checks again shortly afterwards, and falls back to the local
+//! rule if the server does not respond in time.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -12,33 +15,34 @@ use diwan_call::now_ns;
 use diwan_sentinel::{Reply, Status, read_reply, write_flow, write_ping};
 
 const MS: u64 = 1_000_000;
-/// How long the server's word is waited for, and how long it holds
-/// (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default/.../ClusterClientConfigManager.java`, the default of 20 ms).
+/// Timeout of a token request, and lifetime of the granted tokens
+/// (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default/.../ClusterClientConfigManager.java`,
+/// default 20 ms).
 const TIMEOUT: Duration = Duration::from_millis(20);
 const TIMEOUT_NS: u64 = TIMEOUT.as_nanos() as u64;
-/// A call that waits for tokens asks again after this.
+/// Polling interval of a call that is waiting for tokens.
 const AGAIN_NS: u64 = MS / 2;
-/// After a refusal the server is not asked for this long.
+/// Time for which calls are blocked locally after the server denies a token.
 const REFUSED_NS: u64 = 5 * MS;
-/// A server that does not answer is tried again after this.
+/// Delay before retrying an unresponsive server.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_NS: u64 = PAUSE.as_nanos() as u64;
-/// Nobody asks for more at once.
+/// Maximum number of tokens in one request.
 const COUNT_MAX: u32 = 100_000;
 
-/// What becomes of a call.
+/// Result of trying to take tokens for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenAnswer {
     Pass,
-    /// Nobody knows yet: ask again after so many nanoseconds.
+    /// The server has not responded yet. Check again after this many nanoseconds.
     Again(u64),
-    /// Refused for so many nanoseconds.
+    /// Calls are blocked for this many nanoseconds.
     Refused(u64),
-    /// There is no server that knows: the local rule decides.
+    /// No token server is available for this rule, so the local rule applies.
     Nobody,
 }
 
-/// The tokens of one rule.
+/// The tokens of one cluster flow rule.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens {
     state: Mutex<TokenState>,
@@ -50,18 +54,20 @@ struct TokenState {
     left: u32,
     until_ns: u64,
     refused_until_ns: u64,
-    /// The server does not know the rule, or has too much to do.
+    /// Time until which the local rule applies, because the server does not have the rule or is
+    /// overloaded.
     unknown_until_ns: u64,
-    /// For calls that wait, the first of them since then.
+    /// Number of tokens that waiting calls need. `since_ns` is the time at which the first of them
+    /// started to wait.
     wanted: u32,
     since_ns: Option<u64>,
 }
 
-/// Everything that a program has of its token server.
+/// State of the process-wide token client.
 #[derive(Default)]
 struct Client {
     rules: Mutex<HashMap<i64, Arc<Tokens>>>,
-    /// Where the server is, and the program's name there.
+    /// Address of the token server, and the application's namespace on it.
     server: Mutex<Option<(String, String)>>,
     wanted: Mutex<bool>,
     wake: Condvar,
@@ -76,7 +82,7 @@ fn client() -> &'static Client {
     CLIENT.get_or_init(Client::default)
 }
 
-/// The tokens of a rule, by its number in the whole cluster.
+/// Returns the tokens of the rule with the given cluster-wide ID.
 pub(crate) fn of_rule(flow_id: i64) -> Arc<Tokens> {
     lock(&client().rules).entry(flow_id).or_default().clone()
 }
@@ -106,7 +112,8 @@ impl Tokens {
         TokenAnswer::Again(AGAIN_NS)
     }
 
-    /// Takes the server's word for a question of this moment; whether a part of it is worth asking for.
+    /// Applies the server's response to a request sent at `asked_ns`. Returns true if the request
+    /// should be retried with fewer tokens.
     fn answered(&self, count: u32, status: Status, asked_ns: u64) -> bool {
         let mut held = lock(&self.state);
         held.since_ns = None;
@@ -123,9 +130,11 @@ impl Tokens {
     }
 }
 
-/// From now on the limits of the cluster are those of this server, `HOST:PORT`, where the program is one of `namespace`.
+/// Uses the token server at `server` (`HOST:PORT`) with the given namespace from now on.
+///
 /// # Errors
-/// There is no thread for it.
+///
+/// Fails if the background thread cannot be spawned.
 pub(crate) fn connect(server: &str, namespace: &str) -> io::Result<()> {
     let wanted = Some((server.to_owned(), namespace.to_owned()));
     let before = std::mem::replace(&mut *lock(&client().server), wanted);
@@ -137,7 +146,7 @@ pub(crate) fn connect(server: &str, namespace: &str) -> io::Result<()> {
                 if let Some((server, namespace)) = server
                     && let Err(error) = serve(&server, &namespace)
                 {
-                    tracing::debug!(server, %error, "no tokens from this server now");
+                    tracing::debug!(server, %error, "token server connection failed; retrying");
                 }
                 set_served(false);
                 thread::sleep(PAUSE);
@@ -153,7 +162,7 @@ fn set_served(is_served: bool) {
     }
 }
 
-/// Fetches tokens until the connection breaks, or another server is to be asked.
+/// Fetches tokens until the connection fails or a different server is configured.
 fn serve(server: &str, namespace: &str) -> io::Result<()> {
     let addr = server.to_socket_addrs()?.next();
     let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -166,7 +175,7 @@ fn serve(server: &str, namespace: &str) -> io::Result<()> {
         let mut out = Vec::new();
         write(&mut out, id);
         stream.write_all(&out)?;
-        // One question at a time; what came too late for the one before is left out.
+        // Only one request is in flight at a time. Skip late responses to earlier requests.
         loop {
             let mut length = [0; 2];
             stream.read_exact(&mut length)?;
@@ -190,7 +199,8 @@ fn serve(server: &str, namespace: &str) -> io::Result<()> {
         *wanted = false;
         drop(wanted);
         if waited.timed_out() {
-            // A server drops whom it has not heard of for long, and one that has gone is to be noticed before calls are.
+            // Ping when idle. The server closes idle connections, and a dead server should be
+            // detected before calls depend on it.
             ask(&|out, id| write_ping(out, id, namespace))?;
             let is_same = lock(&client.server)
                 .as_ref()

@@ -1,37 +1,37 @@
-//! Arguments of calls, as far as rules look at them.
+//! Call arguments, as evaluated by hot parameter rules.
 
 use std::borrow::Cow;
 
-/// An argument. As in Java, the int 1 and the long 1 are two values.
+/// A call argument. As in Java, the `int` 1 and the `long` 1 are different values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Value<'a> {
-    /// None: it is not limited.
+    /// Java `null`, which is never limited.
     #[default]
     Null,
-    /// `boolean`.
+    /// A Java `boolean`.
     Bool(bool),
-    /// `byte`.
+    /// A Java `byte`.
     Byte(i8),
-    /// `short`.
+    /// A Java `short`.
     Short(i16),
-    /// `int`.
+    /// A Java `int`.
     Int(i32),
-    /// `long`.
+    /// A Java `long`.
     Long(i64),
     /// The bits of a `float`.
     Float(u32),
     /// The bits of a `double`.
     Double(u64),
-    /// `char`.
+    /// A Java `char`.
     Char(char),
-    /// `String`.
+    /// A Java `String`.
     Text(Cow<'a, str>),
-    /// Of a list, every element counts.
+    /// A list. Each element is checked separately.
     List(Vec<Value<'a>>),
 }
 
 impl Value<'_> {
-    /// The value that a rule names by its text and Java class.
+    /// Parses a rule's value from its string form and Java class name.
     pub(crate) fn of_class(text: &str, class: &str) -> Option<Value<'static>> {
         Some(match class {
             "int" | "java.lang.Integer" => Value::Int(text.parse().ok()?),
@@ -46,7 +46,7 @@ impl Value<'_> {
         })
     }
 
-    /// The value as one that stays.
+    /// Returns an owned copy of the value.
     pub(crate) fn to_owned(&self) -> Value<'static> {
         match self {
             Value::Null => Value::Null,
@@ -101,7 +101,7 @@ impl From<&Value<'_>> for serde_json::Value {
 }
 
 impl From<&serde_json::Value> for Value<'static> {
-    /// As fastjson makes Java objects of JSON.
+    /// Maps JSON to Java values in the same way as fastjson.
     fn from(json: &serde_json::Value) -> Self {
         use serde_json::Value as Json;
         match json {

@@ -1,27 +1,28 @@
-//! What calls came to in the last second: two buckets of half a second, aligned to the clock.
+//! Sliding-window statistics of the last second, in two 500 ms buckets that are aligned to the
+//! clock.
 
 /// Length of a bucket (`alibaba/Sentinel:sentinel-core/.../node/StatisticNode.java`: 2 x 500 ms).
 pub(crate) const BUCKET_MS: u64 = 500;
-/// A bucket without a call has this as its shortest time.
+/// Initial minimum response time of an empty bucket.
 const LONGEST_RT_MS: u64 = 5_000;
-/// How far times may lie apart that threads read at the same moment.
+/// Maximum tolerated skew between timestamps that concurrent threads have read.
 pub(crate) const JITTER_MS: u64 = 1_000;
 
-/// What calls came to.
+/// Call counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[repr(C)]
 pub struct Figures {
-    /// Entries that passed.
+    /// Number of calls that passed.
     pub pass: u64,
-    /// Entries that have ended.
+    /// Number of calls that completed.
     pub ended: u64,
-    /// Entries that have ended with an error.
+    /// Number of calls that completed with an error.
     pub errors: u64,
-    /// How long they took together, in milliseconds.
+    /// Total response time of the completed calls, in milliseconds.
     pub rt_ms: u64,
-    /// Entries that were refused.
+    /// Number of calls that were blocked.
     pub refused: u64,
-    /// Entries that waited for the next bucket.
+    /// Number of priority calls that borrowed from the next bucket.
     pub borrowed: u64,
 }
 
@@ -36,14 +37,15 @@ impl Figures {
     }
 }
 
-/// What each call changes comes first, here and in [`Node`].
+/// Statistics of one 500 ms interval. Here and in [`Node`], the fields that every call writes come
+/// first.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 struct Bucket {
     start: u64,
     min_rt: u64,
     figures: Figures,
-    /// Of `figures.pass`, what was counted when it was borrowed.
+    /// The part of `figures.pass` that was already counted when it was borrowed.
     lent: u64,
 }
 
@@ -57,7 +59,7 @@ impl Bucket {
         }
     }
 
-    /// What it adds to the sums of whole seconds.
+    /// Returns the bucket's counters without the borrowed passes, for adding to totals.
     fn own(&self) -> Figures {
         Figures {
             pass: self.figures.pass - self.lent,
@@ -66,19 +68,19 @@ impl Bucket {
     }
 }
 
-/// The calls of a resource, of one of its callers, or of the whole program.
+/// Call statistics of a resource, of one of its callers, or of the whole application.
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub(crate) struct Node {
-    /// Calls under way.
+    /// Number of calls in flight.
     pub(crate) threads: u64,
     current: Bucket,
     previous: Bucket,
-    /// The bucket that priority entries wait for, and how many do.
+    /// Start of the bucket that priority calls have borrowed from, and the amount borrowed.
     borrowed: (u64, u64),
-    /// Passes of the last two seconds, without those of the two buckets.
+    /// Passed calls in each of the last two seconds, excluding the two live buckets.
     seconds: [(u64, u64); 2],
-    /// All but what is in the two buckets.
+    /// Cumulative counters, excluding the two live buckets.
     before: Figures,
 }
 
@@ -96,10 +98,11 @@ impl Default for Node {
 }
 
 impl Node {
-    /// Begins a new bucket if it is time.
+    /// Starts a new bucket if the current one has expired.
     #[inline]
     pub(crate) fn turn(&mut self, now_ms: u64) {
-        // Most calls come in the bucket of the one before: that spares a division.
+        // Most calls fall into the same bucket as the previous call, so this check avoids a
+        // division.
         if now_ms.wrapping_sub(self.current.start) >= BUCKET_MS {
             self.turn_to(now_ms - now_ms % BUCKET_MS);
         }
@@ -145,13 +148,14 @@ impl Node {
         slot.1 += pass;
     }
 
-    /// Passes of the last second. All questions are asked after [`Node::turn`].
+    /// Returns the number of calls that passed in the last second. Like all getters, it requires a
+    /// prior call to [`Node::turn`].
     #[inline]
     pub(crate) fn pass(&self) -> u64 {
         self.current.figures.pass + self.previous.figures.pass
     }
 
-    /// Passes of the whole second before this one.
+    /// Returns the number of calls that passed in the previous full second.
     pub(crate) fn pass_of_previous_second(&self, now_ms: u64) -> u64 {
         let second = (now_ms / 1_000).wrapping_sub(1);
         let live = [&self.current, &self.previous].into_iter();
@@ -174,7 +178,7 @@ impl Node {
         self.current.min_rt.min(self.previous.min_rt).max(1)
     }
 
-    /// The most calls a second that it has ended, by its better bucket.
+    /// Returns the peak completion rate per second, based on the busier of the two buckets.
     pub(crate) fn max_ended(&self) -> u64 {
         let best = self.current.figures.ended.max(self.previous.figures.ended);
         best.max(1) * (1_000 / BUCKET_MS)
@@ -202,7 +206,8 @@ impl Node {
         }
     }
 
-    /// Lets a priority entry have a part of the next bucket: how long it has to wait, in milliseconds.
+    /// Lets a priority call borrow from the next bucket. Returns the wait in milliseconds, or
+    /// `None` if that bucket has no capacity.
     pub(crate) fn borrow(&mut self, now_ms: u64, count: u64, limit: f64) -> Option<u64> {
         let next = self.current.start + BUCKET_MS;
         let borrowed = match self.borrowed {
@@ -221,7 +226,7 @@ impl Node {
         Some(wait)
     }
 
-    /// Everything since it began.
+    /// Returns the cumulative counters.
     pub(crate) fn totals(&self) -> Figures {
         let mut totals = self.before;
         totals.add(&self.current.own());

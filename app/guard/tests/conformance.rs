@@ -1,4 +1,5 @@
-//! Recorded decisions of Java Sentinel 1.8.9 (timelines/README.md): every one is the same here.
+//! Verifies that every recorded decision of Java Sentinel 1.8.9 is reproduced (see
+//! timelines/README.md).
 
 use diwan_guard::Timeline;
 
@@ -52,6 +53,9 @@ fn a_time_that_no_clock_shows_is_refused() {
         r#"{"name": "rt", "script": [{"at": 0, "resource": "r", "rt": 18446744073709551615}]}"#,
     ] {
         let error = Timeline::parse(line).unwrap().play().unwrap_err();
-        assert!(error.to_string().contains("after 1970"), "{line}: {error}");
+        assert!(
+            error.to_string().contains("after the Unix epoch"),
+            "{line}: {error}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of limits and breakers from outside.
+//! Integration tests of rate limits and circuit breakers.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod conformance;

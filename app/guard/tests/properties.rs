@@ -1,11 +1,11 @@
-//! Random calls: what no rule may ever let happen.
+//! Property tests: invariants that rules must uphold for random calls.
 
 use diwan_guard::{Call, Decision, Entry, Guard, Rules};
 use proptest::prelude::*;
 
 const MS: u64 = 1_000_000;
 
-/// Calls by when they come and how long they last, in milliseconds after each other.
+/// Generates calls as (gap since the previous call, duration, failed), with times in milliseconds.
 fn calls() -> impl Strategy<Value = Vec<(u64, u64, bool)>> {
     let gap = prop_oneof![8 => 0..20_u64, 1 => 0..2_000_u64];
     proptest::collection::vec((gap, 0..300_u64, any::<bool>()), 1..200)
@@ -57,7 +57,7 @@ proptest! {
                     now * MS + wait
                 }
             };
-            // Whole milliseconds, where a pace has them.
+            // Allow 1 ms of slack, because some rates are paced in whole milliseconds.
             prop_assert!(last == 0 || begins + MS >= last + 1_000 * MS / pace);
             last = begins;
         }
@@ -127,13 +127,13 @@ fn bad_rules_are_named_and_bounded() {
             r#"{"system": [{"highestCpuUsage": 80}]}"#,
             "system rule 0, highestCpuUsage",
         ),
-        (r#"{"fow": []}"#, "no kind of rule"),
-        ("[]", "rules are an object"),
+        (r#"{"fow": []}"#, "unknown rule kind"),
+        ("[]", "rules must be a JSON object"),
     ] {
         let error = Rules::parse(rules).unwrap_err().to_string();
         assert!(error.contains(says), "{rules}: {error}");
     }
-    // Patterns that make others backtrack for ever.
+    // A pattern that causes catastrophic backtracking in other regex engines.
     let rules = r#"{"flow": [{"resource": "(a+)+b", "count": 1, "regex": true}]}"#;
     guard(rules).resource(&"a".repeat(2_000));
     let many: Vec<String> = (0..100_000)
@@ -144,7 +144,7 @@ fn bad_rules_are_named_and_bounded() {
     let ask = |ms: u64| resource.ask(&Call::default(), &mut Entry::default(), ms * MS);
     assert_eq!(ask(1_700_000_000_000), Decision::Pass);
     assert!(matches!(ask(1_700_000_000_001), Decision::Refused(_)));
-    // A clock that jumps an hour either way refuses nobody for an hour.
+    // A clock jump of an hour in either direction must not block calls.
     assert_eq!(ask(1_700_003_600_000), Decision::Pass);
     assert_eq!(ask(1_700_000_000_000), Decision::Pass);
 }

@@ -1,4 +1,4 @@
-//! Rules that only count, what is said of a resource, and rules out of a file.
+//! Tests of shadow rules, rule explanations and rule files.
 
 use std::time::{Duration, Instant};
 
@@ -80,7 +80,7 @@ fn it_is_said_which_rule_refuses_whom() {
         (
             r#"{"flow": [{"resource": "r", "count": 1, "limitApp": "a"}]}"#,
             of("a"),
-            "calls of a: flow rule 0",
+            "calls from a: flow rule 0",
         ),
         (
             r#"{"flow": [{"resource": "r", "count": 0, "strategy": 1, "refResource": "r"}, {"resource": "other", "count": 9}]}"#,
@@ -90,12 +90,12 @@ fn it_is_said_which_rule_refuses_whom() {
         (
             r#"{"authority": [{"resource": "r", "limitApp": "b", "strategy": 1}]}"#,
             of("a"),
-            "calls of b: authority rule",
+            "calls from b: authority rule",
         ),
         (
             r#"{"authority": [{"resource": "r", "limitApp": "a,b"}]}"#,
             of("a"),
-            "nobody but a, b",
+            "only a, b",
         ),
         (
             r#"{"param": [{"resource": "r", "count": 1, "paramIdx": 0}]}"#,
@@ -133,7 +133,7 @@ fn rules_come_from_a_file_and_see_the_machine() {
     std::fs::write(&file, "{").unwrap();
     std::thread::sleep(Duration::from_millis(1_500));
     assert!(passes(&resource, &Call::default(), now_ns()));
-    // This test alone keeps a processor busier than that.
+    // This test's own CPU usage is enough to exceed the limit.
     std::fs::write(&file, r#"{"system": [{"highestCpuUsage": 0}]}"#).unwrap();
     if cfg!(target_os = "linux") {
         until(false, "the machine is busy");
@@ -152,6 +152,6 @@ fn a_resource_has_so_many_rules_at_most() {
     assert_eq!((read.count(), skipped.len()), (1_000, 500));
     assert_eq!(
         skipped[0].to_string(),
-        "flow rule 1000, resource: it has more than 1000 rules"
+        "flow rule 1000, resource: the resource has more than 1000 rules"
     );
 }

@@ -11,7 +11,8 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenSt
     expand_with(arguments, span, item)
 }
 
-/// The arguments of another of these attributes on the same function, which is taken off: the two have one record of each call.
+/// Removes the attribute `name` from the function and returns its arguments. This lets `guarded`
+/// and `traced` share one record per call.
 pub(crate) fn take_other(item: &mut ItemFn, name: &str) -> Option<TokenStream> {
     let is_it = |attribute: &Attribute| {
         let path = &attribute.path().segments;
@@ -25,7 +26,7 @@ pub(crate) fn take_other(item: &mut ItemFn, name: &str) -> Option<TokenStream> {
     })
 }
 
-/// A guarded function; one with a span's name is a span, too.
+/// Expands a guarded function. If `span` is given, each call is also traced under that name.
 pub(crate) fn expand_with(
     arguments: TokenStream,
     span: Option<String>,
@@ -34,11 +35,11 @@ pub(crate) fn expand_with(
     let name: LitStr = syn::parse2(arguments).map_err(|error| {
         Error::new(
             error.span(),
-            "the resource is a text: `#[diwan::guarded(\"pay\")]`",
+            "expected the resource name as a string literal: `#[diwan::guarded(\"pay\")]`",
         )
     })?;
     let ReturnType::Type(_, output) = &item.sig.output else {
-        let problem = "a guarded function returns a `Result`, whose error is made from `diwan::guard::Refused`";
+        let problem = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Refused>`";
         return Err(Error::new_spanned(&item.sig.ident, problem));
     };
     let (attributes, visibility, signature, body) =
@@ -46,7 +47,7 @@ pub(crate) fn expand_with(
     let work = match item.sig.asyncness {
         Some(_) => quote! {
             async {
-                // Says of which type `?` makes its errors.
+                // Fixes the block's output type, so that `?` can infer its error conversion.
                 #[allow(unreachable_code, clippy::diverging_sub_expression)]
                 if let ::core::option::Option::Some(__output) = ::core::option::Option::None::<#output> {
                     return __output;

@@ -1,8 +1,10 @@
-//! `#[diwan::service]`: from a trait of async functions to the server's dispatcher and a typed client.
-//! `#[diwan::transactional]`: an async function as a distributed transaction.
-//! `#[diwan::guarded]`: a function that rules limit.
-//! `#[diwan::traced]`: a function that is a span.
-//! `#[diwan::main]`: a program of a function that says what an application offers.
+//! Attribute macros of the Diwan SDK.
+//!
+//! - `#[diwan::service]` generates a server dispatcher and a typed client from a trait.
+//! - `#[diwan::transactional]` runs an async function in a distributed transaction.
+//! - `#[diwan::guarded]` applies rate limits and circuit breakers to a function.
+//! - `#[diwan::traced]` records each call of a function as a span.
+//! - `#[diwan::main]` generates `main` from an application's start function.
 
 #![warn(missing_docs)]
 
@@ -16,7 +18,16 @@ mod transactional;
 use proc_macro::TokenStream;
 use syn::{ItemFn, ItemTrait, parse_macro_input};
 
-/// Makes a SOFARPC service of a trait.
+/// Defines a SOFARPC service from a trait.
+///
+/// For a trait `Hello`, this generates `HelloServer<S>`, which a server publishes, and
+/// `HelloClient`.
+///
+/// A method's Java name is its Rust name in camel case, unless `#[rpc(name = "...")]` overrides it.
+/// A return type of `Result<T, E>` declares the exception `E`.
+///
+/// `codecs(hessian, json, protobuf)` lists the codecs that the service supports. The default is
+/// Hessian only. The client uses the first codec in the list.
 ///
 /// ```text
 /// #[diwan::service(interface = "com.x.Hello", version = "1.0")]
@@ -29,11 +40,6 @@ use syn::{ItemFn, ItemTrait, parse_macro_input};
 ///     fn digest(&self, bytes: Bytes) -> String;
 /// }
 /// ```
-///
-/// For a trait `Hello` this makes `HelloServer<S>`, to be published by a server, and `HelloClient`. A method's Java
-/// name is its name in camel case unless `#[rpc(name = "...")]` says otherwise; `Result<T, E>` declares the exception
-/// `E`. `codecs(hessian, json, protobuf)` tells which codecs the service speaks (Hessian alone if it is not given);
-/// the client speaks the first.
 #[proc_macro_attribute]
 pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemTrait);
@@ -42,8 +48,10 @@ pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
         .into()
 }
 
-/// Guards a function by the rules of a resource. It returns a `Result`, whose error is made from `diwan::guard::Refused` where a rule does
-/// not let it begin; an `Err` counts as a failure for circuit breakers.
+/// Applies the rules of the named resource to a function.
+///
+/// The function must return a `Result`. If a rule blocks the call, the error is converted from
+/// `diwan::guard::Refused`. An `Err` from the function counts as a failure for circuit breakers.
 ///
 /// ```text
 /// #[diwan::guarded("pay")]
@@ -57,7 +65,10 @@ pub fn guarded(arguments: TokenStream, item: TokenStream) -> TokenStream {
         .into()
 }
 
-/// Makes each call of a function a span, named after it or as is said. Calls that it makes are below it; an `Err` says that it has failed.
+/// Records each call of a function as a span.
+///
+/// The span is named after the function, unless a name is given. Calls that the function makes
+/// become child spans. An `Err` result marks the span as failed.
 ///
 /// ```text
 /// #[diwan::traced]
@@ -74,17 +85,25 @@ pub fn traced(arguments: TokenStream, item: TokenStream) -> TokenStream {
         .into()
 }
 
-/// Makes a distributed transaction of an async function that returns a `Result`: `Ok` commits, `Err` rolls back.
+/// Runs an async function in a distributed transaction. The function must return a `Result`: `Ok`
+/// commits and `Err` rolls back.
+///
+/// By default, a call inside an existing transaction joins it, and the initiator of that
+/// transaction decides the outcome. If the transaction itself fails, the function's error is
+/// converted from `diwan::tx::TransactionError`.
+///
+/// # Arguments
+///
+/// - `name`: transaction name. Defaults to the function name.
+/// - `timeout_ms`: transaction timeout. Defaults to one minute.
+/// - `propagation = "..."`: `required` (the default), `requires_new`, `supports`, `not_supported`,
+///   `never` or `mandatory`.
+/// - `client = expression`: the `TxClient` to use. Defaults to the installed client.
 ///
 /// ```text
 /// #[diwan::transactional(name = "transfer", timeout_ms = 10_000)]
 /// async fn transfer(from: &str, to: &str, cents: i64) -> Result<(), TransferError> { ... }
 /// ```
-///
-/// If it is called in a transaction it takes part, and whoever has begun that one decides; `propagation = "..."` with `required`,
-/// `requires_new`, `supports`, `not_supported`, `never` or `mandatory` says otherwise. Without `name` it is the function's, without
-/// `timeout_ms` a minute. `client = expression` is the `TxClient`, the one that was installed if it is not given. The error type is made from
-/// `diwan::tx::TransactionError` where the transaction itself fails.
 #[proc_macro_attribute]
 pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
@@ -93,7 +112,10 @@ pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
         .into()
 }
 
-/// Makes a program of a function from an application's settings to what it offers. It starts and stops as `diwan::boot` describes.
+/// Generates `main` from an application's start function, which receives the settings and returns
+/// the services. See `diwan::boot` for the startup and shutdown sequence.
+///
+/// The expansion is `fn main() -> ExitCode { diwan::boot::run(name, version, function) }`.
 ///
 /// ```text
 /// #[diwan::main]
@@ -102,8 +124,6 @@ pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///     Ok(app.check(db.clone()).serve(HelloServer::new(Polite { db })))
 /// }
 /// ```
-///
-/// It is no more than `fn main() -> ExitCode { diwan::boot::run(name, version, function) }`.
 #[proc_macro_attribute]
 pub fn main(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);

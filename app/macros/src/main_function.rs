@@ -1,4 +1,4 @@
-//! `#[diwan::main]`.
+//! Expansion of `#[diwan::main]`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -8,12 +8,12 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
     if !arguments.is_empty() {
         return Err(Error::new_spanned(
             arguments,
-            "it has no arguments: settings come from settings.toml",
+            "`#[diwan::main]` takes no arguments: settings are read from settings.toml",
         ));
     }
     let signature = &item.sig;
     if signature.asyncness.is_none() || signature.inputs.len() != 1 {
-        let want = "want `async fn main(app: App<Settings>) -> Result<App>`";
+        let want = "expected `async fn main(app: App<Settings>) -> Result<App>`";
         return Err(Error::new_spanned(signature, want));
     }
     let name = &signature.ident;

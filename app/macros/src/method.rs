@@ -5,7 +5,7 @@ use syn::{
     ReturnType, TraitItemFn, Type, parse_quote,
 };
 
-/// One method of the trait.
+/// A parsed method of the service trait.
 pub(crate) struct Method {
     pub(crate) ident: Ident,
     java_name: String,
@@ -18,8 +18,8 @@ pub(crate) struct Method {
 }
 
 impl Method {
-    /// Reads a method of the trait; its `#[rpc]` attribute is taken off and an async one is rewritten so that its
-    /// future is `Send`.
+    /// Parses a trait method and removes its `#[rpc]` attribute. An async method is rewritten to
+    /// return a `Send` future.
     pub(crate) fn take(function: &mut TraitItemFn) -> Result<Self> {
         let signature = &mut function.sig;
         if !signature.generics.params.is_empty() {
@@ -31,7 +31,7 @@ impl Method {
         if let Some(body) = &function.default {
             return Err(Error::new_spanned(
                 body,
-                "a service method has no body in the trait",
+                "a service method cannot have a default body",
             ));
         }
         let mut inputs = signature.inputs.iter();
@@ -41,7 +41,7 @@ impl Method {
             _ => {
                 return Err(Error::new_spanned(
                     &signature.inputs,
-                    "a service method takes `&self` first",
+                    "the first parameter of a service method must be `&self`",
                 ));
             }
         }
@@ -79,7 +79,7 @@ impl Method {
                     } else if meta.path.is_ident("name") {
                         method.java_name = meta.value()?.parse::<LitStr>()?.value();
                     } else {
-                        return Err(meta.error("known are `oneway` and `name = \"...\"`"));
+                        return Err(meta.error("expected `oneway` or `name = \"...\"`"));
                     }
                     Ok(())
                 })?;
@@ -95,7 +95,7 @@ impl Method {
         if method.oneway && !(is_unit && method.exception.is_none()) {
             return Err(Error::new_spanned(
                 &function.sig.output,
-                "a oneway method returns nothing",
+                "a oneway method cannot have a return type",
             ));
         }
         Ok(method)
@@ -126,13 +126,13 @@ impl Method {
         quote!(<#arguments as ::diwan::rpc::codec::HessianArguments>::java_types())
     }
 
-    /// Its entry in the service's descriptor.
+    /// Generates the method's entry in the service descriptor.
     pub(crate) fn descriptor(&self, codecs: &[Ident]) -> TokenStream {
         let (name, signatures) = (&self.java_name, self.signatures(codecs));
         quote!(::diwan::rpc::server::MethodDescriptor { name: #name, signatures: #signatures })
     }
 
-    /// Its worker, where `service` is an `Arc` of the implementation.
+    /// Generates the method's server-side worker, which holds an `Arc` of the implementation.
     pub(crate) fn worker(&self, codecs: &[Ident]) -> TokenStream {
         let (ident, tuple, table) = (&self.ident, self.argument_tuple(), self.codecs(codecs));
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
@@ -162,7 +162,7 @@ impl Method {
         })
     }
 
-    /// Its field in the struct of the client's methods.
+    /// Generates the method's field in the client's method table.
     pub(crate) fn client_field(&self) -> TokenStream {
         let (ident, arguments, value, exception) = (
             &self.ident,
@@ -173,14 +173,14 @@ impl Method {
         quote!(#ident: ::diwan::rpc::client::ClientMethod<#arguments, #value, #exception>)
     }
 
-    /// The value of that field.
+    /// Generates the initializer of the method's field in the client's method table.
     pub(crate) fn client_value(&self, codecs: &[Ident]) -> TokenStream {
         let (ident, name) = (&self.ident, &self.java_name);
         let (signatures, table) = (self.signatures(codecs), self.codecs(codecs));
         quote!(#ident: ::diwan::rpc::client::ClientMethod::new(#name, #signatures, #table))
     }
 
-    /// The client's method.
+    /// Generates the typed client method.
     pub(crate) fn client_method(&self) -> TokenStream {
         let (ident, value, exception) = (&self.ident, &self.value, self.exception());
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
@@ -195,9 +195,9 @@ impl Method {
         if self.oneway {
             return quote! {
                 #about
-                ///
                 /// # Errors
-                /// When no server is known or the arguments cannot be written.
+                ///
+                /// Fails if no provider is available or the arguments cannot be encoded.
                 pub fn #ident(&self, #(#names: #types),*)
                     -> ::core::result::Result<(), ::diwan::rpc::RpcError>
                 {
@@ -207,10 +207,10 @@ impl Method {
         }
         quote! {
             #about
-            ///
             /// # Errors
-            /// What the method throws, or why it could not be called.
-            #[allow(clippy::too_many_arguments, reason = "as many as the Java method has")]
+            ///
+            /// Returns the exception that the method threw, or the reason why the call failed.
+            #[allow(clippy::too_many_arguments, reason = "the parameters mirror the Java method")]
             pub async fn #ident(&self, #(#names: #types),*)
                 -> ::core::result::Result<#value, ::diwan::rpc::RpcError<#exception>>
             {
@@ -222,21 +222,24 @@ impl Method {
 
 fn argument(input: &FnArg) -> Result<(Ident, Type)> {
     let FnArg::Typed(typed) = input else {
-        return Err(Error::new_spanned(input, "`self` comes first"));
+        return Err(Error::new_spanned(
+            input,
+            "`self` must be the first parameter",
+        ));
     };
     let Pat::Ident(pattern) = &*typed.pat else {
         return Err(Error::new_spanned(
             &typed.pat,
-            "an argument is a plain name",
+            "a parameter must be a plain name, not a pattern",
         ));
     };
     if matches!(&*typed.ty, Type::Reference(_)) {
         return Err(Error::new_spanned(
             &typed.ty,
-            "an argument is owned: it is read from the wire",
+            "a parameter must be an owned type, because it is decoded from the request",
         ));
     }
-    // A name with a leading underscore would warn where it is used.
+    // Strip leading underscores, because using such a name would trigger a lint.
     let name = pattern.ident.to_string();
     Ok((
         format_ident!("{}", name.trim_start_matches('_')),
@@ -244,7 +247,7 @@ fn argument(input: &FnArg) -> Result<(Ident, Type)> {
     ))
 }
 
-/// `T` and `E` of a type that is called `Result`.
+/// Returns `T` and `E` if the type is written as `Result<T, E>`.
 fn result_of(output: &Type) -> Option<(Type, Type)> {
     let Type::Path(path) = output else {
         return None;

@@ -7,7 +7,7 @@ use crate::method::Method;
 
 const CODECS: [&str; 3] = ["hessian", "json", "protobuf"];
 
-/// What stands in `#[diwan::service(...)]`.
+/// Parsed arguments of `#[diwan::service(...)]`.
 struct Arguments {
     interface: String,
     version: String,
@@ -28,13 +28,13 @@ impl Arguments {
                 meta.parse_nested_meta(|codec| {
                     let ident = codec.path.require_ident()?.clone();
                     if !CODECS.iter().any(|known| ident == known) {
-                        return Err(codec.error("known are `hessian`, `json` and `protobuf`"));
+                        return Err(codec.error("expected `hessian`, `json` or `protobuf`"));
                     }
                     codecs.push(ident);
                     Ok(())
                 })?;
             } else {
-                return Err(meta.error("known are `interface`, `version` and `codecs(...)`"));
+                return Err(meta.error("expected `interface`, `version` or `codecs(...)`"));
             }
             Ok(())
         });
@@ -45,7 +45,7 @@ impl Arguments {
         let interface = interface.ok_or_else(|| {
             Error::new(
                 Span::call_site(),
-                "`interface = \"com.x.Hello\"` is missing: the Java name",
+                "missing the Java interface name, such as `interface = \"com.x.Hello\"`",
             )
         })?;
         Ok(Self {
@@ -73,7 +73,10 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
         .iter_mut()
         .map(|member| match member {
             TraitItem::Fn(function) => Method::take(function),
-            other => Err(Error::new_spanned(other, "a service has methods only")),
+            other => Err(Error::new_spanned(
+                other,
+                "a service trait can only contain methods",
+            )),
         })
         .collect::<Result<Vec<_>>>()?;
     item.supertraits.push(parse_quote!(::core::marker::Send));
@@ -101,12 +104,12 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
         #visibility struct #server<S>(::std::sync::Arc<S>);
 
         impl<S: #name> #server<S> {
-            /// Of an implementation.
+            /// Creates the service from an implementation.
             pub fn new(service: S) -> Self {
                 Self(::std::sync::Arc::new(service))
             }
 
-            /// Of an implementation that others hold, too.
+            /// Creates the service from a shared implementation.
             pub fn shared(service: ::std::sync::Arc<S>) -> Self {
                 Self(service)
             }
@@ -148,10 +151,10 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
             }
         }
 
-        // How many arguments a method has is Java's matter.
+        // The Java interface determines the number of parameters.
         #[allow(clippy::too_many_arguments)]
         impl #client {
-            /// The same client with other options for its calls.
+            /// Returns a clone of this client that uses `options` for its calls.
             pub fn with(&self, options: ::diwan::rpc::client::CallOptions) -> Self {
                 Self { options, ..self.clone() }
             }

@@ -25,7 +25,8 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenSt
             __OPERATION
                 .run(
                     async {
-                        // Says of which type `?` makes its errors.
+                        // Fixes the block's output type, so that `?` can infer its error
+                        // conversion.
                         #[allow(unreachable_code, clippy::diverging_sub_expression)]
                         if let ::core::option::Option::Some(__output) = ::core::option::Option::None::<#output> {
                             return __output;
@@ -47,14 +48,14 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemFn) -> Result<TokenSt
     })
 }
 
-/// The name of a function's spans.
+/// Returns the span name: the attribute's argument, or else the function name.
 pub(crate) fn name(arguments: TokenStream, item: &ItemFn) -> Result<String> {
     if arguments.is_empty() {
         return Ok(item.sig.ident.to_string());
     }
     let named = syn::parse2::<LitStr>(arguments);
     let named = named.map_err(|error| {
-        let problem = "the span's name is a text: `#[diwan::traced(\"pay\")]`";
+        let problem = "expected the span name as a string literal: `#[diwan::traced(\"pay\")]`";
         Error::new(error.span(), problem)
     })?;
     Ok(named.value())

@@ -3,7 +3,7 @@ use quote::quote;
 use syn::parse::Parser;
 use syn::{Error, Expr, ItemFn, LitInt, LitStr, Result, ReturnType, Type};
 
-/// What `propagation` may say, and the variant that it is.
+/// Accepted values of `propagation`, with the matching enum variants.
 const PROPAGATIONS: [(&str, &str); 6] = [
     ("required", "Required"),
     ("requires_new", "RequiresNew"),
@@ -12,10 +12,10 @@ const PROPAGATIONS: [(&str, &str); 6] = [
     ("never", "Never"),
     ("mandatory", "Mandatory"),
 ];
-/// The protocol's timeouts are an i32.
+/// Maximum transaction timeout. The Seata protocol encodes timeouts as an `i32`.
 const TIMEOUT_MS_MAX: u64 = i32::MAX as u64;
 
-/// What stands in `#[diwan::transactional(...)]`.
+/// Parsed arguments of `#[diwan::transactional(...)]`.
 #[derive(Default)]
 struct Arguments {
     name: Option<String>,
@@ -34,7 +34,8 @@ impl Arguments {
                 let literal = meta.value()?.parse::<LitInt>()?;
                 let timeout_ms: u64 = literal.base10_parse()?;
                 if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-                    let problem = format!("a timeout has 1 to {TIMEOUT_MS_MAX} milliseconds");
+                    let problem =
+                        format!("the timeout must be between 1 and {TIMEOUT_MS_MAX} milliseconds");
                     return Err(Error::new_spanned(literal, problem));
                 }
                 arguments.timeout_ms = Some(timeout_ms);
@@ -43,9 +44,7 @@ impl Arguments {
             } else if meta.path.is_ident("client") {
                 arguments.client = Some(meta.value()?.parse()?);
             } else {
-                return Err(
-                    meta.error("known are `name`, `timeout_ms`, `propagation` and `client`")
-                );
+                return Err(meta.error("expected `name`, `timeout_ms`, `propagation` or `client`"));
             }
             Ok(())
         });
@@ -64,7 +63,7 @@ fn propagation(literal: &LitStr) -> Result<Ident> {
                 .iter()
                 .map(|(name, _)| format!("`{name}`"))
                 .collect();
-            let problem = format!("known are {}", known.join(", "));
+            let problem = format!("expected one of {}", known.join(", "));
             Err(Error::new_spanned(literal, problem))
         }
     }
@@ -75,13 +74,14 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
     if item.sig.asyncness.is_none() {
         return Err(Error::new_spanned(
             item.sig.fn_token,
-            "a transaction is an `async fn`: it waits for the coordinator",
+            "a transactional function must be an `async fn`, because it waits for the coordinator",
         ));
     }
     let output = match &item.sig.output {
         ReturnType::Type(_, output) if is_result(output) => output,
         other => {
-            let problem = "a transaction returns a `Result`: `Ok` commits, `Err` rolls back";
+            let problem =
+                "a transactional function must return a `Result`: `Ok` commits, `Err` rolls back";
             return Err(match other {
                 ReturnType::Default => Error::new_spanned(&item.sig.ident, problem),
                 ReturnType::Type(_, output) => Error::new_spanned(output, problem),
@@ -111,7 +111,7 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
                 ..::diwan::tx::Transactional::new(#name)
             };
             ::diwan::tx::Transactional::run(&__transactional, &__client, async {
-                // Says of which type `?` makes its errors.
+                // Fixes the block's output type, so that `?` can infer its error conversion.
                 #[allow(unreachable_code, clippy::diverging_sub_expression)]
                 if let ::core::option::Option::Some(__output) = ::core::option::Option::None::<#output> {
                     return __output;
@@ -123,7 +123,7 @@ pub(crate) fn expand(arguments: TokenStream, item: ItemFn) -> Result<TokenStream
     })
 }
 
-/// By its name: `Result`, `io::Result`, `BankResult`.
+/// Returns true if the type's name ends in `Result`, such as `io::Result` or `BankResult`.
 pub(crate) fn is_result(output: &Type) -> bool {
     match output {
         Type::Path(path) => {
@@ -182,14 +182,14 @@ mod tests {
                         Ok(())
                     }
                 ),
-                "a transaction is an `async fn`: it waits for the coordinator",
+                "a transactional function must be an `async fn`, because it waits for the coordinator",
             ),
             (
                 quote!(),
                 parse_quote!(
                     async fn f() {}
                 ),
-                "a transaction returns a `Result`: `Ok` commits, `Err` rolls back",
+                "a transactional function must return a `Result`: `Ok` commits, `Err` rolls back",
             ),
             (
                 quote!(),
@@ -198,22 +198,22 @@ mod tests {
                         None
                     }
                 ),
-                "a transaction returns a `Result`: `Ok` commits, `Err` rolls back",
+                "a transactional function must return a `Result`: `Ok` commits, `Err` rolls back",
             ),
             (
                 quote!(timeout = 5),
                 good.clone(),
-                "known are `name`, `timeout_ms`, `propagation` and `client`",
+                "expected `name`, `timeout_ms`, `propagation` or `client`",
             ),
             (
                 quote!(timeout_ms = 0),
                 good.clone(),
-                "a timeout has 1 to 2147483647 milliseconds",
+                "the timeout must be between 1 and 2147483647 milliseconds",
             ),
             (
                 quote!(propagation = "nested"),
                 good,
-                "known are `required`, `requires_new`, `supports`, `not_supported`, `never`, `mandatory`",
+                "expected one of `required`, `requires_new`, `supports`, `not_supported`, `never`, `mandatory`",
             ),
         ];
         for (arguments, item, expected) in cases {

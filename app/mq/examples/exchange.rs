@@ -1,5 +1,5 @@
-//! Sends, transacts and consumes where it is told to, a node of Diwan's or a RocketMQ broker, and fails if something does not arrive:
-//! `cargo run -p diwan-mq-client --example exchange -- 127.0.0.1:9876`
+//! Sends plain and transactional messages to a Diwan node or a RocketMQ broker, consumes them, and
+//! fails if any is missing: `cargo run -p diwan-mq-client --example exchange -- 127.0.0.1:9876`
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -9,7 +9,8 @@ use diwan_mq_client::{Consumer, Decision, Message, MqOptions, Producer};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// A new group may wait for its queues, and a broker for its first question about a transaction.
+/// A long timeout, because a new group may wait for its queue assignment, and the broker delays its
+/// first transaction check.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[tokio::main(flavor = "current_thread")]
@@ -20,7 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let topic = format!("exchange-{}", since.as_millis());
     let message = |text: &str| Message::new(&*topic, text.to_owned()).tag("paid");
 
-    // Whoever is asked what became of a transaction looks into its database.
+    // The transaction check. A real application would look up the outcome in its database.
     let decide = async |message: diwan_mq_client::ReceivedMessage| match &message.body[..] {
         b"committed later" => Decision::Commit,
         _ => Decision::Rollback,
@@ -48,10 +49,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     wanted.extend(["committed".to_owned(), "committed later".to_owned()]);
     while !wanted.is_empty() {
         let text = timeout(WAIT_TIMEOUT, arrivals.recv()).await;
-        let text = text.map_err(|_| format!("these did not arrive: {wanted:?}"))?;
-        let text = text.ok_or("the consumer has ended")?;
+        let text = text.map_err(|_| format!("these messages did not arrive: {wanted:?}"))?;
+        let text = text.ok_or("the consumer has stopped")?;
         if text == "rolled back" {
-            return Err("a message arrived whose transaction was rolled back".into());
+            return Err("received a message whose transaction was rolled back".into());
         }
         println!("{text}");
         wanted.remove(&text);

@@ -1,4 +1,4 @@
-//! What producers and consumers share: connections, routes, signs of life.
+//! Client code shared by producers and consumers: connections, topic routes and heartbeats.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -15,18 +15,18 @@ use crate::heartbeat::Membership;
 use crate::message::new_id;
 use crate::{MqError, MqOptions};
 
-/// As the original's clients: how often brokers hear of a client, and how old routes get.
+/// Interval between heartbeats, and lifetime of cached routes. Matches RocketMQ's clients.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
-/// The topic whose route says where one may be made.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
+/// The topic whose route lists the brokers that create topics automatically. Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 pub(crate) const AUTO_TOPIC: &str = "TBW102";
-/// Queues that it gets then at each broker.
+/// Number of queues per broker of an automatically created topic.
 pub(crate) const AUTO_QUEUES: u32 = 4;
 
 #[derive(Default)]
 struct ClientState {
     connections: HashMap<String, Arc<Connection>>,
-    /// Those that are told of this client.
+    /// Addresses of the brokers that receive this client's heartbeats.
     brokers: HashSet<String>,
     routes: HashMap<String, Arc<Route>>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client, and what servers will want of it.
+    /// Creates a client and returns it with the channel of server-initiated requests.
     pub(crate) fn new(
         options: MqOptions,
         membership: Membership,
@@ -76,7 +76,7 @@ impl Client {
         let (access, timeout) = (self.options.access.clone(), self.options.request_timeout);
         let connection = Connection::open(address, access, timeout, self.requests.clone()).await?;
         if let Some(other) = self.connected(address) {
-            // Somebody else was quicker.
+            // Another task connected first.
             return Ok((other, false));
         }
         self.known()
@@ -85,7 +85,8 @@ impl Client {
         Ok((connection, true))
     }
 
-    /// A broker that knows this client.
+    /// Returns a connection to a broker. A new connection starts with a heartbeat, which registers
+    /// this client.
     pub(crate) async fn broker(&self, address: &str) -> Result<Arc<Connection>, MqError> {
         let (connection, is_new) = self.connect(address).await?;
         if is_new {
@@ -103,7 +104,7 @@ impl Client {
         accepted(answer).map(drop)
     }
 
-    /// Asks a broker, and takes a refusal for an error.
+    /// Sends a request to a broker. An unsuccessful response code is returned as an error.
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -142,12 +143,13 @@ impl Client {
             let route = Route::read(&body);
             return route
                 .map(Some)
-                .ok_or_else(|| MqError::Answer("a route that is none".to_owned()));
+                .ok_or_else(|| MqError::Answer("malformed topic route".to_owned()));
         }
-        Err(failure.unwrap_or_else(|| MqError::Options("no name server is given".to_owned())))
+        Err(failure.unwrap_or_else(|| MqError::Options("no name server is configured".to_owned())))
     }
 
-    /// Where a topic is. One that is not there has the route of those that are made when somebody sends to them, if `may_make` says so.
+    /// Returns the route of a topic. If the topic does not exist and `may_make` is true, returns
+    /// the route for automatic topic creation.
     pub(crate) async fn route(&self, topic: &str, may_make: bool) -> Result<Arc<Route>, MqError> {
         let known = self.known().routes.get(topic).cloned();
         if let Some(route) = known {
@@ -166,12 +168,12 @@ impl Client {
         Ok(route)
     }
 
-    /// The next question for a route is one to the name servers.
+    /// Drops the cached route, so that the next lookup queries the name servers.
     pub(crate) fn forget_route(&self, topic: &str) {
         self.known().routes.remove(topic);
     }
 
-    /// Tells brokers that this client leaves its group.
+    /// Unregisters this client from its group on all connected brokers.
     pub(crate) async fn leave(&self) {
         let (field, group) = match &self.membership {
             Membership::Producer(group) => ("producerGroup", group),
@@ -187,7 +189,7 @@ impl Client {
             let mut command = Command::request(code::UNREGISTER_CLIENT, 0);
             command.fields.add("clientID", &self.id);
             command.fields.add(field, group);
-            // Brokers see the end of the connection, too.
+            // Errors can be ignored, because brokers also notice the closed connection.
             let _ = connection
                 .ask(command, b"", self.options.request_timeout)
                 .await;
@@ -195,7 +197,7 @@ impl Client {
     }
 }
 
-/// Says again and again that a client lives, and forgets old routes.
+/// Periodically sends heartbeats and clears the route cache.
 async fn live(client: Weak<Client>) {
     loop {
         sleep(HEARTBEAT_EVERY).await;
@@ -214,13 +216,13 @@ async fn live(client: Weak<Client>) {
         };
         for connection in connections {
             if let Err(error) = client.greet(&connection).await {
-                tracing::debug!(%error, "a broker does not hear this client");
+                tracing::debug!(%error, "failed to send a heartbeat to a broker");
             }
         }
     }
 }
 
-/// The answer, if it is no refusal.
+/// Returns the response if its code is `SUCCESS`, and an error otherwise.
 pub(crate) fn accepted(answer: Command) -> Result<Command, MqError> {
     match answer.code {
         response::SUCCESS => Ok(answer),

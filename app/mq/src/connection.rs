@@ -1,4 +1,4 @@
-//! A connection: requests out, answers in, and what the server asks in between.
+//! A multiplexed connection to a broker or name server. It also receives server-initiated requests.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
@@ -19,15 +19,15 @@ use tokio::time::timeout;
 
 use crate::{Access, MqError};
 
-/// What the original's clients of 4.9 say of themselves.
+/// Protocol version that RocketMQ 4.9 clients report.
 const VERSION: i32 = 409;
 const READ_BYTES: usize = 64 << 10;
-/// More that is ready leaves in a later write.
+/// Batch size at which queued frames are flushed. Further frames go into the next write.
 const WRITE_BYTES: usize = 256 << 10;
 
 type Waiting = Mutex<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>;
 
-/// What a server wants of this client.
+/// A request that a server sent to this client.
 pub(crate) struct ServerRequest {
     pub(crate) connection: Arc<Connection>,
     pub(crate) command: Command,
@@ -56,7 +56,7 @@ impl Connection {
     ) -> Result<Arc<Self>, MqError> {
         let no_answer = |why: &dyn ToString| MqError::no_answer(address, why.to_string());
         let connected = timeout(wait_max, TcpStream::connect(address)).await;
-        let stream = connected.map_err(|_| no_answer(&"nobody takes the connection"))?;
+        let stream = connected.map_err(|_| no_answer(&"timed out while connecting"))?;
         let stream = stream.map_err(|error| no_answer(&error))?;
         stream
             .set_nodelay(true)
@@ -81,7 +81,8 @@ impl Connection {
         self.frames.is_closed() || lock(&self.tasks).iter().any(JoinHandle::is_finished)
     }
 
-    /// Says who sends a request: all its fields are signed, in the order of their names, and its body.
+    /// Signs a request with the access key. The signature covers all field values, ordered by name,
+    /// and the body.
     fn sign(&self, command: &mut Command, body: &[u8]) {
         let Some(access) = &self.access else {
             return;
@@ -106,10 +107,10 @@ impl Connection {
         let mut frame = Vec::new();
         command.write(body, &mut frame);
         let sent = self.frames.send(frame);
-        sent.map_err(|_| MqError::no_answer(&self.address, "the connection has ended"))
+        sent.map_err(|_| MqError::no_answer(&self.address, "the connection is closed"))
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(crate) async fn ask(
         &self,
         mut command: Command,
@@ -125,23 +126,23 @@ impl Connection {
         lock(&self.waiting).remove(&opaque);
         let why = match answer {
             Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(_)) => "the connection has ended".to_owned(),
-            Err(_) => format!("nothing came for {wait_max:?}"),
+            Ok(Err(_)) => "the connection was closed".to_owned(),
+            Err(_) => format!("timed out after {wait_max:?}"),
         };
         Err(MqError::no_answer(&self.address, why))
     }
 
-    /// Sends what nobody answers.
+    /// Sends a one-way request.
     pub(crate) fn say(&self, command: Command, body: &[u8]) -> Result<(), MqError> {
         let mut command = command.oneway();
         command.opaque = self.next.fetch_add(1, Relaxed);
         self.write(command, body)
     }
 
-    /// Answers what the server has asked.
+    /// Responds to a server-initiated request, unless it is one-way.
     pub(crate) fn answer(&self, request: &Command, code: i32, why: Option<String>) {
         if !request.is_oneway() {
-            // A server that has gone wants no answer.
+            // If the connection is closed, the server no longer needs the response.
             let _ = self.write(request.answer(code, why), b"");
         }
     }
@@ -186,7 +187,7 @@ async fn receive(
                 }) => (command, Bytes::copy_from_slice(body), bytes),
                 Ok(Decoded::Incomplete { .. }) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "a server of messages says what cannot be read");
+                    tracing::warn!(%error, "received a malformed RocketMQ frame; closing the connection");
                     return end(&connection);
                 }
             };
@@ -197,7 +198,7 @@ async fn receive(
             if command.is_response() {
                 let waits = lock(&connection.waiting).remove(&command.opaque);
                 if let Some(waits) = waits {
-                    // Whoever has given up needs no answer.
+                    // The caller may have timed out already.
                     let _ = waits.send((command, body));
                 }
             } else {
@@ -212,7 +213,7 @@ async fn receive(
     end(&connection);
 }
 
-/// Nobody waits any more for what will not come.
+/// Fails all pending requests of a closed connection.
 fn end(connection: &Weak<Connection>) {
     if let Some(connection) = connection.upgrade() {
         lock(&connection.waiting).clear();

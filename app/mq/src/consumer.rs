@@ -1,4 +1,4 @@
-//! Takes messages for a group of consumers, whose members share the queues.
+//! The push consumer. Members of a consumer group divide the queues among themselves.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -19,20 +19,22 @@ use crate::connection::ServerRequest;
 use crate::heartbeat::{Membership, tags_of};
 use crate::{MqError, MqOptions, ReceivedMessage, StartAt};
 
-/// As the original's clients: how often queues are shared anew, and how long a broker holds a question for messages.
+/// Rebalance interval. `POLL` is the long-polling timeout. Both match RocketMQ's clients.
 const SHARE_EVERY: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_secs(15);
-/// Messages of one answer.
+/// Maximum number of messages per pull response.
 const BATCH: u32 = 32;
-/// Before something is tried again that has failed.
+/// Delay before retrying a failed operation.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Bits of a question: offsets come with it, it may wait, and it says which messages are wanted.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
+/// Flags of a pull request: it carries a commit offset, it allows long polling, and it carries the
+/// subscription. Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
 const COMMITS: i32 = 1;
 const MAY_WAIT: i32 = 2;
 const SUBSCRIBES: i32 = 4;
 
-/// Why an application does not take a message now. Any error becomes one.
+/// Error that a message handler returns to have the message redelivered later. Any error type
+/// converts into it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused(pub String);
 
@@ -48,14 +50,14 @@ type Handler = dyn Fn(ReceivedMessage) -> Taken + Send + Sync;
 struct Shared {
     client: Arc<Client>,
     group: String,
-    /// Tags by topic.
+    /// Tag expression of each subscribed topic.
     subscriptions: BTreeMap<String, String>,
     handler: Box<Handler>,
-    /// Other members have come or gone.
+    /// Notified when the group's membership changes.
     changed: Notify,
 }
 
-/// A queue, in the order in which all members see them.
+/// A message queue. The sort order is the same on all group members, which rebalancing relies on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Queue {
     topic: String,
@@ -69,17 +71,24 @@ impl fmt::Display for Queue {
     }
 }
 
-/// A member of a group of consumers. It ends when it is dropped; what it has taken since its last word comes to another member then.
+/// A member of a consumer group.
+///
+/// Dropping it stops the consumer. Messages that it consumed after its last offset commit are
+/// redelivered to another member.
 pub struct Consumer {
     stop: watch::Sender<bool>,
     task: Option<JoinHandle<()>>,
 }
 
 impl Consumer {
-    /// Belongs to `group` and calls `handler` for each message of the topics, each with the tags that are wanted, such as `a || b`, or `*`. What
-    /// it refuses comes again, later each time.
+    /// Joins the consumer group `group` and calls `handler` for each message.
+    ///
+    /// Each subscription is a topic and a tag expression, such as `a || b` or `*`. If the handler
+    /// returns an error, the message is redelivered with increasing delays.
+    ///
     /// # Errors
-    /// The options cannot be.
+    ///
+    /// Fails if the options or the group name are invalid, or if there is no subscription.
     pub async fn start<T: Into<String>, E: Into<String>, F>(
         group: &str,
         options: MqOptions,
@@ -94,9 +103,11 @@ impl Consumer {
         let subscriptions = subscriptions.map(|(topic, tags)| (topic.into(), tags.into()));
         let mut subscriptions: BTreeMap<String, String> = subscriptions.collect();
         if subscriptions.is_empty() {
-            return Err(MqError::Options("no topic is given".to_owned()));
+            return Err(MqError::Options(
+                "at least one topic subscription is required".to_owned(),
+            ));
         }
-        // What it has refused.
+        // Also subscribe to the group's retry topic, which redelivers failed messages.
         subscriptions.insert(format!("%RETRY%{group}"), "*".to_owned());
         let membership = Membership::Consumer {
             group: group.to_owned(),
@@ -119,7 +130,7 @@ impl Consumer {
         })
     }
 
-    /// Ends after the messages that the handler has now, and tells the broker how far it has come.
+    /// Waits for the running handlers to finish, commits the offsets, and stops the consumer.
     pub async fn stop(mut self) {
         let _ = self.stop.send(true);
         if let Some(task) = self.task.take() {
@@ -134,7 +145,7 @@ impl Drop for Consumer {
     }
 }
 
-/// Hears from brokers that the group has other members now.
+/// Handles the brokers' notifications that the group's membership has changed.
 async fn serve(
     shared: std::sync::Weak<Shared>,
     mut requests: mpsc::UnboundedReceiver<ServerRequest>,
@@ -154,7 +165,7 @@ async fn serve(
     }
 }
 
-/// Shares the queues with the others, again and again, and reads its own.
+/// Rebalances periodically and runs a reader for each queue that is assigned to this member.
 async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
     let mut readers: HashMap<Queue, (watch::Sender<bool>, JoinHandle<()>)> = HashMap::new();
     while !*stopped.borrow() {
@@ -172,7 +183,8 @@ async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
                 for queue in given_up {
                     if let Some((stop, reader)) = readers.remove(&queue) {
                         let _ = stop.send(true);
-                        // Its offset is to be there before the next owner asks for it.
+                        // Wait for the reader to commit its offset, so that the next owner can
+                        // resume from it.
                         let _ = reader.await;
                     }
                 }
@@ -186,7 +198,7 @@ async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
                 if is_whole { SHARE_EVERY } else { PAUSE }
             }
             Err(error) => {
-                tracing::debug!(%error, group = shared.group, "queues cannot be shared now");
+                tracing::debug!(%error, group = shared.group, "rebalancing failed; retrying");
                 PAUSE
             }
         };
@@ -206,12 +218,12 @@ async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
 }
 
 impl Shared {
-    /// The queues that are this member's, and whether all topics are there.
+    /// Returns the queues assigned to this member, and whether all subscribed topics exist.
     async fn own_queues(&self) -> Result<(Vec<Queue>, bool), MqError> {
         let (mut own, mut is_whole) = (Vec::new(), true);
         for topic in self.subscriptions.keys() {
             let route = match self.client.route(topic, false).await {
-                // It may be made later.
+                // The topic may be created later.
                 Err(MqError::NoTopic(_)) => {
                     is_whole = false;
                     continue;
@@ -268,14 +280,15 @@ impl Shared {
         command
     }
 
-    /// Where the group has come to in a queue.
+    /// Returns the offset at which to start reading: the group's committed offset, or else the
+    /// position given by `start_at`.
     async fn beginning(&self, address: &str, queue: &Queue) -> Result<u64, MqError> {
         let is_new = |code| [response::QUERY_NOT_FOUND, response::PULL_NOT_FOUND].contains(&code);
         let number = |answer: &Command| {
             let offset = answer.fields.get("offset").unwrap_or_default();
             let offset: Result<i64, _> = offset.parse();
             let offset =
-                offset.map_err(|_| MqError::Answer("an offset that is none".to_owned()))?;
+                offset.map_err(|_| MqError::Answer("the offset is not a number".to_owned()))?;
             Ok(offset.max(0) as u64)
         };
         let command = self.about(code::QUERY_CONSUMER_OFFSET, queue);
@@ -300,7 +313,8 @@ impl Shared {
         self.client.ask(&address, command, b"").await.map(drop)
     }
 
-    /// Messages from an offset on, and the offset behind them.
+    /// Pulls messages starting at `offset`. Returns them with the next offset and the broker's
+    /// address.
     async fn pull(
         &self,
         queue: &Queue,
@@ -342,13 +356,20 @@ impl Shared {
         }
     }
 
-    /// Whether the handler has taken a message, or the broker has taken it back.
+    /// Runs the handler, and sends the message back to the broker for a retry if the handler fails.
+    /// Returns an error only if sending it back fails.
     async fn handle(&self, address: &str, message: ReceivedMessage) -> Result<(), MqError> {
         let (place, topic, id) = (message.place, message.topic.clone(), message.id.clone());
         let Err(Refused(why)) = (self.handler)(message).await else {
             return Ok(());
         };
-        tracing::warn!(why, topic, id, group = self.group, "a message comes again");
+        tracing::warn!(
+            why,
+            topic,
+            id,
+            group = self.group,
+            "the message handler failed; the message will be redelivered"
+        );
         let mut command = Command::request(code::CONSUMER_SEND_MSG_BACK, 0);
         for (name, value) in [
             ("group", self.group.clone()),
@@ -364,7 +385,7 @@ impl Shared {
     }
 }
 
-/// Reads a queue to the end of its ownership.
+/// Consumes a queue until it is reassigned or the consumer stops.
 async fn read(shared: Arc<Shared>, queue: Queue, mut stopped: watch::Receiver<bool>) {
     let wanted = shared.subscriptions.get(&queue.topic);
     let wanted = wanted.map(|tags| tags_of(tags)).unwrap_or_default();
@@ -387,8 +408,8 @@ async fn read(shared: Arc<Shared>, queue: Queue, mut stopped: watch::Receiver<bo
         let (offset, (messages, behind, address)) = match pulled {
             Ok(pulled) => pulled,
             Err(error) => {
-                tracing::debug!(%error, %queue, "no messages now");
-                // Somebody else may lead now.
+                tracing::debug!(%error, %queue, "failed to pull messages; retrying");
+                // The leader may have changed, so refresh the route.
                 shared.client.forget_route(&queue.topic);
                 let _ = timeout(PAUSE, stopped.changed()).await;
                 continue;
@@ -402,12 +423,12 @@ async fn read(shared: Arc<Shared>, queue: Queue, mut stopped: watch::Receiver<bo
                 next = Some(own);
                 break;
             }
-            // Brokers may know tags by their hashes only.
+            // Filter again, because brokers may compare only the tags' hashes.
             if !wanted.is_empty() && !message.tag().is_some_and(|tag| wanted.contains(&tag)) {
                 continue;
             }
             if let Err(error) = shared.handle(&address, message).await {
-                tracing::debug!(%error, %queue, "a message could not be given back: it is handled again");
+                tracing::debug!(%error, %queue, "failed to send a message back to the broker; it will be handled again");
                 next = Some(own);
                 let _ = timeout(PAUSE, stopped.changed()).await;
                 break;
@@ -417,6 +438,6 @@ async fn read(shared: Arc<Shared>, queue: Queue, mut stopped: watch::Receiver<bo
     if let Some(offset) = next.filter(|next| committed != Some(*next))
         && let Err(error) = shared.commit(&queue, offset).await
     {
-        tracing::debug!(%error, %queue, "the next owner may have messages once more");
+        tracing::debug!(%error, %queue, "failed to commit the consumer offset; the queue's next owner may receive duplicates");
     }
 }

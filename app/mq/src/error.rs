@@ -1,33 +1,33 @@
-//! What can go wrong.
+//! The error type of the messaging client.
 
-/// Why something was not done.
+/// Error of a producer or consumer operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MqError {
-    /// The options cannot be.
+    /// The options are invalid.
     #[error("{0}")]
     Options(String),
-    /// There is no such topic, and it may not be made.
-    #[error("there is no topic {0}")]
+    /// The topic does not exist and cannot be created automatically.
+    #[error("topic {0} does not exist")]
     NoTopic(String),
-    /// Nobody is reached, or nobody answers. Whether something was done is unknown: a message may be sent again, and is stored once by `diwan
-    /// server`.
-    #[error("no answer from {address}: {why}")]
+    /// The server is unreachable or did not respond, so the outcome is unknown. `diwan server`
+    /// stores a message only once when it is resent.
+    #[error("no response from {address}: {why}")]
     NoAnswer {
-        /// Who did not answer.
+        /// Address of the server.
         address: String,
-        /// What is known of it.
+        /// Cause of the failure.
         why: String,
     },
-    /// The broker refuses it.
-    #[error("refused with code {code}: {why}")]
+    /// The broker rejected the request.
+    #[error("rejected with code {code}: {why}")]
     Refused {
-        /// See [`diwan_rocketmq::codes::response`].
+        /// RocketMQ response code. See [`diwan_rocketmq::codes::response`].
         code: i32,
         /// The broker's reason.
         why: String,
     },
-    /// What was answered cannot be read.
-    #[error("an answer that cannot be read: {0}")]
+    /// The response is malformed.
+    #[error("invalid response: {0}")]
     Answer(String),
 }
 

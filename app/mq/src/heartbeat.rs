@@ -1,4 +1,4 @@
-//! What a client says of itself to brokers.
+//! The heartbeat that registers a client with brokers.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use serde_json::{Value, json};
 
 use crate::StartAt;
 
-/// To which groups a client belongs.
+/// The producer group or consumer group that a client belongs to.
 #[derive(Clone, Debug)]
 pub(crate) enum Membership {
     Producer(String),
     Consumer {
         group: String,
-        /// Tags by topic.
+        /// Tag expression of each subscribed topic.
         subscriptions: BTreeMap<String, String>,
         start_at: StartAt,
     },
 }
 
 impl Membership {
-    /// The body of a heartbeat.
+    /// Returns the JSON body of a heartbeat.
     pub(crate) fn heartbeat(&self, client: &str) -> String {
         let (mut producers, mut consumers) = (Vec::new(), Vec::new());
         match self {
@@ -50,7 +50,7 @@ impl Membership {
     }
 }
 
-/// The tags of an expression such as `a || b`; none for all.
+/// Returns the tags of an expression such as `a || b`. An empty list matches all tags.
 pub(crate) fn tags_of(expression: &str) -> Vec<&str> {
     let tags = expression.split("||").map(str::trim);
     let tags: Vec<&str> = tags.filter(|tag| !tag.is_empty()).collect();
@@ -61,7 +61,7 @@ pub(crate) fn tags_of(expression: &str) -> Vec<&str> {
     }
 }
 
-/// By which the original's brokers know tags: Java's `String.hashCode`.
+/// Returns the tag hashes that RocketMQ brokers filter by, computed like Java's `String.hashCode`.
 fn codes_of(expression: &str) -> Vec<i32> {
     let code = |tag: &str| {
         let units = tag.encode_utf16();

@@ -1,8 +1,15 @@
-//! Messages for an application, over RocketMQ's remoting protocol: its brokers take them, and so does `diwan server`.
+//! Messaging client for RocketMQ's remoting protocol. It works with RocketMQ brokers and with
+//! `diwan server`.
 //!
-//! A [`Producer`] sends. [`Producer::begin`] sends a half message, which consumers see once its transaction is committed; if the producer dies
-//! before it has said so, it is asked again what became of it. A [`Consumer`] is told of each message by a function; what that refuses comes
-//! again later, and is a dead letter in the end.
+//! A [`Producer`] sends messages. [`Producer::begin`] sends a half message, which consumers see
+//! only after its transaction commits. If the producer dies before it reports the outcome, the
+//! broker checks back with the producer group.
+//!
+//! A [`Consumer`] calls a handler for each message. If the handler fails, the message is
+//! redelivered later, and eventually becomes a dead letter.
+//!
+//! A consumer handles the messages of each queue sequentially, which preserves their order. Add
+//! queues to increase concurrency.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), diwan_mq_client::MqError> {
@@ -20,9 +27,6 @@
 //! # Ok(())
 //! # }
 //! ```
-//!
-//! # Why it is so
-//! A consumer takes the messages of a queue one after another, so that order holds within each; more queues are more at once.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! Messages as applications see them.
+//! Outgoing and received messages.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
@@ -11,7 +11,7 @@ use diwan_rocketmq::{Compression, Properties, key};
 
 use crate::MqError;
 
-/// Longer bodies are not unpacked.
+/// Maximum size of a decompressed message body.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// A message to be sent.
@@ -23,7 +23,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// A message for a topic.
+    /// Creates a message for `topic`.
     pub fn new(topic: impl Into<String>, body: impl Into<Bytes>) -> Self {
         Self {
             topic: topic.into(),
@@ -32,50 +32,52 @@ impl Message {
         }
     }
 
-    /// By which consumers choose.
+    /// Sets the tag, which consumers can filter by.
     pub fn tag(mut self, tag: &str) -> Self {
         self.properties.set(key::TAGS, tag);
         self
     }
 
-    /// By which people find it; several are separated by spaces.
+    /// Sets the keys by which operators can look up the message. Separate multiple keys with
+    /// spaces.
     pub fn key(mut self, keys: &str) -> Self {
         self.properties.set(key::KEYS, keys);
         self
     }
 
-    /// A property of the application's own.
+    /// Sets a user property.
     pub fn property(mut self, name: &str, value: &str) -> Self {
         self.properties.set(name, value);
         self
     }
 
-    /// It is delivered after so long.
+    /// Delays delivery by `delay`.
     pub fn after(mut self, delay: Duration) -> Self {
         let ms = delay.as_millis().to_string();
         self.properties.set(key::TIMER_DELAY_MS, ms);
         self
     }
 
-    /// Messages of one group are delivered in the order in which they are sent.
+    /// Sets the message group. Messages of one group are delivered in the order in which they were
+    /// sent.
     pub fn group(mut self, name: &str) -> Self {
         self.properties.set(key::SHARDING_KEY, name);
         self
     }
 }
 
-/// A message that somebody has sent.
+/// A message received from a broker.
 #[derive(Clone, Debug)]
 pub struct ReceivedMessage {
-    /// The topic that it was sent to.
+    /// The topic that the message was originally sent to.
     pub topic: String,
-    /// The producer's id for it: the same if it comes again.
+    /// Message ID assigned by the producer. It stays the same on redelivery.
     pub id: String,
-    /// What was sent.
+    /// Message body.
     pub body: Bytes,
-    /// How often the group had it before.
+    /// Number of previous deliveries to this consumer group.
     pub times: u32,
-    /// When it was stored, in milliseconds since 1970.
+    /// Time at which the broker stored the message, in milliseconds since the Unix epoch.
     pub stored_ms: u64,
     pub(crate) properties: Properties,
     pub(crate) place: i64,
@@ -83,23 +85,23 @@ pub struct ReceivedMessage {
 }
 
 impl ReceivedMessage {
-    /// By which consumers choose.
+    /// Returns the message's tag.
     pub fn tag(&self) -> Option<&str> {
         self.properties.get(key::TAGS)
     }
 
-    /// By which people find it.
+    /// Returns the message's lookup keys.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         let keys = self.properties.get(key::KEYS).unwrap_or_default();
         keys.split(' ').filter(|key| !key.is_empty())
     }
 
-    /// A property.
+    /// Returns the value of a property.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.properties.get(name)
     }
 
-    /// All messages of an answer.
+    /// Decodes all messages in a response body.
     pub(crate) fn read_all(body: &Bytes) -> Result<Vec<Self>, MqError> {
         let unreadable = |error: &dyn ToString| MqError::Answer(error.to_string());
         let mut messages = Vec::new();
@@ -112,7 +114,7 @@ impl ReceivedMessage {
                 None => body.slice_ref(message.body),
                 Some(compression) => {
                     let unpacked = compression.unpack(message.body, BODY_BYTES_MAX);
-                    // What was never compressed as it says is the application's as it is.
+                    // If decompression fails, pass the body to the application unchanged.
                     unpacked.map_or_else(|_| body.slice_ref(message.body), Bytes::from)
                 }
             };
@@ -136,8 +138,9 @@ impl ReceivedMessage {
     }
 }
 
-/// An id that no other message has, in the form of the original's: what tells this process from others, the time in its month, a number.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageClientIDSetter.java
+/// Generates a unique message ID in RocketMQ's format: a process identifier, the time within the
+/// month, and a counter. Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageClientIDSetter.java
 pub(crate) fn new_id() -> String {
     static PROCESS: OnceLock<[u64; 2]> = OnceLock::new();
     static NEXT: AtomicU16 = AtomicU16::new(0);

@@ -1,16 +1,16 @@
-//! How clients work.
+//! Options of producers and consumers.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::MqError;
 
-/// By which a client proves who it is.
+/// Credentials with which a client signs its requests.
 #[derive(Clone)]
 pub struct Access {
-    /// Its access key.
+    /// The access key.
     pub key: String,
-    /// The secret that it signs with, which is never sent.
+    /// The secret key. It is used for signing and is never sent.
     pub secret: String,
 }
 
@@ -22,33 +22,35 @@ impl fmt::Debug for Access {
     }
 }
 
-/// Where a group begins that has consumed nothing of a queue yet.
+/// Position at which a consumer group starts in a queue for which it has no committed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StartAt {
-    /// With its first message.
+    /// Start at the oldest message.
     #[default]
     First,
-    /// With the next one that comes.
+    /// Start at the next message that arrives.
     Next,
 }
 
-/// How a [`Producer`](crate::Producer) or a [`Consumer`](crate::Consumer) works.
+/// Options of a [`Producer`](crate::Producer) or a [`Consumer`](crate::Consumer).
 #[derive(Clone, Debug)]
 pub struct MqOptions {
-    /// Name servers, `host:port` each: `mq.name_server` of a node, of each node of a cluster.
+    /// Name server addresses (`host:port`). For Diwan, list the `mq.name_server` address of each
+    /// node.
     pub name_servers: Vec<String>,
-    /// A broker that has not answered within this is asked again, or another one is.
+    /// Timeout of a single request. After a timeout, the request is retried on the same or another
+    /// broker.
     pub request_timeout: Duration,
-    /// A message that nobody has taken within this is given up.
+    /// Total time allowed for sending a message, including retries.
     pub send_timeout: Duration,
-    /// Needed where access is controlled.
+    /// Credentials. Required if the broker has access control enabled.
     pub access: Option<Access>,
-    /// Where a consumer begins whose group is new.
+    /// Starting position of a new consumer group.
     pub start_at: StartAt,
 }
 
 impl MqOptions {
-    /// The defaults for these name servers.
+    /// Returns the default options with the given name servers.
     pub fn new<A: Into<String>>(name_servers: impl IntoIterator<Item = A>) -> Self {
         Self {
             name_servers: name_servers.into_iter().map(Into::into).collect(),
@@ -61,7 +63,7 @@ impl MqOptions {
 
     pub(crate) fn check(&self, group: &str) -> Result<(), MqError> {
         if self.name_servers.is_empty() {
-            return Err(MqError::Options("no name server is given".to_owned()));
+            return Err(MqError::Options("no name server is configured".to_owned()));
         }
         diwan_rocketmq::check_group(group).map_err(|error| MqError::Options(error.to_string()))
     }

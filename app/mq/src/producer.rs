@@ -1,4 +1,4 @@
-//! Sends messages, some of them as parts of a transaction.
+//! The producer, which sends plain and transactional messages.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -18,40 +18,41 @@ use crate::heartbeat::Membership;
 use crate::message::new_id;
 use crate::{Message, MqError, MqOptions, ReceivedMessage};
 
-/// Before a message is sent again.
+/// Initial backoff before resending a message.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// With these a message is stored, but the broker does not say that it is on disk, or on another one's.
+/// Response codes which mean that the message is stored, but flushing or replication is not
+/// confirmed.
 const STORED: std::ops::RangeInclusive<i32> = 10..=12;
 
-/// What became of a transaction.
+/// Outcome of a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Consumers see its message.
+    /// The transaction committed. The message is delivered to consumers.
     Commit,
-    /// Nobody sees it.
+    /// The transaction rolled back. The message is discarded.
     Rollback,
-    /// The producer is asked again later.
+    /// The outcome is not known yet. The broker checks again later.
     Unknown,
 }
 
-/// Where a message has come.
+/// The ID and position of a stored message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendReceipt {
-    /// Its id, which consumers see, too.
+    /// Message ID, which consumers also see.
     pub id: String,
-    /// The queue.
+    /// ID of the queue that stores the message.
     pub queue: u32,
-    /// Its offset there.
+    /// Offset of the message in its queue.
     pub offset: u64,
-    /// Whether the broker says that it keeps it whatever happens: `diwan server` always does.
+    /// Whether the broker confirmed that the message is durable. Always true with `diwan server`.
     pub is_durable: bool,
 }
 
 type Checked = Pin<Box<dyn Future<Output = Decision> + Send>>;
 type Check = dyn Fn(ReceivedMessage) -> Checked + Send + Sync;
 
-/// Sends messages. Cheap to clone.
+/// A message producer. Cheap to clone.
 #[derive(Clone)]
 pub struct Producer {
     client: Arc<Client>,
@@ -59,17 +60,18 @@ pub struct Producer {
     next: Arc<AtomicUsize>,
 }
 
-/// A stored message that nobody sees until its transaction is committed. Whoever drops it leaves that to the check.
-#[must_use = "it is to be committed or rolled back"]
+/// A stored message that is hidden from consumers until its transaction commits. If this value is
+/// dropped, the broker's transaction check decides the outcome.
+#[must_use = "a half message should be committed or rolled back"]
 pub struct HalfMessage {
     producer: Producer,
     address: String,
-    /// Where it has come; its offset counts half messages.
+    /// The message's ID and position. The offset is that in the queue of half messages.
     pub receipt: SendReceipt,
     place: i64,
 }
 
-/// A queue that may be sent to, and where.
+/// A writable queue and the address of its broker.
 struct Target {
     broker: String,
     address: String,
@@ -77,17 +79,24 @@ struct Target {
 }
 
 impl Producer {
-    /// A producer of a group. It asks its name servers when it sends.
+    /// Creates a producer in the producer group `group`. The name servers are not contacted until
+    /// the first send.
+    ///
     /// # Errors
-    /// The options cannot be.
+    ///
+    /// Fails if the options or the group name are invalid.
     pub async fn start(group: &str, options: MqOptions) -> Result<Self, MqError> {
         Self::with_checks(group, options, async |_| Decision::Unknown).await
     }
 
-    /// A producer that knows what became of its group's transactions: `check` is asked for what nobody has decided in time, also after a
-    /// restart, and about what another member of the group has sent.
+    /// Creates a producer that responds to transaction checks.
+    ///
+    /// `check` is called for each half message that was not committed or rolled back in time. This
+    /// includes messages sent before a restart or by another member of the group.
+    ///
     /// # Errors
-    /// The options cannot be.
+    ///
+    /// Fails if the options or the group name are invalid.
     pub async fn with_checks<F>(
         group: &str,
         options: MqOptions,
@@ -107,10 +116,12 @@ impl Producer {
         })
     }
 
-    /// Lets brokers know this producer before it sends: whoever has been restarted is asked then about transactions of the topic that nobody
-    /// has decided.
+    /// Registers this producer with the brokers of `topic` without sending a message. Call it after
+    /// a restart to receive checks for undecided transactions.
+    ///
     /// # Errors
-    /// The topic is not there, or its broker is not reached.
+    ///
+    /// Fails if the topic does not exist or one of its brokers is unreachable.
     pub async fn attend(&self, topic: &str) -> Result<(), MqError> {
         let route = self.client.route(topic, false).await?;
         for broker in &route.brokers {
@@ -121,16 +132,23 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends a message and waits until it is stored. A lost answer is no second message: it is sent again with its id.
+    /// Sends a message and waits until it is stored. Retries reuse the message ID, so that a lost
+    /// response does not create a second message.
+    ///
     /// # Errors
-    /// Nobody has taken it in [`MqOptions::send_timeout`], or it is refused.
+    ///
+    /// Fails if the broker rejects the message, or if no broker accepts it within
+    /// [`MqOptions::send_timeout`].
     pub async fn send(&self, message: Message) -> Result<SendReceipt, MqError> {
         let (receipt, ..) = self.store(message, 0).await?;
         Ok(receipt)
     }
 
-    /// Sends a message that nobody sees until [`HalfMessage::commit`]. Begin the transaction that it belongs to when this has returned.
+    /// Sends a half message, which is hidden from consumers until [`HalfMessage::commit`]. Start
+    /// the local transaction after this method returns.
+    ///
     /// # Errors
+    ///
     /// See [`Producer::send`].
     pub async fn begin(&self, mut message: Message) -> Result<HalfMessage, MqError> {
         message.properties.set(key::TRANSACTION, "true");
@@ -164,8 +182,8 @@ impl Producer {
             };
             match tried {
                 Err(error) if is_passing(&error) && Instant::now() + pause < until => {
-                    tracing::debug!(%error, topic = message.topic, "a message is sent again");
-                    // Somebody else may lead now.
+                    tracing::debug!(%error, topic = message.topic, "failed to send a message; retrying");
+                    // The leader may have changed, so refresh the route.
                     self.client.forget_route(&message.topic);
                 }
                 outcome => return outcome,
@@ -175,7 +193,8 @@ impl Producer {
         }
     }
 
-    /// The next queue in turn, at a broker that has not failed if there is one; for a group of messages always the same.
+    /// Selects a queue by round robin, preferring brokers that have not failed. A message group
+    /// always maps to the same queue.
     async fn target(
         &self,
         message: &Message,
@@ -269,7 +288,7 @@ impl Producer {
     }
 }
 
-/// Whether another try may go better.
+/// Returns true if the error is transient, so that a retry may succeed.
 fn is_passing(error: &MqError) -> bool {
     const BUSY: [i32; 5] = [
         response::SYSTEM_ERROR,
@@ -286,15 +305,20 @@ fn is_passing(error: &MqError) -> bool {
 }
 
 impl HalfMessage {
-    /// Lets consumers see it.
+    /// Commits the transaction, which makes the message visible to consumers.
+    ///
     /// # Errors
-    /// The broker has not said that it does: the producer will be asked.
+    ///
+    /// Fails if the broker does not confirm the commit. The broker then resolves the message with a
+    /// transaction check.
     pub async fn commit(self) -> Result<(), MqError> {
         self.end(sys_flag::COMMIT).await
     }
 
-    /// Nobody will see it.
+    /// Rolls back the transaction, which discards the message.
+    ///
     /// # Errors
+    ///
     /// See [`HalfMessage::commit`].
     pub async fn rollback(self) -> Result<(), MqError> {
         self.end(sys_flag::ROLLBACK).await
@@ -318,7 +342,7 @@ impl HalfMessage {
     }
 }
 
-/// Answers brokers that want to know what became of transactions.
+/// Responds to the brokers' transaction checks.
 async fn serve(
     group: Arc<str>,
     mut requests: mpsc::UnboundedReceiver<ServerRequest>,
@@ -335,7 +359,7 @@ async fn serve(
         let message = match ReceivedMessage::read_all(&request.body) {
             Ok(messages) => messages.into_iter().next(),
             Err(error) => {
-                tracing::warn!(%error, "a broker asks about a message that cannot be read");
+                tracing::warn!(%error, "received a transaction check with a malformed message");
                 None
             }
         };
@@ -346,7 +370,7 @@ async fn serve(
         tokio::spawn(async move {
             let decision = check(message).await;
             if let Err(error) = decide(&group, &request, decision) {
-                tracing::debug!(%error, "a broker that asks has gone: it will ask again");
+                tracing::debug!(%error, "failed to respond to a transaction check; the broker will check again");
             }
         });
     }

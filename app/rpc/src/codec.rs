@@ -1,4 +1,5 @@
-//! How the arguments and results of a method travel: one table of functions for each method.
+//! Serialization of a method's arguments and results. Each method has its own table of codec
+//! functions.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -15,7 +16,7 @@ pub struct Codecs<A, T, E> {
     pub(crate) hessian: Option<HessianCodec<A, T, E>>,
     pub(crate) json: Option<ContentCodec<A, T>>,
     pub(crate) protobuf: Option<ContentCodec<A, T>>,
-    /// The codec that was added first: a consumer speaks it unless told otherwise.
+    /// The codec that was added first, which consumers use by default.
     pub(crate) first: u8,
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct HessianCodec<A, T, E> {
     pub(crate) decode_exception: for<'de> fn(&mut Decoder<'de>) -> HessianResult<E>,
 }
 
-/// A codec whose content is nothing but the arguments or the value.
+/// A codec whose frame content is just the arguments or the return value, with no envelope.
 #[derive(Debug)]
 pub(crate) struct ContentCodec<A, T> {
     pub(crate) encode_arguments: fn(&A) -> Result<Vec<u8>, String>,
@@ -39,7 +40,7 @@ pub(crate) struct ContentCodec<A, T> {
 }
 
 impl<A, T, E> Codecs<A, T, E> {
-    /// No codec yet.
+    /// Creates an empty codec table.
     pub fn new() -> Self {
         Self {
             hessian: None,
@@ -68,8 +69,8 @@ impl<A, T, E> Codecs<A, T, E> {
         self
     }
 
-    /// Adds JSON (codec 12): the only argument itself, or an array of several, as Jackson writes them
-    /// (`sofastack/sofa-rpc:codec/codec-jackson/.../JacksonSerializer.java`).
+    /// Adds JSON (codec 12). As with Jackson, a single argument is encoded as itself and several as
+    /// an array (`sofastack/sofa-rpc:codec/codec-jackson/.../JacksonSerializer.java`).
     pub fn json(mut self) -> Self
     where
         A: JsonArguments,
@@ -101,7 +102,8 @@ impl<A, T, E> Codecs<A, T, E> {
 }
 
 impl<A: Message + Default, T: Message + Default, E> Codecs<(A,), T, E> {
-    /// Adds protocol buffers (codec 11): the content is the message of the only argument
+    /// Adds Protocol Buffers (codec 11). The method must have exactly one argument, whose message
+    /// is the frame content
     /// (`sofastack/sofa-rpc:codec/codec-protobuf/.../ProtobufSerializer.java`).
     pub fn protobuf(mut self) -> Self {
         self.added(code::PROTOBUF);
@@ -125,30 +127,33 @@ fn text(error: impl Display) -> String {
     error.to_string()
 }
 
-/// A tuple of arguments that Hessian can carry.
+/// A tuple of arguments that can be serialized with Hessian.
 pub trait HessianArguments: Sized {
-    /// Writes one after the other.
+    /// Encodes the arguments in order.
     fn encode(&self, encoder: &mut Encoder<'_>);
-    /// Reads one after the other.
+    /// Decodes the arguments in order.
     ///
     /// # Errors
-    /// When one is not of its type.
+    ///
+    /// Fails if an argument has the wrong type.
     fn decode(decoder: &mut Decoder<'_>) -> HessianResult<Self>;
-    /// Java signature of each.
+    /// Returns the Java type of each argument.
     fn java_types() -> Vec<Cow<'static, str>>;
 }
 
-/// A tuple of arguments that JSON can carry.
+/// A tuple of arguments that can be serialized as JSON.
 pub trait JsonArguments: Sized {
-    /// The content of a request.
+    /// Encodes the arguments as request content.
     ///
     /// # Errors
-    /// When a value has no JSON form.
+    ///
+    /// Fails if a value cannot be represented in JSON.
     fn encode(&self) -> Result<Vec<u8>, String>;
-    /// Reads the content of a request.
+    /// Decodes the arguments from request content.
     ///
     /// # Errors
-    /// When it is no JSON or of other types.
+    ///
+    /// Fails if the content is invalid JSON or has the wrong types.
     fn decode(content: &[u8]) -> Result<Self, String>;
 }
 

@@ -12,17 +12,18 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Context>>> = const { RefCell::new(None) };
 }
 
-/// What came with the request that is being handled: deadline, trace context, baggage. Calls made while it is
-/// current carry it on, untouched.
+/// Metadata of the request being handled: its deadline, trace context and baggage. Calls made while
+/// this context is current propagate that metadata.
 #[derive(Debug, Default)]
 pub struct Context {
-    /// Room for what a Java client sends, so that it needs no allocation of its own.
+    /// The raw request header. The inline capacity fits a typical Java client's header, which
+    /// avoids an allocation.
     header: SmallVec<[u8; 512]>,
     came: Option<Instant>,
     deadline: Option<Instant>,
-    /// Entries of the answer's header.
+    /// Entries for the response header.
     answered: Mutex<Vec<(String, String)>>,
-    /// Its place in its trace, once somebody wants to know it.
+    /// The request's span context, created on first use.
     trace: OnceLock<Arc<SpanContext>>,
 }
 
@@ -37,14 +38,16 @@ impl Context {
         })
     }
 
-    /// The context of the request that this thread is handling right now. It follows the handler's future, not the
-    /// tasks that the handler spawns: see [`scope`](Self::scope).
+    /// Returns the context of the request that this thread is currently handling.
+    ///
+    /// The context follows the handler's future, but not tasks that the handler spawns. See
+    /// [`scope`](Self::scope).
     pub fn current() -> Option<Arc<Self>> {
         CURRENT.with_borrow(Clone::clone)
     }
 
-    /// Runs `work` with this context as the current one. To carry a context into a spawned task, call it around
-    /// each poll, or make the calls' futures inside of it.
+    /// Runs `work` with `this` as the current context. To carry a context into a spawned task, wrap
+    /// each poll in this function, or create the calls' futures inside it.
     pub fn scope<R>(this: Option<&Arc<Self>>, work: impl FnOnce() -> R) -> R {
         struct Restore(Option<Arc<Context>>);
         impl Drop for Restore {
@@ -56,8 +59,8 @@ impl Context {
         work()
     }
 
-    /// [`scope`](Self::scope) without a count up and down: the context is lent to the thread and comes back. `work` must
-    /// not unwind.
+    /// Like [`scope`](Self::scope), but moves the context in and out to avoid reference counting.
+    /// `work` must not unwind.
     pub(crate) fn lend<R>(this: &mut Option<Arc<Self>>, work: impl FnOnce() -> R) -> R {
         let outer = CURRENT.replace(this.take());
         let result = work();
@@ -65,12 +68,12 @@ impl Context {
         result
     }
 
-    /// When the caller stops waiting.
+    /// Returns the time at which the caller stops waiting for the response.
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// The request's place in its trace: that which came with it, or the first of a new one.
+    /// Returns the request's span context. If the request carried none, a new trace is started.
     pub fn trace(&self) -> &Arc<SpanContext> {
         self.trace.get_or_init(|| {
             let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
@@ -82,16 +85,17 @@ impl Context {
         })
     }
 
-    /// A header entry of the request.
+    /// Returns the value of a request header entry.
     pub fn entry(&self, key: &str) -> Option<&str> {
         HeaderMap::new(&self.header).get(key)
     }
 
-    /// The application that calls, if it says so: Java's clients do in `app`
-    /// (`sofastack/sofa-rpc:core/api/.../RemotingConstants.java`), others in SOFATracer's entries.
+    /// Returns the name of the calling application, if the request includes it. Java clients send
+    /// it as `app` (`sofastack/sofa-rpc:core/api/.../RemotingConstants.java`), and other clients in
+    /// SOFATracer's entries.
     pub fn caller(&self) -> Option<&str> {
         let caller = if Tracer::global().is_on() {
-            // Its span wants to know, too, and the header is looked at once.
+            // The span also needs the caller, so share one pass over the header.
             self.trace().caller()
         } else {
             let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
@@ -100,7 +104,7 @@ impl Context {
         Some(caller).filter(|caller| !caller.is_empty())
     }
 
-    /// Baggage that the caller set.
+    /// Returns a baggage item that the caller set.
     pub fn baggage(&self, key: &str) -> Option<&str> {
         self.carried()
             .find(|(name, _)| {
@@ -109,7 +113,7 @@ impl Context {
             .map(|(_, value)| value)
     }
 
-    /// Baggage for the caller, which goes back with the answer.
+    /// Sets a baggage item that is returned to the caller with the response.
     pub fn put_response_baggage(&self, key: &str, value: impl Into<String>) {
         let entry = (format!("{}.{key}", names::RESPONSE_BAGGAGE), value.into());
         let mut answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
@@ -117,12 +121,12 @@ impl Context {
         answered.push(entry);
     }
 
-    /// The entries that the answer carries.
+    /// Removes and returns the entries for the response header.
     pub(crate) fn take_answered(&self) -> Vec<(String, String)> {
         mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The entries that go on with further calls.
+    /// Returns the header entries that propagate to downstream calls.
     pub(crate) fn carried(&self) -> impl Iterator<Item = (&str, &str)> {
         HeaderMap::new(&self.header)
             .iter()

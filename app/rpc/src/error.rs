@@ -5,33 +5,33 @@ use std::time::Duration;
 use diwan_hessian::{Decode, Decoder, Encode, Encoder, Throwable};
 use thiserror::Error;
 
-/// Why a call gave no value. `E` is the exception type that the method declares.
+/// Error of an RPC call. `E` is the exception type that the method declares.
 #[derive(Debug, Error)]
 pub enum RpcError<E = NoException> {
-    /// The method threw the exception it declares.
+    /// The method threw its declared exception.
     #[error("{0}")]
     Exception(E),
-    /// The method threw another exception.
+    /// The method threw an undeclared exception.
     #[error("{}: {}", .0.class, .0.message.as_deref().unwrap_or("no message"))]
     Thrown(Box<Throwable>),
-    /// The call failed on its way, there or back.
+    /// The call failed outside the method, for example in transport or serialization.
     #[error("{service}.{method}: {message}")]
     Failed {
-        /// What kind of failure.
+        /// Category of the failure.
         kind: ErrorKind,
         /// Unique name of the service.
         service: String,
         /// Method name.
         method: String,
-        /// Server that was asked last, if any was.
+        /// Address of the last provider that was tried, if any.
         addr: Option<SocketAddr>,
-        /// What happened.
+        /// Description of the failure.
         message: String,
     },
 }
 
 impl<E> RpcError<E> {
-    /// The kind of failure; `None` when the method itself threw.
+    /// Returns the kind of failure, or `None` if the method threw an exception.
     pub fn kind(&self) -> Option<ErrorKind> {
         match self {
             Self::Failed { kind, .. } => Some(*kind),
@@ -39,7 +39,8 @@ impl<E> RpcError<E> {
         }
     }
 
-    /// When it makes sense to come back, if a limit or a circuit breaker refused the call, here or at the server; zero if nobody can say.
+    /// Returns the suggested retry delay if a rate limit or circuit breaker blocked the call, on
+    /// either the client or the server. Zero means that the delay is unknown.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Failed {
@@ -52,35 +53,36 @@ impl<E> RpcError<E> {
     }
 }
 
-/// Kinds of failure, after the original's `RpcErrorType`.
+/// Categories of call failure, modelled on SOFARPC's `RpcErrorType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// No server is known or reachable; nothing was sent.
+    /// No provider is known or reachable. Nothing was sent.
     NoProvider,
-    /// Nobody has told yet which servers there are, and the call cannot wait (any longer); nothing was sent.
+    /// The first provider list did not arrive in time. Nothing was sent.
     NoList,
-    /// The server has no capacity or is stopping; the request was not carried out.
+    /// The server is overloaded or stopping. The request was not executed.
     Busy,
-    /// No answer in time: whether the request was carried out is unknown.
+    /// No response arrived in time. The request may or may not have been executed.
     Timeout,
-    /// The connection ended before the answer: whether the request was carried out is unknown.
+    /// The connection closed before the response arrived. The request may or may not have been
+    /// executed.
     ConnectionClosed,
     /// The server does not have this service or method.
     NotFound,
     /// The server failed outside of the method.
     Server,
-    /// The server could not read the arguments.
+    /// The server could not decode the arguments.
     BadRequest,
-    /// The answer cannot be read, or the request cannot be written.
+    /// The request could not be encoded, or the response could not be decoded.
     Codec,
-    /// A filter, a limit or a circuit breaker refused the call; see [`RpcError::retry_after`].
+    /// A filter, rate limit or circuit breaker rejected the call. See [`RpcError::retry_after`].
     Rejected,
-    /// Too many calls wait already; nothing was sent.
+    /// Too many calls are already pending. Nothing was sent.
     TooManyCalls,
 }
 
 impl ErrorKind {
-    /// Whether it is certain that the method was not carried out.
+    /// Returns true if the method was certainly not executed.
     pub fn was_not_executed(self) -> bool {
         !matches!(
             self,
@@ -89,7 +91,7 @@ impl ErrorKind {
     }
 }
 
-/// The exception type of a method that declares none: there is no value of it.
+/// Uninhabited exception type for methods that declare no exception.
 #[derive(Clone, Copy, Debug)]
 pub enum NoException {}
 
@@ -109,7 +111,7 @@ impl Encode for NoException {
 
 impl<'de> Decode<'de> for NoException {
     fn decode(decoder: &mut Decoder<'de>) -> diwan_hessian::Result<Self> {
-        // Whatever was thrown was not declared: the caller reads it as a `Throwable`.
+        // Every exception is undeclared here. The caller decodes it again as a `Throwable`.
         let offset = decoder.position();
         let found = decoder.peek_class()?.unwrap_or_default().into();
         Err(diwan_hessian::Error::Class {
@@ -120,26 +122,26 @@ impl<'de> Decode<'de> for NoException {
     }
 }
 
-/// A server or consumer that cannot be set up as asked.
+/// Error returned when a server or consumer cannot be created.
 #[derive(Debug, Error)]
 pub enum SetupError {
     /// An address is malformed.
     #[error("{url:?}: {problem}")]
     Address {
-        /// What was given.
+        /// The invalid address.
         url: String,
-        /// What is wrong with it.
+        /// Description of the problem.
         problem: String,
     },
-    /// Two services of one name on a server.
+    /// Two services with the same unique name were published on one server.
     #[error("{0} is published twice")]
     Duplicate(String),
-    /// The port or a thread cannot be had.
+    /// A port could not be bound or a thread could not be started.
     #[error("{addr}: {error}")]
     Io {
-        /// Where.
+        /// The address involved.
         addr: String,
-        /// Why.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
 }

@@ -1,5 +1,8 @@
-//! Limits and breakers on the way of calls. Resources have the names that Sentinel's adapter gives them, so that rules written for Java fit
-//! (`alibaba/Sentinel:sentinel-adapter/sentinel-sofa-rpc-adapter/.../SofaRpcUtils.java`): the interface, and the method with its signatures.
+//! Rate limits and circuit breakers for RPC calls and other work.
+//!
+//! Each call uses two resources: the interface, and the method with its parameter types. They are
+//! named as in Sentinel's SOFARPC adapter, so rules written for Java apply unchanged
+//! (`alibaba/Sentinel:sentinel-adapter/sentinel-sofa-rpc-adapter/.../SofaRpcUtils.java`).
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,10 +16,10 @@ use diwan_metrics::{CallMeter, Meter, Side};
 use diwan_trace::Operation;
 use tower::{Layer, Service};
 
-/// Begins the message of a refusal, in which the caller finds when to come back.
+/// Prefix of the error message for a blocked call. Clients parse the retry delay that follows it.
 const LIMITED: &str = "DIWAN-LIMITED";
 
-/// The resources of a method, the unique name of its service, and what counts its calls.
+/// A method's two guard resources, the unique name of its service, and its call metrics.
 pub(crate) struct Resources([Resource; 2], Arc<str>, CallMeter);
 
 impl std::fmt::Debug for Resources {
@@ -26,7 +29,8 @@ impl std::fmt::Debug for Resources {
 }
 
 impl Resources {
-    /// Those of a method of a service, by its unique name. `peer` is the application at the other end, as far as it is known.
+    /// Creates the resources of a method. `service` is the unique service name, and `peer` is the
+    /// remote application, if known.
     pub(crate) fn new<'a>(
         side: Side,
         service: &str,
@@ -46,44 +50,44 @@ impl Resources {
         )
     }
 
-    /// The same for calls of one application, which are counted apart.
+    /// Returns a copy with separate call metrics for the application `caller`.
     pub(crate) fn of_caller(&self, method: &str, caller: &str) -> Self {
         let Self(resources, service, _) = self;
         let calls = CallMeter::rpc(Meter::global(), Side::Provider, service, method, caller);
         Self(resources.clone(), service.clone(), calls)
     }
 
-    /// The unique name of the service, and the method's as limits know it.
+    /// Returns the unique service name and the method's resource name.
     pub(crate) fn names(&self) -> [Arc<str>; 2] {
         [self.1.clone(), self.0[1].name().clone()]
     }
 
-    /// What counts its calls.
     pub(crate) fn calls(&self) -> &CallMeter {
         &self.2
     }
 
-    /// Whether it matters who calls.
+    /// Returns true if either resource has rules, in which case the caller's identity is needed.
     pub(crate) fn have_rules(&self) -> bool {
         self.0.iter().any(Resource::has_rules)
     }
 
-    /// Whether it matters with which arguments.
+    /// Returns true if either resource needs the call's arguments.
     pub(crate) fn look_at_arguments(&self) -> bool {
         self.0.iter().any(Resource::looks_at_arguments)
     }
 }
 
-/// A call's arguments, as far as limits look at them.
+/// A call's arguments in the form that hot parameter rules evaluate.
 pub(crate) type Arguments = Box<[Value<'static>]>;
 
-/// So many arguments, of which `decoder` stands before the first. What is no scalar has no limit.
+/// Decodes the next `count` arguments. Values other than scalars and lists become null and are not
+/// limited.
 pub(crate) fn read_arguments(count: usize, decoder: &mut Decoder<'_>) -> Arguments {
     let values = decoder.values(count).unwrap_or_default();
     values.iter().map(|value| argument(value.root())).collect()
 }
 
-/// As Java has it.
+/// Converts a Hessian value to the corresponding Java argument value.
 fn argument(value: ValueRef<'_>) -> Value<'static> {
     match value.kind() {
         Kind::Bool(value) => Value::Bool(value),
@@ -96,17 +100,17 @@ fn argument(value: ValueRef<'_>) -> Value<'static> {
     }
 }
 
-/// A call between its first question and its end, which comes when this is dropped.
+/// A guarded call, from its first rule check until it ends. Dropping this value ends the call.
 pub(crate) struct Guarded<R: AsRef<Resources>> {
     resources: R,
     entries: [Entry; 2],
-    /// How many of the resources have let it pass.
+    /// Number of resources that the call has passed so far.
     passed: usize,
     details: CallDetails,
     pub(crate) has_failed: bool,
-    /// When the call began.
+    /// Start time of the call.
     began_ns: u64,
-    /// When it was last asked whether it may.
+    /// Time of the latest rule check.
     asked_ns: u64,
 }
 
@@ -138,7 +142,8 @@ impl<R: AsRef<Resources>> Guarded<R> {
         self
     }
 
-    /// Asks all that have not let it pass yet: nothing, how long to wait before it is asked again, or the refusal.
+    /// Checks the resources that the call has not passed yet. Returns `None` if it passes, or the
+    /// delay before the next check if it is queued.
     pub(crate) fn ask(&mut self, now_ns: u64) -> Result<Option<Duration>, Refused> {
         self.asked_ns = now_ns;
         let Resources(resources, _, calls) = self.resources.as_ref();
@@ -157,10 +162,10 @@ impl<R: AsRef<Resources>> Guarded<R> {
     }
 }
 
-/// What limits are told of a call.
+/// The properties of a call that guard rules evaluate.
 struct CallDetails {
     is_inbound: bool,
-    /// Who calls, if a rule may look at it.
+    /// Name of the calling application, if a rule may need it.
     caller: Option<Box<str>>,
     arguments: Arguments,
 }
@@ -178,17 +183,17 @@ impl CallDetails {
 }
 
 impl<R: AsRef<Resources>> Guarded<R> {
-    /// The unique name of the service, and the method's as limits know it.
+    /// Returns the unique service name and the method's resource name.
     pub(crate) fn names(&self) -> [Arc<str>; 2] {
         self.resources.as_ref().names()
     }
 
-    /// What everybody else wants to know of it if it was refused.
+    /// Returns the record of a blocked call, for metrics and tracing.
     pub(crate) fn refusal(&self) -> Record {
         self.record(self.asked_ns, Outcome::Refused)
     }
 
-    /// Ends the call, and says what everybody else wants to know of it.
+    /// Ends the call and returns its record, for metrics and tracing.
     pub(crate) fn end(mut self) -> Record {
         self.end_at(now_ns())
     }
@@ -209,7 +214,7 @@ impl<R: AsRef<Resources>> Guarded<R> {
         };
         let record = self.record(now_ns, outcome);
         let Resources(resources, _, calls) = self.resources.as_ref();
-        // One that only some of the resources let pass was refused, and counted as that.
+        // A call that passed only some resources was blocked, and has already been counted as such.
         if self.passed == resources.len() {
             calls.record(&record);
         }
@@ -230,13 +235,13 @@ impl<R: AsRef<Resources>> Drop for Guarded<R> {
     }
 }
 
-/// What a caller is told.
+/// Formats the error message for a blocked call.
 pub(crate) fn message(refused: &Refused) -> String {
     let ms = refused.refusal.retry_after.as_millis();
     format!("{LIMITED}: retry after {ms} ms: {refused}")
 }
 
-/// When to come back, if a message says that a call was refused.
+/// Parses the retry delay from the error message of a blocked call.
 pub(crate) fn retry_after(message: &str) -> Option<Duration> {
     let rest = message
         .strip_prefix(LIMITED)?
@@ -245,9 +250,12 @@ pub(crate) fn retry_after(message: &str) -> Option<Duration> {
     Some(Duration::from_millis(ms.parse().ok()?))
 }
 
-/// Runs work as a call of a resource; an error counts as a failure. It needs a runtime of tokio if a rule lets calls wait.
+/// Runs `work` as a call of `resource`. An error from `work` counts as a failed call. Requires a
+/// Tokio runtime if a rule queues calls.
+///
 /// # Errors
-/// Those of the work, and [`Refused`] if a rule does not let it begin.
+///
+/// Returns the error of `work`, or [`Refused`] if a rule blocks the call.
 pub async fn run<T, E: From<Refused>>(
     resource: &Resource,
     work: impl Future<Output = Result<T, E>>,
@@ -255,7 +263,7 @@ pub async fn run<T, E: From<Refused>>(
     run_at(resource, &mut now_ns(), work).await.0
 }
 
-/// The same at a moment that was read already, with the record of the call for everybody else.
+/// Like `run`, but starts at the timestamp `moment_ns` and also returns the call's record.
 async fn run_at<T, E: From<Refused>>(
     resource: &Resource,
     moment_ns: &mut u64,
@@ -284,9 +292,11 @@ fn refusal(began_ns: u64, ended_ns: u64) -> Record {
     }
 }
 
-/// The same for work that blocks.
+/// Runs the blocking function `work` as a call of `resource`.
+///
 /// # Errors
-/// Those of the work, and [`Refused`] if a rule does not let it begin.
+///
+/// Returns the error of `work`, or [`Refused`] if a rule blocks the call.
 pub fn run_blocking<T, E: From<Refused>>(
     resource: &Resource,
     work: impl FnOnce() -> Result<T, E>,
@@ -306,9 +316,12 @@ fn run_blocking_at<T, E: From<Refused>>(
     }
 }
 
-/// Work that is guarded and a span as well. Both have one record of it, for which the clock is read twice; a refusal is a span that has failed.
+/// Runs `work` as a call of `resource` and records it as a span. The guard and the span share two
+/// clock readings. A blocked call is recorded as a failed span.
+///
 /// # Errors
-/// As [`run`].
+///
+/// See [`run`].
 pub async fn run_traced<T, E: From<Refused>>(
     resource: &Resource,
     operation: &Operation,
@@ -320,9 +333,11 @@ pub async fn run_traced<T, E: From<Refused>>(
     operation.run_recorded(began_ns, work).await
 }
 
-/// The same for work that blocks.
+/// Runs the blocking function `work` as a call of `resource` and records it as a span.
+///
 /// # Errors
-/// As [`run`].
+///
+/// See [`run`].
 pub fn run_traced_blocking<T, E: From<Refused>>(
     resource: &Resource,
     operation: &Operation,
@@ -333,12 +348,12 @@ pub fn run_traced_blocking<T, E: From<Refused>>(
     operation.run_recorded_blocking(began_ns, || run_blocking_at(resource, &mut moment_ns, work))
 }
 
-/// Guards a service of tower as one resource.
+/// A Tower layer that guards a service as a single resource.
 #[derive(Clone)]
 pub struct GuardLayer(Resource);
 
 impl GuardLayer {
-    /// By the resource's name.
+    /// Creates a layer for the named resource of the global guard.
     pub fn new(resource: &str) -> Self {
         Self(Guard::global().resource(resource))
     }
@@ -355,7 +370,7 @@ impl<S> Layer<S> for GuardLayer {
     }
 }
 
-/// What [`GuardLayer`] makes.
+/// The service that [`GuardLayer`] produces.
 #[derive(Clone)]
 pub struct GuardedService<S> {
     resource: Resource,
@@ -378,7 +393,7 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        // The one that is ready is the one that is called.
+        // Call the instance that was polled ready, and leave the clone in its place.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let resource = self.resource.clone();
@@ -386,7 +401,7 @@ where
     }
 }
 
-/// Shared by all calls of a method.
+/// Resources that all calls of a method share.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared<P>(pub(crate) P);
 

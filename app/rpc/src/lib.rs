@@ -1,15 +1,21 @@
-//! SOFARPC for an application: [`Server`] publishes services, a [`Consumer`] calls them.
+//! SOFARPC server and client. A [`Server`] publishes services and a [`Consumer`] calls them.
 //!
-//! Both are typed by the code that `#[diwan::service]` makes from a trait; [`Consumer::generic`] calls without types.
-//! The whole path of an outgoing call (filters, routing, balancing, retries, fault tolerance) stands in
-//! `client/cluster.rs`, that of an incoming one in `server/dispatch.rs`. Sockets are `diwan-net`'s.
+//! `#[diwan::service]` generates typed wrappers for both from a trait. [`Consumer::generic`] calls
+//! a method without generated types.
 //!
-//! # Why it is so
-//! - A method's future is kept in a slot that is used again (`server/method.rs`): it is pinned once and polled in place.
-//! - Refusals of a stopping server are held back until they can leave together with the end of the connection: SOFARPC's Java client
-//!   repeats a refused call at once, and would come back by chance or write into a closing socket.
-//! - Clients' connections live on threads of their own, so that a client works from any runtime or none. A call costs two changes of
-//!   threads for it.
+//! To read the code, start at `client/cluster.rs` for outgoing calls (filters, routing, load
+//! balancing, retries, fault tolerance) and at `server/dispatch.rs` for incoming calls. Sockets are
+//! handled by `diwan-net`.
+//!
+//! # Design
+//!
+//! - A method's future is stored in a reusable slot (`server/method.rs`), where it is pinned once
+//!   and polled in place.
+//! - A stopping server delays its rejections and sends them when it closes the connection.
+//!   SOFARPC's Java client retries a rejected call immediately, and could otherwise pick the same
+//!   server again or write to a closing socket.
+//! - Client connections run on dedicated threads, so a client works with any runtime or none. This
+//!   costs two thread switches per call.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,5 @@
-//! How long each part of a call takes, where somebody writes digest logs: it costs readings of the clock.
+//! Measures the phases of a call for digest logs. Measuring costs extra clock readings, so it is
+//! active only when those logs are enabled.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -6,18 +7,18 @@ use std::time::Duration;
 use diwan_call::now_ns;
 use diwan_trace::{CallDetails, Tracer};
 
-/// Parts are measured one behind the other.
+/// A stopwatch for consecutive phases of a call.
 #[derive(Default)]
 pub(crate) struct PhaseTimings {
     details: Option<Box<CallDetails>>,
-    /// When the current part began.
+    /// Start time of the current phase.
     since_ns: u64,
 }
 
 type Part = fn(&mut CallDetails) -> &mut Option<Duration>;
 
 impl PhaseTimings {
-    /// Begins the first part. `invoke_type` is asked only if somebody wants to know.
+    /// Starts the first phase. `invoke_type` is called only if digest logs are enabled.
     pub(crate) fn begin(invoke_type: impl FnOnce() -> Cow<'static, str>) -> Self {
         let mut timings = Self::default();
         if Tracer::global().has_logs() {
@@ -27,7 +28,7 @@ impl PhaseTimings {
         timings
     }
 
-    /// What has passed since the last part belongs to none.
+    /// Restarts the stopwatch without attributing the elapsed time to any phase.
     #[inline]
     pub(crate) fn restart(&mut self) {
         if self.details.is_some() {
@@ -35,7 +36,7 @@ impl PhaseTimings {
         }
     }
 
-    /// Ends a part, which may have several pieces, and begins the next one.
+    /// Adds the elapsed time to the phase `part` and starts the next phase.
     #[inline]
     pub(crate) fn end(&mut self, part: Part) {
         if let Some(details) = &mut self.details {
@@ -47,7 +48,7 @@ impl PhaseTimings {
         }
     }
 
-    /// Says more, if somebody wants to know.
+    /// Updates the call details, if digest logs are enabled.
     #[inline]
     pub(crate) fn tell(&mut self, tell: impl FnOnce(&mut CallDetails)) {
         if let Some(details) = &mut self.details {

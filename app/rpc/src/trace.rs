@@ -1,4 +1,5 @@
-//! Spans of calls, made of the record that limits and metrics have of them, too. While nobody wants spans, a call passes on the context that came.
+//! Spans of RPC calls, built from the same record that guards and metrics use. If tracing is off,
+//! calls only propagate the incoming trace context.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -13,11 +14,12 @@ use crate::phase_timings::PhaseTimings;
 use crate::server::Outcome as CallResult;
 use crate::{Context, ErrorKind};
 
-/// An outgoing call whose span is wanted.
+/// An outgoing call that is being traced.
 pub(crate) struct Traced(Arc<SpanContext>);
 
 impl Traced {
-    /// Puts the call's place in its trace into the request's header, in place of that of the request that is handled.
+    /// Starts a client span and writes its context into the request header, replacing the
+    /// propagated context. Returns `None` if tracing is off.
     pub(crate) fn begin(entries: &mut Vec<(String, String)>, now_ns: u64) -> Option<Self> {
         let tracer = Tracer::global();
         if !tracer.is_on() {
@@ -62,7 +64,7 @@ impl Traced {
         self.report(names, guarded.end(), result, remote, timings);
     }
 
-    /// A request that nobody answers was sent, or not.
+    /// Ends the span of a oneway call.
     pub(crate) fn sent(
         self,
         resources: &Resources,
@@ -110,30 +112,30 @@ fn result_of(failure: Option<ErrorKind>) -> ResultCode {
     }
 }
 
-/// In place of what came with the request that is handled.
+/// Writes `context` into the header entries, replacing any propagated trace context.
 fn write(context: &SpanContext, entries: &mut Vec<(String, String)>) {
     entries.retain(|(key, _)| !SpanContext::is_own_entry(key));
     let application = Tracer::global().application();
     entries.extend(context.to_bolt(application));
-    // A filter may have said another one.
+    // A filter may already have set a different application name.
     if !application.is_empty() && !entries.iter().any(|(key, _)| key == APP) {
         entries.push((APP.to_owned(), application.to_owned()));
     }
 }
 
-/// The place of the request that this thread is handling.
+/// Returns the span context of the request that this thread is handling.
 pub(crate) fn of_request() -> Option<Arc<SpanContext>> {
     Some(Context::current()?.trace().clone())
 }
 
-/// Says why a method has failed.
+/// Records a method's exception on the server span.
 pub(crate) fn has_thrown(context: Option<&Context>, exception: &dyn Display) {
     if let Some(context) = context.filter(|_| Tracer::global().is_on()) {
         context.trace().set(ERROR_MESSAGE, exception.to_string());
     }
 }
 
-/// Ends a call at its server.
+/// Ends a server-side call and reports its span.
 pub(crate) fn ended_at_server<R: AsRef<Resources>>(
     context: Option<&Context>,
     guarded: Guarded<R>,
@@ -154,7 +156,7 @@ pub(crate) fn ended_at_server<R: AsRef<Resources>>(
     report(context, names, record, result, remote, timings);
 }
 
-/// A limit has refused it.
+/// Reports the span of a request that a guard rule blocked.
 pub(crate) fn refused_by_server<R: AsRef<Resources>>(
     context: Option<&Context>,
     guarded: &Guarded<R>,

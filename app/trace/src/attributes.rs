@@ -1,19 +1,19 @@
-//! What a program says of its spans.
+//! Span attributes.
 
 use std::borrow::Cow;
 
 use diwan_otlp::KeyValue;
 
-/// A value that a span has under a name.
+/// Value of a span attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AttributeValue {
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Another number.
+    /// A floating-point number.
     Double(f64),
-    /// A text.
+    /// A string.
     Text(Cow<'static, str>),
 }
 
@@ -37,10 +37,10 @@ from! {
     String => |value| Self::Text(value.into()),
 }
 
-/// Name and value.
+/// An attribute's name and value.
 pub(crate) type Attribute = (Cow<'static, str>, AttributeValue);
 
-/// As OpenTelemetry has it.
+/// Converts an attribute to its OpenTelemetry form.
 pub(crate) fn key_value((key, value): &Attribute) -> KeyValue {
     use diwan_otlp::Value;
     let value = match value {

@@ -1,8 +1,11 @@
-//! How each protocol carries a call's place in its trace.
-//! Sources: sofastack/sofa-rpc:tracer/tracer-opentracing/.../RpcSofaTracer.java, remoting/remoting-triple/.../TripleTracerAdapter.java,
-//! tracer/tracer-opentracing-resteasy/.../RestTracerAdapter.java; sofastack/sofa-tracer:tracer-core/.../registry/{AbstractTextFormatter,
-//! AbstractTextB3Formatter}.java, sofa-tracer-plugins/sofa-tracer-dubbo-common-plugin/.../DubboSofaTracerFilter.java; w3c/trace-context;
-//! openzipkin/b3-propagation
+//! Propagation of the span context in each protocol's headers. Sources:
+//! sofastack/sofa-rpc:tracer/tracer-opentracing/.../RpcSofaTracer.java,
+//! remoting/remoting-triple/.../TripleTracerAdapter.java,
+//! tracer/tracer-opentracing-resteasy/.../RestTracerAdapter.java;
+//! sofastack/sofa-tracer:tracer-core/.../registry/{AbstractTextFormatter,
+//! AbstractTextB3Formatter}.java,
+//! sofa-tracer-plugins/sofa-tracer-dubbo-common-plugin/.../DubboSofaTracerFilter.java;
+//! w3c/trace-context; openzipkin/b3-propagation
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -14,16 +17,16 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use crate::SpanContext;
 use crate::context::{Baggage, SpanIdentity};
 
-/// Headers of SOFARPC's requests. Each also is the key of an entry of that map.
+/// SOFARPC request headers. Each is a flattened entry of the `rpc_trace_context` map.
 const TRACE: &str = "rpc_trace_context.sofaTraceId";
 const SPAN: &str = "rpc_trace_context.sofaRpcId";
 const SAMPLED: &str = "rpc_trace_context.samp";
 const BUSINESS: &str = "rpc_trace_context.sofaPenAttrs";
 const SYSTEM: &str = "rpc_trace_context.sysPenAttrs";
 const APPLICATION: &str = "rpc_trace_context.sofaCallerApp";
-/// Where Java's clients say it.
+/// Header in which Java clients send their application name.
 const JAVAS_APPLICATION: &str = "app";
-/// All in one text, from those who know that the provider is new enough.
+/// Header with the whole context in one string. Clients use it for providers that are new enough.
 const WHOLE: &str = "new_rpc_trace_context";
 const CALLER: [&str; 2] = [JAVAS_APPLICATION, APPLICATION];
 const BOLT: [&str; 8] = [
@@ -36,10 +39,11 @@ const BOLT: [&str; 8] = [
     JAVAS_APPLICATION,
     WHOLE,
 ];
-/// The same text where SOFATracer's own interface puts it: into maps of texts, such as the properties of a message, and headers of HTTP.
+/// Key under which SOFATracer's own API puts the single-string context in text maps (such as
+/// message properties) and HTTP headers.
 const HEAD: &str = "sftc_head";
 
-/// All headers of HTTP that are read.
+/// All HTTP headers that are checked for a span context.
 const HTTP: [&str; 18] = [
     HEAD,
     WHOLE,
@@ -62,7 +66,7 @@ const HTTP: [&str; 18] = [
 ];
 
 impl SpanContext {
-    /// Reads it from the header of a SOFARPC request.
+    /// Extracts the context from the header of a SOFARPC request.
     pub fn from_bolt<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let text = |key| entry(key).unwrap_or_default();
         let caller = caller(&entry);
@@ -83,7 +87,8 @@ impl SpanContext {
         }))
     }
 
-    /// That which came with a SOFARPC request, or else the first of a new trace. Its entries are looked at once.
+    /// Extracts the context from a SOFARPC request header in a single pass, or starts a new trace
+    /// if there is none.
     pub fn of_request_entries<'a>(
         entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         now_ns: impl FnOnce() -> u64,
@@ -97,12 +102,13 @@ impl SpanContext {
         })
     }
 
-    /// The application that calls, by the header of its SOFARPC request; empty if it does not say so.
+    /// Returns the calling application's name from a SOFARPC request header, or an empty string if
+    /// it is absent.
     pub fn caller_in<'a>(entries: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> &'a str {
         caller(find_all(&CALLER, entries))
     }
 
-    /// Entries for the header of a SOFARPC request.
+    /// Returns the header entries that carry this context in a SOFARPC request.
     pub fn to_bolt(&self, application: &str) -> [(String, String); 6] {
         let sampled = if self.place.is_sampled {
             "true"
@@ -120,12 +126,13 @@ impl SpanContext {
         entries.map(|(key, value)| (key.to_owned(), value.to_owned()))
     }
 
-    /// Whether an entry of a header is one of those that [`to_bolt`](Self::to_bolt) writes.
+    /// Returns true if `key` is one of the trace headers that [`to_bolt`](Self::to_bolt) writes or
+    /// replaces.
     pub fn is_own_entry(key: &str) -> bool {
         [TRACE, SPAN, SAMPLED, BUSINESS, SYSTEM, APPLICATION, WHOLE].contains(&key)
     }
 
-    /// Reads `tcid=..&spid=..&pspid=..&sample=true&`, with baggage behind it.
+    /// Parses the string form, `tcid=..&spid=..&pspid=..&sample=true&`, followed by any baggage.
     pub fn from_text(text: &str) -> Option<Self> {
         let mut place = SpanIdentity {
             is_sampled: true,
@@ -151,7 +158,7 @@ impl SpanContext {
         (!place.trace.text().is_empty() && !place.span.is_empty()).then(|| Self::of(place))
     }
 
-    /// The same text.
+    /// Formats the context as `tcid=..&spid=..&pspid=..&sample=true&`, followed by any baggage.
     pub fn to_text(&self) -> String {
         let parent = self.span().rsplit_once('.');
         let parent = parent.map_or("", |(parent, _)| parent);
@@ -167,7 +174,8 @@ impl SpanContext {
         text + self.business()
     }
 
-    /// Reads it from the headers of an HTTP request: SOFATracer's, those of Triple, W3C's or Zipkin's. Names are asked for in lower case.
+    /// Extracts the context from HTTP headers in SOFATracer, Triple, W3C or Zipkin B3 format.
+    /// `header` is called with lower-case names.
     pub fn from_http<'a>(header: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let header = |name: &str| header(name).filter(|value| !value.is_empty());
         let whole = |name| Self::from_text(&decoded(header(name)?));
@@ -202,7 +210,7 @@ impl SpanContext {
             })
         };
         let is_foreign = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);
-        // One that makes no sense hides none of the others.
+        // A malformed header must not hide a valid one in another format.
         let w3c = |text: &str| {
             let mut parts = text.trim().split('-');
             let (_, trace, span, flags) =
@@ -220,7 +228,7 @@ impl SpanContext {
             return Some(context);
         }
         let (trace, span) = (header("x-b3-traceid")?, header("x-b3-spanid")?);
-        // SOFATracer's plugins for HTTP write ids of their own into Zipkin's headers.
+        // SOFATracer's HTTP plugins write SOFATracer IDs into the B3 headers.
         if !is_foreign(trace, span) && !is_of_sofa(trace, span) {
             return None;
         }
@@ -232,14 +240,14 @@ impl SpanContext {
         Some(context)
     }
 
-    /// The same out of a request's headers, each of which is looked at once.
+    /// Extracts the context from an HTTP header map in a single pass.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let headers = headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
         Self::from_http(find_all(&HTTP, headers))
     }
 
-    /// Reads it from headers of which nobody knows whether they are those of SOFARPC or of HTTP.
+    /// Extracts the context from entries that may be either SOFARPC or HTTP headers.
     pub fn from_any_entries<'a>(
         entries: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
     ) -> Option<Self> {
@@ -247,7 +255,7 @@ impl SpanContext {
             .or_else(|| Self::from_http(find_all(&HTTP, entries)))
     }
 
-    /// Headers for an HTTP request: SOFATracer's, with baggage in the last one, and W3C's.
+    /// Returns HTTP headers in SOFATracer and W3C format. The last header includes the baggage.
     pub fn to_http(&self) -> [(&'static str, String); 4] {
         let (trace, span) = (to_hex(&self.trace_bytes()), to_hex(&self.span_bytes()));
         let flags = u8::from(self.place.is_sampled);
@@ -259,8 +267,8 @@ impl SpanContext {
         ]
     }
 
-    /// Headers for an HTTP request whose reader nobody knows: those of [`to_http`](Self::to_http) and [`to_b3`](Self::to_b3), which are all that
-    /// SOFATracer's plugins for HTTP read, and `sftc_head`.
+    /// Returns HTTP headers for a receiver of unknown type: those of [`to_http`](Self::to_http) and
+    /// [`to_b3`](Self::to_b3), and `sftc_head`. SOFATracer's HTTP plugins read only the B3 headers.
     pub fn to_any_http(&self) -> Vec<(&'static str, String)> {
         let whole = (HEAD, encoded(&self.to_text()));
         let load_test = self.is_load_test();
@@ -269,27 +277,27 @@ impl SpanContext {
         known.chain([whole]).chain(load_test).collect()
     }
 
-    /// An entry for maps of texts, such as the properties of a message.
+    /// Returns the entry that carries this context in a string map, such as message properties.
     pub fn to_text_map(&self) -> (&'static str, String) {
         (HEAD, self.to_text())
     }
 
-    /// Reads it from such a map.
+    /// Extracts the context from a string map, such as message properties.
     pub fn from_text_map<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         Self::from_text(&decoded(entry(HEAD)?))
     }
 
-    /// An attachment for a request of Dubbo.
+    /// Returns the attachment that carries this context in a Dubbo request.
     pub fn to_dubbo(&self) -> (&'static str, String) {
         (Self::DUBBO_ATTACHMENT, self.to_text())
     }
 
-    /// Reads it from the attachments of such a request.
+    /// Extracts the context from the attachments of a Dubbo request.
     pub fn from_dubbo<'a>(attachment: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         Self::from_text(attachment(Self::DUBBO_ATTACHMENT)?)
     }
 
-    /// Headers for a request of Triple, or of gRPC: SOFARPC's and W3C's.
+    /// Returns the SOFARPC and W3C headers for a Triple or gRPC request.
     pub fn to_triple(&self, application: &str) -> Vec<(&'static str, String)> {
         let [trace, span, parent, _] = self.to_http();
         let sampled = self.place.is_sampled.to_string();
@@ -305,7 +313,7 @@ impl SpanContext {
         all.filter(|(_, value)| !value.is_empty()).collect()
     }
 
-    /// Headers for those who know Zipkin's only.
+    /// Returns the Zipkin B3 headers.
     pub fn to_b3(&self) -> [(&'static str, String); 3] {
         let sampled = if self.place.is_sampled { "1" } else { "0" };
         [
@@ -315,17 +323,18 @@ impl SpanContext {
         ]
     }
 
-    /// The attachment by which SOFATracer's plugins for Dubbo carry it, in the form of [`to_text`](Self::to_text).
+    /// Name of the attachment in which SOFATracer's Dubbo plugins carry the context, in the format
+    /// of [`to_text`](Self::to_text).
     pub const DUBBO_ATTACHMENT: &'static str = "dubbo.rpc.sofa.tracer";
 }
 
-/// The application that calls.
+/// Returns the calling application's name.
 fn caller<'a>(entry: impl Fn(&str) -> Option<&'a str>) -> &'a str {
     let caller = entry(JAVAS_APPLICATION).or_else(|| entry(APPLICATION));
     caller.unwrap_or_default()
 }
 
-/// Finds those of some names in one look at all entries.
+/// Collects the values of `names` in one pass over `entries`, and returns a lookup function.
 fn find_all<'a, const N: usize>(
     names: &'static [&str; N],
     entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
@@ -340,17 +349,18 @@ fn find_all<'a, const N: usize>(
     move |name| found[names.iter().position(|known| *known == name)?]
 }
 
-/// What a load test has among the baggage of the system.
+/// Baggage item that marks a load test.
 const LOAD_TEST: &str = "mark=T&";
 
-/// Hexadecimal digits that are not all zeros.
+/// Returns true if `id` has at most `digits` hex digits and is not all zeros.
 fn is_id(id: &str, digits: usize) -> bool {
     id.len() <= digits
         && id.bytes().any(|byte| byte != b'0')
         && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether it is a place such as `0.1`; the ids of load tests end with `T`.
+/// Returns true for SOFATracer IDs: a span ID such as `0.1`, and a trace ID that may end in `T` for
+/// a load test.
 fn is_of_sofa(trace: &str, span: &str) -> bool {
     let mut numbers = span.split('.');
     numbers.next() == Some("0")
@@ -371,7 +381,7 @@ fn encoded(text: &str) -> String {
     encoded
 }
 
-/// The text, if it is in that form: then it has no `=`.
+/// URL-decodes `text`, unless it contains `=` and is therefore not encoded.
 fn decoded(text: &str) -> Cow<'_, str> {
     if text.contains('=') {
         return text.into();
@@ -430,7 +440,7 @@ mod tests {
         assert_eq!(read.child().parent_bytes(), Some(read.span_bytes()));
     }
 
-    /// As servers look for them.
+    /// Converts header names to lower case, as servers do.
     fn lower(headers: Vec<(&'static str, String)>) -> Vec<(String, String)> {
         let headers = headers.into_iter();
         headers
@@ -457,7 +467,7 @@ mod tests {
         for read in [dubbo, message, triple, http] {
             assert_eq!(read.unwrap().to_text(), text);
         }
-        // SOFATracer's plugins for HTTP know these only.
+        // SOFATracer's HTTP plugins read only these headers.
         any.retain(|(name, _)| name.starts_with("x-b3") || name.starts_with("baggage"));
         let plugin = SpanContext::from_http(entries(&any)).unwrap();
         assert!(plugin.is_load_test() && !plugin.place.is_sampled);
@@ -467,7 +477,8 @@ mod tests {
         assert_eq!(came.caller(), "shop");
     }
 
-    /// As `AbstractTextB3Formatter.java` and `HttpHeadersFormatter.java` write them.
+    /// The headers are as `AbstractTextB3Formatter.java` and `HttpHeadersFormatter.java` write
+    /// them.
     #[test]
     fn javas_plugins_for_http_are_understood() {
         let b3 = [

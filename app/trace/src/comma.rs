@@ -1,12 +1,13 @@
-//! Lines of SOFATracer's logs in their comma form, which `json_format_output=false` brings. That of SOFARPC is its commercial edition's; [`lines`]
-//! writes it.
-//! Source: sofastack/sofa-tracer:tracer-core/.../middleware/parent/AbstractDigestSpanEncoder.java, .../reporter/stat/AbstractSofaTracerStatisticReporter.java
+//! SOFATracer's comma-separated log format (`json_format_output=false`). The SOFARPC variant is
+//! that of its commercial edition, and [`lines`] writes it. Source:
+//! sofastack/sofa-tracer:tracer-core/.../middleware/parent/AbstractDigestSpanEncoder.java,
+//! .../reporter/stat/AbstractSofaTracerStatisticReporter.java
 
 use crate::Digest;
 #[cfg(doc)]
 use crate::lines;
 
-/// What stands at the beginning of each line of a digest log.
+/// Columns at the start of every digest log line.
 const COMMON: [&str; 8] = [
     "time",
     "local.app",
@@ -17,10 +18,10 @@ const COMMON: [&str; 8] = [
     "current.thread.name",
     "time.cost.milliseconds",
 ];
-/// What stands at its end.
+/// Columns at the end of every digest log line.
 const BAGGAGE: [&str; 2] = [SYSTEM, BUSINESS];
 
-/// What plugins write between both, by the beginning of their files' names.
+/// Plugin-specific columns between the common columns and the baggage, by file name prefix.
 const PLUGINS: [(&str, &[&str]); 7] = [
     (
         "dubbo-client",
@@ -89,7 +90,7 @@ const PLUGINS: [(&str, &[&str]); 7] = [
     ("redis", &["method"]),
 ];
 
-/// SOFARPC's lines, by the beginning of their files' names; what has no name is not told.
+/// Columns of SOFARPC's digest logs, by file name prefix. Unnamed columns are ignored.
 const RPC: [(&str, &[&str]); 2] = [
     (
         "rpc-client",
@@ -161,33 +162,38 @@ const RPC: [(&str, &[&str]); 2] = [
 const SYSTEM: &str = "sys.baggage";
 const BUSINESS: &str = "biz.baggage";
 
-/// A line of a digest log in its comma form.
+/// A digest log line in comma-separated format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommaDigest(Vec<String>);
 
 impl CommaDigest {
-    /// Reads a line.
+    /// Parses a line.
+    ///
     /// # Errors
-    /// It has too few parts, or no ids.
+    ///
+    /// Fails if the line has too few columns or lacks the trace or span ID.
     pub fn read(line: &str) -> Result<Self, String> {
         let parts: Vec<String> = line.split(',').map(str::to_owned).collect();
         let least = COMMON.len() + BAGGAGE.len();
         if parts.len() < least {
-            return Err(format!("{} parts, of at least {least}", parts.len()));
+            return Err(format!(
+                "found {} columns, expected at least {least}",
+                parts.len()
+            ));
         }
         if parts[2].is_empty() || parts[3].is_empty() {
-            Err("it has no id of a trace, or of a span".to_owned())
+            Err("missing trace ID or span ID".to_owned())
         } else {
             Ok(Self(parts))
         }
     }
 
-    /// The line, with its end.
+    /// Formats the line, including its line terminator.
     pub fn write(&self) -> String {
         self.0.join(",") + "\r\n"
     }
 
-    /// The same with names, of which the file's name says more.
+    /// Converts the line to named tags. The file name determines the column names.
     pub fn to_digest(&self, file: &str) -> Digest {
         let rpc = RPC.iter().find(|(name, _)| file.starts_with(name));
         if let Some((name, names)) = rpc {
@@ -197,7 +203,7 @@ impl CommaDigest {
         let names = plugin.map_or(&[][..], |(_, names)| *names);
         let last = self.0.len() - BAGGAGE.len();
         let common = COMMON.iter().zip(&self.0);
-        // An address may have commas of its own: then nobody knows what is what.
+        // URLs may contain unescaped commas, so the plugin columns cannot always be identified.
         let own = &self.0[COMMON.len()..last];
         let own = names.iter().zip(own).filter(|_| own.len() >= names.len());
         let tags = common
@@ -232,27 +238,30 @@ impl CommaDigest {
     }
 }
 
-/// A line of a statistics log in its comma form: when, for what, how many calls, how long they took together, and how they ended.
+/// A statistics log line in comma-separated format: time, key, call count, total duration and
+/// result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommaStatistic {
-    /// When it was written, in the machine's time.
+    /// Local time at which the line was written.
     pub time: String,
-    /// What was counted together: the application, what was called, and how.
+    /// Aggregation key: the application, the call target and the method.
     pub key: Vec<String>,
-    /// Calls.
+    /// Number of calls.
     pub calls: u64,
-    /// Milliseconds.
+    /// Total duration of the calls, in milliseconds.
     pub total_ms: u64,
-    /// `Y` or `N`.
+    /// `Y` if the calls succeeded, otherwise `N`.
     pub success: String,
-    /// `T` for a load test. SOFARPC has the zone behind it: `F,GZ00A`.
+    /// `T` for a load test, otherwise `F`. SOFARPC appends the zone: `F,GZ00A`.
     pub load_test: String,
 }
 
 impl CommaStatistic {
-    /// Reads a line.
+    /// Parses a line.
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// Fails if the line has too few columns or an invalid number.
     pub fn read(line: &str) -> Result<Self, String> {
         let parts: Vec<&str> = line.split(',').collect();
         let (parts, zone) = match &parts[..] {
@@ -262,7 +271,10 @@ impl CommaStatistic {
             parts => (parts, String::new()),
         };
         let [time, key @ .., calls, total_ms, success, load_test] = parts else {
-            return Err(format!("{} parts, of at least 5", parts.len()));
+            return Err(format!(
+                "found {} columns, expected at least 5",
+                parts.len()
+            ));
         };
         let number = |text: &str| {
             text.parse::<u64>()
@@ -278,7 +290,7 @@ impl CommaStatistic {
         })
     }
 
-    /// The line, with its end.
+    /// Formats the line, including its line terminator.
     pub fn write(&self) -> String {
         let Self {
             time,
@@ -288,7 +300,7 @@ impl CommaStatistic {
             success,
             load_test,
         } = self;
-        // There may be none, which is not an empty one.
+        // A key with no parts must be written differently from a key with one empty part.
         let key: String = key.iter().map(|part| format!(",{part}")).collect();
         format!("{time}{key},{calls},{total_ms},{success},{load_test}\r\n")
     }
@@ -298,7 +310,8 @@ impl CommaStatistic {
 mod tests {
     use super::*;
 
-    /// Of the plugin for Apache's HttpClient, 3.1.9: two calls that were answered, and one with a status of 500 between them.
+    /// Recorded from the Apache HttpClient plugin 3.1.9: two successful calls with a status 500
+    /// between them.
     const DIGESTS: &str = include_str!("../tests/tracelog/httpclient-digest.log");
     const STATISTICS: &str = include_str!("../tests/tracelog/httpclient-stat.log");
 
@@ -317,7 +330,8 @@ mod tests {
         );
     }
 
-    /// As the vendor's manual has them, with parts of ids and times left out: help.aliyun.com/document_detail/152625.html.
+    /// Examples from the vendor's manual, which masks parts of the IDs and times:
+    /// help.aliyun.com/document_detail/152625.html.
     #[test]
     fn lines_of_sofarpc_become_spans() {
         for (file, line, took_ms) in [

@@ -1,4 +1,4 @@
-//! The span that a thread works on now. Calls that are made meanwhile are below it.
+//! The current span of each thread. Calls made while a span is current become its children.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -12,33 +12,34 @@ use crate::ring::say_small;
 use crate::{AttributeValue, SpanContext};
 
 thread_local! {
-    /// The innermost one last.
+    /// Stack of entered spans, with the innermost last.
     static OPEN: RefCell<Vec<Arc<SpanContext>>> = const { RefCell::new(Vec::new()) };
-    /// The number of that one; 0 if there is none.
+    /// Number of the innermost span, or 0 if there is none.
     static NUMBER: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Finds the place of a request that this thread is handling.
+/// A function that returns the span context of the request that this thread is handling.
 type OfRequest = fn() -> Option<Arc<SpanContext>>;
 
 static OF_REQUEST: OnceLock<OfRequest> = OnceLock::new();
 
-/// Says how the request is found that a thread is handling, for protocols that know it themselves. The first one counts.
+/// Registers the function that returns the current request's span context, for protocols that track
+/// requests themselves. Only the first registration takes effect.
 pub fn requests_are_found_by(find: OfRequest) {
     let _ = OF_REQUEST.set(find);
 }
 
-/// The span that this thread works on: the innermost that was begun here, or that of the request which it is handling.
+/// Returns the current span: the innermost entered span, or else that of the request being handled.
 pub fn current() -> Option<Arc<SpanContext>> {
     entered().or_else(|| OF_REQUEST.get().and_then(|find| find()))
 }
 
-/// The innermost span that was begun here, whatever request is handled.
+/// Returns the innermost entered span, ignoring the request being handled.
 pub fn entered() -> Option<Arc<SpanContext>> {
     OPEN.with_borrow(|open| open.last().cloned())
 }
 
-/// The same as [`current`], lent to `look`, which must not enter or leave any.
+/// Like [`current`], but passes a reference to `look`, which must not enter or leave a span.
 pub(crate) fn with_current<R>(look: impl FnOnce(Option<&SpanContext>) -> R) -> R {
     OPEN.with_borrow(|open| match open.last() {
         Some(entered) => look(Some(entered)),
@@ -51,7 +52,7 @@ pub(crate) fn enter(context: Arc<SpanContext>) {
     OPEN.with_borrow_mut(|open| open.push(context));
 }
 
-/// Spans of `tracing` need not be left in the order in which they were entered.
+/// Removes a span from the stack. Spans of the `tracing` crate can be exited in any order.
 pub(crate) fn leave(context: *const SpanContext) -> Option<Arc<SpanContext>> {
     OPEN.with_borrow_mut(|open| {
         let left = if open.last().is_some_and(|last| Arc::as_ptr(last) == context) {
@@ -65,7 +66,7 @@ pub(crate) fn leave(context: *const SpanContext) -> Option<Arc<SpanContext>> {
     })
 }
 
-/// [`within`] for who has the only one: it is lent to the thread, and not counted up and down.
+/// Like [`within`], but moves the context in and out to avoid reference counting.
 pub(crate) fn lend<R>(context: &mut Option<Arc<SpanContext>>, work: impl FnOnce() -> R) -> R {
     struct Leave<'c>(&'c mut Option<Arc<SpanContext>>, *const SpanContext);
     impl Drop for Leave<'_> {
@@ -82,22 +83,23 @@ pub(crate) fn lend<R>(context: &mut Option<Arc<SpanContext>>, work: impl FnOnce(
     work()
 }
 
-/// Does work as part of a span, such as that which came with an HTTP request.
+/// Runs `work` with `context` as the current span.
 pub fn within<R>(context: &Arc<SpanContext>, work: impl FnOnce() -> R) -> R {
     lend(&mut Some(context.clone()), work)
 }
 
-/// The same for a future, wherever it is polled. Tasks that it spawns are not part of it.
+/// Runs a future with `context` as the current span during every poll. Tasks that the future spawns
+/// do not inherit the span.
 pub async fn in_span<F: Future>(context: Arc<SpanContext>, work: F) -> F::Output {
     let mut work = pin!(work);
     poll_fn(|cx| within(&context, || work.as_mut().poll(cx))).await
 }
 
-/// Says something of the current span, such as an amount by which it is found. Nothing happens without one.
+/// Sets a searchable attribute on the current span. Does nothing if there is no current span.
 #[inline]
 pub fn set(key: impl Into<Cow<'static, str>>, value: impl Into<AttributeValue>) {
     let (key, value) = (key.into(), value.into());
-    // It is known when a program is built which way its values take.
+    // The compiler can select the branch for each call site from the argument types.
     match (&key, small(&value)) {
         (Cow::Borrowed(key), Some(small)) if say_small(NUMBER.get(), (key, small)) => {}
         _ => set_any((key, value)),

@@ -1,44 +1,46 @@
-//! What SOFATracer's digest logs say of a call, beside its record.
+//! Additional call details for SOFATracer's digest logs.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a call went in detail. It costs readings of the clock, so it is made only where somebody writes digest logs: see
-/// [`Tracer::has_logs`](crate::Tracer::has_logs). What is left out is unknown.
+/// Phase timings and sizes of a call. `None` means not measured.
+///
+/// Measuring costs extra clock readings, so it is done only if digest logs are enabled. See
+/// [`Tracer::has_logs`](crate::Tracer::has_logs).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallDetails {
-    /// `sync`, `oneway`, `future` or `callback`.
+    /// Invocation type: `sync`, `oneway`, `future` or `callback`.
     pub invoke_type: Cow<'static, str>,
-    /// How the client found the server: `DIRECT` or `REGISTRY`.
+    /// Source of the provider's address: `DIRECT` or `REGISTRY`.
     pub route: &'static str,
-    /// The thread that called, or answered.
+    /// Name of the thread that made or handled the call.
     pub thread: Arc<str>,
-    /// This end of the client's connection.
+    /// Local address of the client's connection.
     pub local: Option<SocketAddr>,
-    /// Of the whole frame.
+    /// Size of the whole request frame.
     pub request_bytes: Option<usize>,
-    /// Of the whole frame.
+    /// Size of the whole response frame.
     pub response_bytes: Option<usize>,
-    /// What it spent in filters.
+    /// Time spent in filters.
     pub filters: Option<Duration>,
-    /// What the client needed to choose a server.
+    /// Time that the client spent selecting a provider.
     pub selection: Option<Duration>,
-    /// What it waited for a connection.
+    /// Time that the client spent waiting for a connection.
     pub connection: Option<Duration>,
-    /// What the request waited in the server before it was read.
+    /// Time that the request spent queued in the server.
     pub queue: Option<Duration>,
-    /// What the method itself needed.
+    /// Time spent in the method itself.
     pub method: Option<Duration>,
-    /// What it took to write arguments, or the answer.
+    /// Time spent encoding the arguments (client) or the response (server).
     pub serialization: Option<Duration>,
-    /// What it took to read them.
+    /// Time spent decoding the response (client) or the arguments (server).
     pub deserialization: Option<Duration>,
 }
 
 impl CallDetails {
-    /// Of a call that this thread makes or answers.
+    /// Creates the details of a call that the current thread makes or handles.
     pub fn here(invoke_type: impl Into<Cow<'static, str>>) -> Self {
         thread_local! {
             static NAME: Arc<str> = std::thread::current().name().unwrap_or_default().into();

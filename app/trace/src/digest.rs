@@ -1,5 +1,7 @@
-//! A line for each call, as SOFATracer writes it. Its tags come in the order of a Java hash map, which log collectors need not know, but may.
-//! Source: sofastack/sofa-tracer:tracer-core/.../appender/builder/JsonStringBuilder.java, sofastack/sofa-rpc:tracer/tracer-opentracing/.../log
+//! SOFATracer's JSON digest log, with one line per call. Tags are written in Java hash map order,
+//! in case a log collector depends on it. Source:
+//! sofastack/sofa-tracer:tracer-core/.../appender/builder/JsonStringBuilder.java,
+//! sofastack/sofa-rpc:tracer/tracer-opentracing/.../log
 
 use std::fmt::Write as _;
 
@@ -13,27 +15,31 @@ use crate::ids::{span_bytes, trace_bytes};
 /// A line of a digest log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
-    /// When it was written, in the machine's time.
+    /// Local time at which the line was written.
     pub timestamp: String,
-    /// As SOFATracer has it.
+    /// Trace ID in SOFATracer's format.
     pub trace: String,
-    /// As SOFATracer has it: `0.1`.
+    /// Span ID in SOFATracer's format, such as `0.1`.
     pub span: String,
-    /// What else it says, in any order.
+    /// The remaining fields, in any order.
     pub tags: Vec<(String, String)>,
-    /// The call was not carried out, or its server threw.
+    /// Whether the call failed or, on the server side, threw an exception.
     pub is_error: bool,
-    /// What went with the call.
+    /// Baggage of the call.
     pub baggage: String,
 }
 
 impl Digest {
-    /// Reads a line.
+    /// Parses a line.
+    ///
     /// # Errors
-    /// It is none.
+    ///
+    /// Fails if the line is not a JSON object or lacks the trace or span ID.
     pub fn read(line: &str) -> Result<Self, String> {
         let json: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
-        let fields = json.as_object().ok_or("a line is an object")?;
+        let fields = json
+            .as_object()
+            .ok_or("a digest line must be a JSON object")?;
         let mut digest = Self::default();
         for (key, value) in fields {
             let text = match value {
@@ -43,13 +49,14 @@ impl Digest {
             digest.tag_read(key, text);
         }
         if digest.trace.is_empty() || digest.span.is_empty() {
-            Err("it has no tracerId or no spanId".to_owned())
+            Err("missing tracerId or spanId".to_owned())
         } else {
             Ok(digest)
         }
     }
 
-    /// SOFARPC has other names for some of them than SOFATracer's other plugins.
+    /// Stores a parsed field. SOFARPC names some fields differently from SOFATracer's other
+    /// plugins.
     pub(crate) fn tag_read(&mut self, key: &str, text: String) {
         match key {
             "timestamp" | "time" => self.timestamp = text,
@@ -65,9 +72,9 @@ impl Digest {
         }
     }
 
-    /// The line, with its end, which is that of Windows on all machines.
+    /// Formats the line. It ends in CRLF on all platforms.
     pub fn write(&self) -> String {
-        // Java has them in two maps.
+        // SOFATracer keeps string tags and numeric tags in separate maps.
         let tags = self.tags.iter().map(|(key, value)| (&**key, &**value));
         let is_number = |(key, _): &(&str, &str)| {
             key.ends_with(".time") || key.ends_with(".size") || *key == "local.client.port"
@@ -86,14 +93,14 @@ impl Digest {
         line
     }
 
-    /// The value of a tag.
+    /// Returns the value of a tag.
     pub fn tag(&self, key: &str) -> Option<&str> {
         let mut tags = self.tags.iter();
         tags.find(|(name, _)| name == key)
             .map(|(_, value)| value.as_str())
     }
 
-    /// Begin and end by what SOFARPC marks.
+    /// Returns the start and end time from SOFARPC's time mark.
     fn marked(&self, mark: &str) -> Option<(u64, u64)> {
         let (begin, end) = mark.split_once('&')?;
         let ns = |ms: &str| {
@@ -102,13 +109,14 @@ impl Digest {
                 .map(|ms| ms.saturating_mul(1_000_000))
         };
         let end = ns(end)?;
-        // Of a call whose answer nobody waited for the begin may be -1.
+        // The start time may be -1 if the caller did not wait for the response.
         let took = || ns(self.tag("client.elapse.time")?);
         let begin = ns(begin).unwrap_or_else(|| end.saturating_sub(took().unwrap_or(0)));
         Some((begin, end))
     }
 
-    /// Begin and end by when the line was written, which is the end of the call.
+    /// Returns the start and end time from the duration and the line's timestamp, which is the end
+    /// of the call.
     fn timed(&self) -> Option<(u64, u64)> {
         let end = crate::logs::local_ns(&self.timestamp)?;
         let mut known = [
@@ -122,7 +130,8 @@ impl Digest {
         Some((end.saturating_sub(took_ms.saturating_mul(1_000_000)), end))
     }
 
-    /// The span that SOFATracer's Zipkin plugin would have sent; nothing if the line does not say when the call was.
+    /// Converts the line to the span that SOFATracer's Zipkin plugin would have sent. Returns
+    /// `None` if the line has no usable times.
     pub fn to_span(&self) -> Option<ResourceSpans> {
         let is_server = self.tag("span.kind") == Some("server");
         let mark = if is_server {
@@ -158,7 +167,7 @@ impl Digest {
                 kind::CLIENT
             },
             start_time_unix_nano: begin,
-            // Where nobody was called the end is that of the thread's call before.
+            // If no provider was called, the logged end time is that of the thread's previous call.
             end_time_unix_nano: end.max(begin),
             attributes,
             status: (self.is_error || !is_success(result)).then(|| Status {
@@ -180,14 +189,14 @@ impl Digest {
     }
 }
 
-/// What each line begins with.
+/// The fields at the start of every line.
 pub(crate) struct Ids<'a> {
     pub(crate) timestamp: &'a str,
     pub(crate) trace: &'a str,
     pub(crate) span: &'a str,
 }
 
-/// A line whose tags are in their order; at its end whether the call was an error, and its baggage.
+/// Writes a line from tags that are already ordered, followed by the error flag and the baggage.
 pub(crate) fn write_line(
     line: &mut String,
     ids: Ids<'_>,
@@ -201,7 +210,8 @@ pub(crate) fn write_line(
         ("tracerId", ids.trace),
         ("spanId", ids.span),
     ];
-    // Hardly any line has something to escape, and a whole one is looked at much sooner than its 50 texts.
+    // Escaping is rarely needed, and scanning the whole line once is much faster than scanning its
+    // 50 strings separately.
     let (start, mut quotes) = (line.len(), 0);
     for tags in [&ids, texts, numbers] {
         for (key, value) in tags {
@@ -227,7 +237,8 @@ pub(crate) fn write_line(
     line.push_str("}\r\n");
 }
 
-/// Java writes texts as they are, so that a quote in one breaks its line; here it does not.
+/// Writes a JSON field with escaping. SOFATracer does not escape, so a quote would corrupt its
+/// line.
 pub(crate) fn field(line: &mut String, key: &str, value: &str) {
     text(line, key);
     line.push(':');
@@ -242,7 +253,7 @@ fn text(line: &mut String, text: &str) {
     }
 }
 
-/// How many bytes JSON would escape. Counted in bytes, which the processor does for many at once.
+/// Counts the bytes that JSON must escape. The counter is a `u8` so that the loop vectorizes.
 fn special_bytes(text: &str) -> usize {
     let is_special = |byte| (byte < b' ') | (byte == b'"') | (byte == b'\\');
     let count = |chunk: &[u8]| {
@@ -256,7 +267,8 @@ fn special_bytes(text: &str) -> usize {
         .sum()
 }
 
-/// Sorts keys as `java.util.concurrent.ConcurrentHashMap` has them: by the lowest bits of their hashes, of which there are as many as the map has grown to.
+/// Sorts tags into the iteration order of `java.util.concurrent.ConcurrentHashMap`: by the low bits
+/// of the key's hash, depending on the table size.
 pub(crate) fn in_java_order(tags: &mut [(&str, &str)]) {
     let mut buckets = 16;
     while tags.len() >= buckets * 3 / 4 {
@@ -274,7 +286,8 @@ pub(crate) fn in_java_order(tags: &mut [(&str, &str)]) {
 mod tests {
     use super::*;
 
-    /// Of Java SOFARPC 5.13.2 with tracer-core 3.1.6: clients and servers, results of all kinds.
+    /// Recorded from Java SOFARPC 5.13.2 with tracer-core 3.1.6. Includes client and server lines
+    /// with every kind of result.
     const RECORDED: &str = include_str!("../tests/tracelog/rpc-digest.log");
 
     #[test]

@@ -28,10 +28,10 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 static NOT_LOGGED: Named<Counter> = Named::new(
     "diwan_trace_spans_not_logged",
-    "Spans that ended while digest logs could not be written",
+    "Number of spans that could not be written to the digest logs",
 );
 
-/// What the node is sent, and has not answered yet.
+/// Kind of request sent to the node.
 #[derive(Clone, Copy)]
 enum Message {
     Question,
@@ -50,7 +50,8 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Spans are read by one thread, this one, and sent by another: a node that is slow holds nobody up. Starts that.
+    /// Creates the exporter and starts its sender thread. The current thread only collects spans,
+    /// so a slow node does not delay collection.
     pub(crate) fn new(options: Options) -> io::Result<Self> {
         let (application, node) = (options.application, options.node);
         let (outgoing, messages) = channel::<(Message, Vec<u8>)>();
@@ -83,11 +84,11 @@ impl Exporter {
         })
     }
 
-    /// Until nobody has the tracer any more.
+    /// Runs until the tracer is dropped.
     pub(crate) fn run(mut self, shared: &Weak<Shared>) {
         let mut next = Instant::now() + PERIOD;
         loop {
-            // It is woken earlier when much has ended, or the node has answered.
+            // The thread is woken early when many spans have ended or the node has responded.
             thread::park_timeout(match self.under_way {
                 Some(_) => PERIOD,
                 None => next.saturating_duration_since(Instant::now()),
@@ -103,14 +104,15 @@ impl Exporter {
             }
             if self.under_way.is_none() && (Instant::now() >= next || shared.is_flushing()) {
                 next = Instant::now() + PERIOD;
-                // It is told which traces are kept here, and tells those of others.
+                // Report the traces that this process keeps, and fetch those that other processes
+                // keep.
                 let question = self.keeper.question();
                 self.send(Message::Question, question);
             }
         }
     }
 
-    /// Looks at what has ended.
+    /// Collects the ended spans, logs them and passes them to the keeper.
     fn look(&mut self, shared: &Shared, now: u64) {
         let (all, overflow) = shared.take();
         if let Some(logs) = &mut self.logs {
@@ -122,7 +124,7 @@ impl Exporter {
                 Err(error) => {
                     NOT_LOGGED.add(all.len() as u64);
                     if !std::mem::replace(&mut self.logs_fail, true) {
-                        tracing::warn!(%error, "digest logs cannot be written now");
+                        tracing::warn!(%error, "failed to write the digest logs");
                     }
                 }
             }
@@ -145,13 +147,14 @@ impl Exporter {
         }
     }
 
-    /// Sends what is kept once the node has answered, and ends the turn when there is no more of it.
+    /// Handles the node's response. Sends the next batch of kept spans, or ends the export cycle if
+    /// there is none.
     fn answered(&mut self, message: Message, answer: io::Result<Bytes>, shared: &Shared, now: u64) {
         let result = match (message, answer) {
             (Message::Question, Ok(answer)) => {
                 self.keeper.answered(&answer, now).map_err(Into::into)
             }
-            // A collector that is no node of ours takes spans all the same.
+            // A third-party OTLP collector lacks this endpoint but still accepts spans.
             (Message::Question, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 self.keeper.is_alone(now);
                 Ok(())
@@ -178,7 +181,7 @@ impl Exporter {
             }
             Err(error) if !self.is_told => {
                 self.is_told = true;
-                tracing::warn!(node = self.node, %error, "no spans for this node now");
+                tracing::warn!(node = self.node, %error, "failed to export spans to the node");
             }
             Err(_) => {}
         }
@@ -187,13 +190,13 @@ impl Exporter {
     }
 }
 
-/// Whoever sees slow calls in a metric finds one of them.
+/// Attaches the span's trace ID to the call's latency metric as an exemplar.
 fn show_beside_metrics(ended: &Ended) {
     let places: &[(Side, &str)] = match ended.kind {
         _ if ended.record.outcome == Outcome::Refused => return,
         Kind::Client => &[(Side::Consumer, ended.method_name())],
         Kind::Server => &[(Side::Provider, ended.method_name())],
-        // It is found in at most one of them.
+        // At most one of these metrics exists for the span.
         Kind::Internal => &[(Side::Mesh, ""), (Side::Transaction, "run")],
     };
     let trace = to_hex(&ended.context.trace_bytes());
@@ -263,7 +266,7 @@ mod tests {
     use super::*;
     use crate::{Counts, ResultCode, SpanContext, Tracer};
 
-    /// Long enough for anything that happens at all.
+    /// A generous timeout for anything that is expected to happen.
     const WITHIN: Duration = Duration::from_secs(120);
 
     #[test]
@@ -273,7 +276,8 @@ mod tests {
         assert_eq!(authorization_in("tenant=a"), None);
     }
 
-    /// A collector of OTLP that knows nothing of kept traces. While it stalls it takes connections and reads nothing.
+    /// A plain OTLP collector without Diwan's kept-traces endpoint. While stalled, it accepts
+    /// connections but reads nothing.
     struct Collector {
         addr: String,
         is_stalled: Arc<AtomicBool>,
@@ -364,7 +368,8 @@ mod tests {
                 result: ResultCode::Success,
                 remote: None,
             });
-            // Whoever looks at them gets some time: more than it can look at are dropped, too.
+            // Give the exporter time to collect, because spans that it cannot keep up with are also
+            // dropped.
             if number % 50_000 == 0 {
                 tracer.flush(PERIOD * 2);
             }
@@ -377,7 +382,7 @@ mod tests {
         let all = |counts: &Counts| counts.sent + counts.overflow + counts.unsent;
         let counts = until(&tracer, |counts| all(counts) == SPANS);
         assert!(counts.sent > 0 && counts.unremarkable == 0, "{counts:?}");
-        // It answers before it has read them.
+        // The collector responds before it has counted the spans.
         until(&tracer, |_| collector.spans.load(Relaxed) == counts.sent);
     }
 }

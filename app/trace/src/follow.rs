@@ -1,4 +1,4 @@
-//! Spans out of the digest logs of programs that send none.
+//! Converts digest logs into spans, for applications that do not export spans themselves.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -13,40 +13,40 @@ use crate::comma::CommaDigest;
 use crate::digest::Digest;
 use crate::export::post;
 
-/// What is read of a file at once. A line that is longer is left out.
+/// Maximum number of bytes read at a time. Longer lines are skipped.
 const CHUNK: u64 = 4 << 20;
 
-/// A file is known by so many of its first bytes: a time, and ids.
+/// Number of leading bytes that identify a file. They include a timestamp and IDs.
 const HEAD_BYTES: u64 = 512;
 
-/// Reads the digest logs of a directory again and again, and sends what is new to a node.
+/// Tails the digest logs in a directory and sends new lines to a node as spans.
 #[derive(Debug)]
 pub struct Follower {
     directory: PathBuf,
     node: String,
-    /// By device and inode: one that was rolled over is another file of the same name.
+    /// Progress by device and inode, because rotation creates a new file with the same name.
     read: HashMap<(u64, u64), Progress>,
 }
 
-/// How far a file has been read.
+/// Read position in a file.
 #[derive(Debug, Default)]
 struct Progress {
     offset: u64,
-    /// If it begins otherwise now, it was emptied, or it is a new one with the inode of one that was removed.
+    /// The file's first bytes. If they change, the file was truncated or its inode was reused.
     head: Vec<u8>,
 }
 
-/// What came of one look at the files.
+/// Result of one pass over the log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Followed {
-    /// Lines that are at the node.
+    /// Number of lines that were sent to the node.
     pub sent: u64,
-    /// Lines that make no span.
+    /// Number of lines that could not be converted to a span.
     pub skipped: u64,
 }
 
 impl Follower {
-    /// `directory` is that of SOFATracer, `tracelog`; `node` takes OTLP over HTTP.
+    /// Creates a follower for SOFATracer's `tracelog` directory. `node` must accept OTLP over HTTP.
     pub fn new(directory: impl Into<PathBuf>, node: impl Into<String>) -> Self {
         Self {
             directory: directory.into(),
@@ -55,9 +55,12 @@ impl Follower {
         }
     }
 
-    /// Sends what was written since the last time.
+    /// Sends the lines that were written since the previous call.
+    ///
     /// # Errors
-    /// The directory cannot be read, or the node does not take spans: the next time they are tried again.
+    ///
+    /// Fails if the directory cannot be read or the node does not accept the spans. The next call
+    /// retries the unsent lines.
     pub fn turn(&mut self) -> io::Result<Followed> {
         let mut followed = Followed::default();
         let mut files = digests(&self.directory)?;
@@ -71,7 +74,7 @@ impl Follower {
         Ok(followed)
     }
 
-    /// Whether there may be more.
+    /// Sends the next chunk of a file. Returns true if more data may follow.
     fn file(&mut self, path: &Path, followed: &mut Followed) -> io::Result<bool> {
         let file = File::open(path)?;
         let about = file.metadata()?;
@@ -121,7 +124,7 @@ impl Follower {
     }
 }
 
-/// Those of today and of the days before, which have the date behind their names.
+/// Lists the digest logs in a directory, including rotated files with a date suffix.
 fn digests(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {

@@ -1,8 +1,9 @@
-//! What the fuzz target runs.
+//! Entry points of the fuzz target.
 
 use crate::{CommaDigest, CommaStatistic, Digest, SpanContext};
 
-/// Reads lines of SOFATracer's logs and headers. What was read is written, and read as the same.
+/// Parses the input as SOFATracer log lines and trace headers, and checks that parsed lines survive
+/// a round trip.
 pub fn fuzz_logs(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
@@ -46,7 +47,7 @@ pub fn fuzz_logs(data: &[u8]) {
     }
 }
 
-/// What to begin with.
+/// Returns the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let recorded = include_str!("../tests/tracelog/rpc-digest.log").lines();
     let lines = recorded.chain([

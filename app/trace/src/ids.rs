@@ -1,5 +1,6 @@
-//! Ids of traces and spans as SOFATracer makes them, and what they are for others.
-//! Source: sofastack/sofa-tracer:tracer-core/.../generator/TraceIdGenerator.java, sofa-tracer-zipkin-plugin/.../ZipkinV2SpanAdapter.java
+//! Trace and span IDs in SOFATracer's format, and their conversion to OpenTelemetry IDs. Source:
+//! sofastack/sofa-tracer:tracer-core/.../generator/TraceIdGenerator.java,
+//! sofa-tracer-zipkin-plugin/.../ZipkinV2SpanAdapter.java
 
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Write as _};
@@ -8,14 +9,14 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-/// Bytes of an id that needs no allocation: SOFATracer's have up to 33.
+/// Maximum length of an ID that is stored inline. SOFATracer's IDs have up to 33 bytes.
 const SHORT_BYTES: usize = 39;
 
-/// A text that is copied without an allocation, and needs none of its own while it is as short as ids are.
+/// An ID string that is stored inline if it is short. Cloning never allocates.
 pub(crate) struct Id {
-    /// The last byte is its length: as one piece it is copied at once.
+    /// Inline storage. The last byte holds the length, so that one copy covers both.
     short: [u8; SHORT_BYTES + 1],
-    /// In its place.
+    /// Heap storage, used instead of `short` for a long ID.
     long: Option<Arc<str>>,
 }
 
@@ -27,7 +28,7 @@ impl Clone for Id {
         }
     }
 
-    /// Where it stays: nearly none is long.
+    /// Clones in place, with a fast path for the common inline case.
     #[inline]
     fn clone_from(&mut self, source: &Self) {
         self.short = source.short;
@@ -38,7 +39,7 @@ impl Clone for Id {
 }
 
 impl Id {
-    /// That of the first span of a trace.
+    /// Span ID of a trace's root span.
     pub(crate) const ROOT: Self = {
         let mut short = [0; SHORT_BYTES + 1];
         (short[0], short[SHORT_BYTES]) = (b'0', 1);
@@ -49,7 +50,7 @@ impl Id {
         self.short[SHORT_BYTES].into()
     }
 
-    /// Without a look at whether they are a text, which they are.
+    /// Returns the bytes without UTF-8 validation.
     #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         match &self.long {
@@ -58,7 +59,7 @@ impl Id {
         }
     }
 
-    /// Makes it that of the so-manieth span below another one.
+    /// Sets this ID to that of child number `number` of `above`.
     #[inline]
     pub(crate) fn set_child(&mut self, above: &Self, number: u32) {
         // A dot and up to ten digits.
@@ -75,7 +76,7 @@ impl Id {
         self.append(&digits[at - 1..]);
     }
 
-    /// Adds a text that is ASCII.
+    /// Appends ASCII text.
     fn append(&mut self, text: &[u8]) {
         let (start, end) = (self.length(), self.length() + text.len());
         match &self.long {
@@ -135,16 +136,18 @@ impl fmt::Debug for Id {
     }
 }
 
-/// Numbers that a thread takes at once, within a millisecond: others wait for each that is taken.
+/// Number of sequence numbers that a thread reserves at once within a millisecond, to reduce
+/// contention.
 const NUMBERS: u32 = 8;
-/// How many there are: 1000 to 9000.
+/// Number of distinct sequence numbers, 1000 to 9000.
 const NUMBERS_ALL: u32 = 8_001;
 
-/// The id of a trace that this process has made: the millisecond, and a number between 1000 and 9000 (16 bits). All others are the same.
+/// Compact form of a locally generated trace ID: the millisecond and a 16-bit sequence number
+/// between 1000 and 9000. The other parts are constant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnTrace(pub(crate) u64);
 
-/// Numbers that a thread has for traces that begin within a millisecond.
+/// A thread's reserved sequence numbers for the current millisecond.
 #[derive(Clone, Copy, Default)]
 struct Numbers {
     ms: u64,
@@ -167,7 +170,7 @@ impl Numbers {
 }
 
 impl OwnTrace {
-    /// A new one.
+    /// Generates a new trace ID.
     #[inline]
     pub(crate) fn new(now_ns: u64) -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -180,10 +183,11 @@ impl OwnTrace {
         new
     }
 
-    /// As SOFATracer has it: the machine's address, the millisecond, the number, the process.
+    /// Formats the ID as SOFATracer does: host address, millisecond, sequence number, process ID.
     pub(crate) fn to_id(self) -> Id {
         thread_local! {
-            /// Those of the same millisecond differ in four digits, which begin there.
+            /// The last millisecond, its ID template, and the offset of the four sequence digits in
+            /// the template.
             static LAST: RefCell<(u64, Id, usize)> = RefCell::default();
         }
         let (ms, mut number) = (self.0 >> 16, self.0 as u16);
@@ -198,7 +202,7 @@ impl OwnTrace {
             (last.1.clone(), last.2)
         };
         let known = LAST.try_with(|last| of_ms(&mut last.borrow_mut()));
-        // Otherwise the thread is about to end.
+        // The thread-local is unavailable while the thread is exiting.
         let (mut id, digits) = known.unwrap_or_else(|_| of_ms(&mut Default::default()));
         for digit in id.short[digits..digits + 4].iter_mut().rev() {
             *digit = b'0' + (number % 10) as u8;
@@ -208,12 +212,13 @@ impl OwnTrace {
     }
 }
 
-/// That from which others are reached; nothing is sent to find it out.
+/// Returns the local address of the default route. No packet is sent.
 fn own_address() -> Ipv4Addr {
     static OWN: OnceLock<Ipv4Addr> = OnceLock::new();
     *OWN.get_or_init(|| {
         let asked = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
-            // An address for documentation: a socket for datagrams only looks up the way.
+            // This address is reserved for documentation. Connecting a UDP socket only performs a
+            // route lookup.
             socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
             socket.local_addr()
         });
@@ -224,15 +229,16 @@ fn own_address() -> Ipv4Addr {
     })
 }
 
-/// FNV-1a, by which SOFATracer's Zipkin plugin makes a number of `0.1`.
+/// FNV-1a, which SOFATracer's Zipkin plugin uses to turn a span ID such as `0.1` into a number.
 fn hash(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-/// A trace's id for OpenTelemetry: its digits, with zeros before them; what has no such digits is hashed.
+/// Converts a trace ID to OpenTelemetry's 16 bytes. A hex ID is zero-padded and any other ID is
+/// hashed.
 pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
-    // A load test's ids end with it.
+    // Trace IDs of load tests end in `T`.
     let digits = id.strip_suffix('T').unwrap_or(id);
     diwan_otlp::from_hex(digits).unwrap_or_else(|| {
         let halves = [hash(id), hash(&format!("{id} "))];
@@ -240,7 +246,8 @@ pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
     })
 }
 
-/// A span's id for OpenTelemetry: that which came from there, or a hash.
+/// Converts a span ID to OpenTelemetry's 8 bytes. A 16-digit hex ID is kept and any other ID is
+/// hashed.
 pub(crate) fn span_bytes(id: &str) -> [u8; 8] {
     let foreign = (id.len() == 16).then(|| diwan_otlp::from_hex(id)).flatten();
     foreign.unwrap_or_else(|| hash(id).to_be_bytes())

@@ -1,4 +1,5 @@
-//! Decides which spans a node is to have. It knows no clock and no socket.
+//! Tail sampling: decides which spans are exported to the node. This module uses no clock and no
+//! socket.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,44 +14,45 @@ use serde::{Deserialize, Serialize};
 use crate::span::{request, resource};
 use crate::tracer::{Counts, Ended, Kind};
 
-/// Spans that wait for a decision, and those of one request.
+/// Maximum number of buffered spans. `BATCH` is the maximum per export request.
 const WAITING_MAX: usize = 100_000;
 const BATCH: usize = 5_000;
-/// Collectors take at least so much in one request.
+/// Maximum size of an export request. Collectors accept at least this much.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Below so many calls nobody knows what is slow.
+/// Minimum number of calls of a method before any call is classified as slow.
 const CALLS_KNOWN: u32 = 100;
-/// After so many calls those before count half: what is slow is what is slow today.
+/// Call count at which a method's latency history is halved, so that recent calls dominate.
 const CALLS_REMEMBERED: u32 = 20_000;
-/// Names whose times are known. A proxy has them from its callers.
+/// Maximum number of methods with a latency history. In a proxy, callers control the names.
 const NAMES_MAX: usize = 10_000;
-/// Traces that a node is told of at once.
+/// Maximum number of kept trace IDs in one request to the node.
 const TOLD_MAX: usize = 50_000;
 
 type TraceId = [u8; 16];
-/// Service, method and side.
+/// A call's service, method and span kind.
 type CallName = ([Arc<str>; 2], Kind);
 
-/// Which traces a program keeps, and since which word of the node's it knows those of others.
+/// Request that reports this process's kept traces and fetches those of other processes since the
+/// position `after`.
 #[derive(Serialize)]
 struct KeptRequest<'e> {
     kept: Vec<String>,
     after: u64,
-    /// Who said that word.
+    /// Epoch of the node that issued `after`.
     epoch: u64,
     holds_spans: bool,
     report: Report<'e>,
 }
 
-/// What the program did since it last said so, spans that are not kept included.
+/// Call statistics since the previous report, including spans that were not kept.
 #[derive(Serialize)]
 struct Report<'e> {
     application: &'e str,
-    /// Which program it is and which of its reports: one whose answer is lost comes again, and counts once.
+    /// Process ID and sequence number of the report, so that the node can deduplicate retries.
     id: (u64, u64),
     calls: u64,
     errors: u64,
-    /// How long they took: steps of [`Times`].
+    /// Latency histogram, as the steps of [`Times`].
     times: Vec<(usize, u32)>,
     sent: u64,
     dropped: DropCounts,
@@ -63,19 +65,19 @@ struct DropCounts {
     unsent: u64,
 }
 
-/// What others keep.
+/// Response with the traces that other processes keep.
 #[derive(Deserialize)]
 struct KeptResponse {
     kept: Vec<String>,
     last: u64,
     #[serde(default)]
     epoch: u64,
-    /// Others may be missing.
+    /// Whether some kept traces may be missing from the list.
     #[serde(default)]
     is_partial: bool,
 }
 
-/// What the program was asked for, and how much of it failed.
+/// Count, errors and latency of the calls that this process handled.
 #[derive(Clone, Default)]
 struct CallCounts {
     calls: u64,
@@ -86,46 +88,49 @@ struct CallCounts {
 #[derive(Default)]
 struct KeptTrace {
     since_ns: u64,
-    /// Others know it from here.
+    /// Whether this process decided to keep the trace, and so reports it to the node.
     is_own: bool,
 }
 
-/// The spans of a program's last seconds.
+/// Buffers a process's recent spans and decides which traces to keep.
 pub struct Keeper {
     application: String,
     resource: Resource,
     keep_one_in: u32,
     wait_ns: u64,
-    /// How long calls take, by name, and how many were seen.
+    /// Latency histogram and call count of each method.
     times: HashMap<CallName, (Times, u32), RandomState>,
-    /// Those of which nobody knows yet whether they are kept, the oldest first.
+    /// Spans that await a sampling decision, oldest first.
     waiting: VecDeque<(TraceId, Ended)>,
-    /// Some of them may be kept by now.
+    /// Whether `waiting` may contain spans of traces that have since been kept.
     is_behind: bool,
-    /// Those that are kept, for the node.
+    /// Kept spans that are ready for export.
     ready: VecDeque<(TraceId, Ended)>,
-    /// Those that are on their way there.
+    /// Spans in the export request that is in flight.
     sending: Vec<(TraceId, Ended)>,
     kept: HashMap<TraceId, KeptTrace, RandomState>,
-    /// Those that the node has not heard of.
+    /// Kept traces that have not been reported to the node.
     untold: Vec<TraceId>,
-    /// Those that it is being told, until it has answered.
+    /// Kept traces in the report that awaits the node's response.
     telling: Vec<TraceId>,
     last: u64,
     epoch: u64,
-    /// When the node was heard last: what others keep is known until then.
+    /// Time of the node's last complete response. The decisions of other processes are known up to
+    /// this time.
     heard_ns: u64,
     asked: CallCounts,
     counts: Counts,
-    /// What the node knows of them.
+    /// The span counts that the node has acknowledged.
     told: Counts,
-    /// Both as they are in the report that is not answered yet: spans end meanwhile.
+    /// Snapshot of `asked` and `counts` in the unacknowledged report. The live values keep
+    /// changing.
     reported: Option<(CallCounts, Counts)>,
     report_id: (u64, u64),
 }
 
 impl Keeper {
-    /// One trace in `keep_one_in` is kept whatever happens in it. A span waits so long for word that its trace is.
+    /// Creates a keeper. One trace in `keep_one_in` is kept unconditionally. A span is buffered for
+    /// `wait`, in case another span causes its trace to be kept.
     pub fn new(application: &str, keep_one_in: u32, wait: Duration) -> Self {
         Self {
             application: application.to_owned(),
@@ -151,17 +156,17 @@ impl Keeper {
         }
     }
 
-    /// What became of spans, those apart that never came here.
+    /// Returns the counts of sent and dropped spans.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// More spans ended than could be looked at.
+    /// Counts spans that were dropped because they ended faster than they could be collected.
     pub fn overflowed(&mut self, spans: u64) {
         self.counts.overflow += spans;
     }
 
-    /// Takes a span that has ended.
+    /// Adds an ended span.
     pub fn ended(&mut self, ended: Ended, now_ns: u64) {
         let trace = ended.context.trace_bytes();
         let took_ns = ended.record.took().as_nanos() as u64;
@@ -182,7 +187,8 @@ impl Keeper {
         }
     }
 
-    /// Whether a call took longer than 99 of 100 of its kind, among which it counts from now on.
+    /// Returns true if the call was slower than the 99th percentile of its method, and adds it to
+    /// that method's history.
     fn is_slow(&mut self, ended: &Ended, took_ns: u64) -> bool {
         if self.times.len() > NAMES_MAX {
             self.times.retain(|_, (_, calls)| {
@@ -204,7 +210,8 @@ impl Keeper {
         is_slow
     }
 
-    /// Whether a trace is among the share that is kept. All programs take the same ones.
+    /// Returns true if the trace is in the unconditional sample. All processes select the same
+    /// traces.
     fn is_chosen(&self, trace: &TraceId) -> bool {
         let number = u64::from_be_bytes(trace[8..].try_into().unwrap_or_default());
         let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
@@ -220,7 +227,8 @@ impl Keeper {
                 is_own: false,
             }
         });
-        // A long one that fails again is kept for longer, by all programs.
+        // If a long-running trace fails again, report it again so that all processes keep it
+        // longer.
         let is_old = now_ns.saturating_sub(kept.since_ns) > self.wait_ns;
         if !std::mem::replace(&mut kept.is_own, true) || is_old {
             kept.since_ns = now_ns;
@@ -228,7 +236,7 @@ impl Keeper {
         }
     }
 
-    /// Finds what is kept among what waits.
+    /// Moves the waiting spans of kept traces to the export queue.
     fn catch_up(&mut self) {
         if !std::mem::take(&mut self.is_behind) {
             return;
@@ -242,7 +250,8 @@ impl Keeper {
         }
     }
 
-    /// Tells the node which traces are kept here, and asks for those of others.
+    /// Returns the request body that reports this process's kept traces and fetches those of other
+    /// processes.
     pub fn question(&mut self) -> Vec<u8> {
         let more = self.untold.len().min(TOLD_MAX - self.telling.len());
         self.telling.extend(self.untold.drain(..more));
@@ -270,9 +279,11 @@ impl Keeper {
         serde_json::to_vec(&question).unwrap_or_default()
     }
 
-    /// The node has answered the last question.
+    /// Handles the node's response to the last `question`.
+    ///
     /// # Errors
-    /// It makes no sense.
+    ///
+    /// Fails if the response is malformed.
     pub fn answered(&mut self, answer: &[u8], now_ns: u64) -> serde_json::Result<()> {
         let answer: KeptResponse = serde_json::from_slice(answer)?;
         self.telling.clear();
@@ -286,7 +297,7 @@ impl Keeper {
             self.report_id.1 += 1;
         }
         if answer.epoch != self.epoch {
-            // It has begun again, and forgotten what it was told.
+            // The node has restarted and lost the reported traces, so report them again.
             let own = self.kept.iter().filter(|(_, kept)| kept.is_own);
             self.untold = own.map(|(trace, _)| *trace).collect();
         }
@@ -301,14 +312,15 @@ impl Keeper {
         Ok(())
     }
 
-    /// Nobody tells of others' traces there: what is kept is decided here.
+    /// Records that the collector does not share kept traces, so that only local decisions apply.
     pub fn is_alone(&mut self, now_ns: u64) {
         self.heard_ns = now_ns;
         self.untold.clear();
         self.telling.clear();
     }
 
-    /// The next spans for the node, if any are kept. They are here until [`sent`](Self::sent) or [`not_sent`](Self::not_sent) says more.
+    /// Returns the next batch of kept spans, if any. They stay buffered until [`sent`](Self::sent)
+    /// or [`not_sent`](Self::not_sent) is called.
     pub fn batch(&mut self) -> Option<ExportTraceServiceRequest> {
         self.catch_up();
         let mut count = self.ready.len().min(BATCH);
@@ -325,28 +337,28 @@ impl Keeper {
         None
     }
 
-    /// The node has them: those that it has taken.
+    /// Marks the current batch as accepted by the node and returns its spans.
     pub fn sent(&mut self) -> Vec<Ended> {
         self.counts.sent += self.sending.len() as u64;
         self.sending.drain(..).map(|(_, ended)| ended).collect()
     }
 
-    /// It has not, or that is unknown: they are sent again.
+    /// Requeues the current batch after a failed or uncertain export.
     pub fn not_sent(&mut self) {
         for one in self.sending.drain(..).rev() {
             self.ready.push_front(one);
         }
     }
 
-    /// It will never take them: they must not hold up those behind them.
+    /// Drops a batch that the node rejected permanently, so that it does not block later spans.
     pub(crate) fn refused(&mut self) {
         self.counts.unsent += self.sending.drain(..).count() as u64;
     }
 
-    /// Lets go of what has waited long enough, and counts it.
+    /// Drops and counts the spans that have expired or exceed the buffer limit.
     pub fn forget(&mut self, now_ns: u64) {
         self.catch_up();
-        // Of what ended later nobody knows yet whether others keep it.
+        // For spans that ended later, the decisions of other processes are not known yet.
         let before = now_ns.min(self.heard_ns).saturating_sub(self.wait_ns);
         while let Some((_, ended)) = self.waiting.front() {
             if ended.record.ended_ns < before {
@@ -358,34 +370,35 @@ impl Keeper {
             }
             self.waiting.pop_front();
         }
-        // What the node did not take yet waits as long as there is room.
+        // Kept spans that the node has not accepted are dropped only if the buffer is full.
         while self.waiting() > WAITING_MAX && self.ready.pop_front().is_some() {
             self.counts.unsent += 1;
         }
-        // Spans that end later than the one that failed are sent, too.
+        // Remember kept traces for longer, so that spans which end after the failed one are also
+        // exported.
         let keep_ns = self.wait_ns.saturating_mul(6);
         self.kept
             .retain(|_, kept| kept.since_ns.saturating_add(keep_ns) > now_ns);
         self.untold.retain(|trace| self.kept.contains_key(trace));
     }
 
-    /// The program ends: nobody will ask for what still waits.
+    /// Drops all undecided spans at shutdown.
     pub(crate) fn stop_waiting(&mut self) {
         self.catch_up();
         self.counts.unremarkable += self.waiting.drain(..).count() as u64;
     }
 
-    /// Whether [`forget`](Self::forget) cannot wait.
+    /// Returns true if the buffer is so full that [`forget`](Self::forget) must run immediately.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting() > 2 * WAITING_MAX
     }
 
-    /// Whether the node has all that is kept.
+    /// Returns true if all kept spans have been exported.
     pub(crate) fn has_sent_all(&self) -> bool {
         self.ready.is_empty() && self.sending.is_empty()
     }
 
-    /// Spans that are neither sent nor dropped.
+    /// Returns the number of spans that are neither sent nor dropped.
     pub fn waiting(&self) -> usize {
         self.waiting.len() + self.ready.len() + self.sending.len()
     }
@@ -394,7 +407,7 @@ impl Keeper {
 impl std::fmt::Debug for Keeper {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let waiting = self.waiting();
-        write!(out, "{waiting} spans wait; {:?}", self.counts)
+        write!(out, "{waiting} spans buffered; {:?}", self.counts)
     }
 }
 

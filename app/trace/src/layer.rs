@@ -1,4 +1,4 @@
-//! Spans of the `tracing` crate.
+//! Integration with the `tracing` crate.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -14,13 +14,16 @@ use crate::current::{enter, leave};
 use crate::operation::Running;
 use crate::{AttributeValue, SpanContext, Tracer};
 
-/// Makes spans of those of the `tracing` crate; calls that are made in them are below them. It is added to a subscriber:
-/// `tracing_subscriber::registry().with(diwan::trace::TracingLayer)`. Fields are attributes, and an event of the level `ERROR` says that its
-/// span has failed.
+/// A subscriber layer that records `tracing` spans as Diwan spans. Calls made inside such a span
+/// become its children.
+///
+/// Add it with
+/// `tracing_subscriber::registry().with(diwan::trace::TracingLayer)`. Span fields become attributes, and an `ERROR`
+/// event marks its span as failed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TracingLayer;
 
-/// Attributes for a span out of fields.
+/// Visitor that records fields as span attributes.
 struct Fields<'c>(&'c SpanContext);
 
 impl Fields<'_> {
@@ -58,7 +61,7 @@ impl Visit for Fields<'_> {
     }
 }
 
-/// What an event says, for the span that it is in.
+/// Visitor that records an event's message as the span's error message.
 struct Message<'c>(&'c SpanContext);
 
 impl Visit for Message<'_> {
@@ -70,7 +73,7 @@ impl Visit for Message<'_> {
     }
 }
 
-/// No thread has it for itself: several may be in a span.
+/// Returns the span's context, which is shared because several threads can be in the span at once.
 fn context_of(running: &Running) -> Option<&Arc<SpanContext>> {
     running.context.as_ref()
 }
@@ -133,7 +136,7 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
     }
 
     fn on_close(&self, id: Id, context: Context<'_, S>) {
-        // It is told when it is dropped.
+        // Dropping `Running` reports the span.
         if let Some(span) = context.span(&id) {
             drop(span.extensions_mut().remove::<Running>());
         }

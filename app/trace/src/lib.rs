@@ -1,11 +1,15 @@
-//! Spans of an application's calls. A [`SpanContext`] says which trace a call belongs to, in SOFATracer's ids; [`Tracer`] takes the record of
-//! each call that has ended, and tells a node of those that matter.
+//! Distributed tracing for applications, compatible with SOFATracer.
 //!
-//! # Why it is so
-//! - Whether a trace is kept is decided when its calls have ended: before, nobody knows which one fails. So each process holds the spans of
-//!   the last seconds, and the node tells all of them which traces one of them keeps.
-//! - A span costs its thread no allocation and no lock, and no more readings of the clock than the record of the call has: it is written into a
-//!   ring of the thread's own, and what it says beside it. Whoever reads the rings puts both together.
+//! Start with [`SpanContext`], which identifies a call within its trace, and [`Tracer`], which
+//! collects ended spans and exports the relevant ones to a node.
+//!
+//! # Design
+//!
+//! - Sampling happens after calls have ended, because only then is it known which ones failed. Each
+//!   process buffers its recent spans, and the node tells all processes which traces any of them
+//!   keeps.
+//! - Recording a span does not allocate or lock, and it reuses the call's timestamps. The span and
+//!   its attributes are written to per-thread rings, and the exporter thread joins them.
 
 #![warn(missing_docs)]
 

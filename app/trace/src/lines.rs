@@ -1,6 +1,7 @@
-//! The line of a call in a digest log, with all that SOFARPC says of it: in JSON, or with commas.
-//! Sources: sofastack/sofa-rpc:tracer/tracer-opentracing/.../RpcSofaTracer.java, .../log/digest; for commas help.aliyun.com/document_detail/152625.html,
-//! 210104.html, since only SOFARPC's commercial edition writes them
+//! Writes a call's digest log line with all of SOFARPC's fields, in JSON or comma-separated format.
+//! Sources: sofastack/sofa-rpc:tracer/tracer-opentracing/.../RpcSofaTracer.java, .../log/digest.
+//! Only SOFARPC's commercial edition writes the comma format; see
+//! help.aliyun.com/document_detail/152625.html and 210104.html.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -18,30 +19,33 @@ use crate::tracer::{Ended, Kind, ResultCode};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// How digest and statistics logs are written: SOFATracer's `global_json_format_output`.
+/// Format of the digest and statistics logs. Corresponds to SOFATracer's
+/// `global_json_format_output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// An object a line.
+    /// One JSON object per line.
     #[default]
     Json,
-    /// Values with commas between them.
+    /// Comma-separated values.
     Comma,
 }
 
-/// Writes lines.
+/// Formatter for digest log lines.
 pub(crate) struct Lines {
     pub(crate) zone: TimeZone,
     application: String,
-    /// The last second that was written, and how.
+    /// The most recent second and its formatted timestamp.
     second: (u64, String),
-    /// Room for the parts of a line that are made for it.
+    /// Scratch buffer for the formatted values of a line.
     buffer: String,
 }
 
-/// Values of a line as texts, which are empty if they are not known: when it was written, begin and end, phases; who was at the other end, the own
-/// address and port; bytes of request and response; and in milliseconds what it took to read, to write, to wait for a connection or in the server's
-/// queue, and all of it.
+/// The formatted values of a line. Unknown values are empty.
+///
+/// In order: timestamp, start and end mark, phases, remote address, local IP, local port, request
+/// size, response size, and four durations in milliseconds (deserialization, serialization,
+/// connection or queue wait, total).
 type Parts<'p> = [&'p str; 12];
 
 impl Lines {
@@ -106,7 +110,7 @@ impl Lines {
     }
 }
 
-/// A client says which port it called, too.
+/// A remote address. Client lines include the port, and server lines (flag set) omit it.
 struct Remote(SocketAddr, bool);
 
 impl Piece for Remote {
@@ -118,7 +122,8 @@ impl Piece for Remote {
     }
 }
 
-/// Microseconds of each part of the call, and -1 for those that nobody has measured, under SOFARPC's names (`.../log/tags/TracerRecord.java`).
+/// Phase durations in microseconds, with SOFARPC's names (`.../log/tags/TracerRecord.java`).
+/// Unmeasured phases are -1.
 struct Phases<'d>(&'d CallDetails, bool);
 
 impl Piece for Phases<'_> {
@@ -150,7 +155,8 @@ impl Piece for Phases<'_> {
     }
 }
 
-/// Leaves out what is not known, as SOFATracer does. Java's map has room for as many as there are, which decides their order.
+/// Omits empty tags, as SOFATracer does. The rest are sorted again, because the order of a Java map
+/// depends on its size.
 fn known<'t>(tags: &'t [(&'t str, &'t str)]) -> Cow<'t, [(&'t str, &'t str)]> {
     let is_known = |(_, value): &(&str, &str)| !value.is_empty();
     if tags.iter().all(is_known) {
@@ -189,7 +195,7 @@ fn json(
     };
     let method = ("method", ended.method_name());
     let own = ("local.app", own);
-    // Where nobody could be called there is nothing more to say of it.
+    // If no provider was available, the remaining fields are omitted.
     let is_called = ended.result != ResultCode::NoProvider;
     let invoked = match &*details.invoke_type {
         _ if !is_called => "",
@@ -204,11 +210,11 @@ fn json(
     let remote = ("remote.ip", remote);
     let request_bytes = ("req.size", request_bytes);
     let response_bytes = ("resp.size", response_bytes);
-    // An exception of the method is no error to its client.
+    // On the client side, an exception thrown by the method is not logged as an error.
     let is_exception = ended.result == ResultCode::Exception && ended.kind == Kind::Client;
     let is_error = record.outcome != Outcome::Done && !is_exception;
     let end = (is_error, context.baggage());
-    // Both lists are in the order that they have when nothing is missing.
+    // Both lists are already in Java map order for the case in which no tag is missing.
     if ended.kind == Kind::Server {
         let texts = [
             ("server.special.time.mark", mark),
@@ -304,14 +310,14 @@ fn comma(
     if ended.kind == Kind::Server {
         let rest = [
             (context.caller(), ""),
-            // Its zone and its data centre.
+            // The caller's zone and data center.
             ("", ""),
             ("", ""),
             (took, "ms"),
             (writing, "ms"),
             (thread, ""),
             (result, ""),
-            // Which part of an elastic data centre it is.
+            // Elastic data center columns.
             ("", ""),
             ("", ""),
             (waiting, "ms"),
@@ -321,7 +327,7 @@ fn comma(
         rest.iter().for_each(|value| value_with_unit(out, *value));
     } else {
         let rest = [
-            // The server's application, zone, data centre and city, and the user.
+            // The server's application, zone, data center and city, and the user ID.
             ("", ""),
             ("", ""),
             ("", ""),
@@ -333,17 +339,17 @@ fn comma(
             (took, "ms"),
             (waiting, "ms"),
             (writing, "ms"),
-            // What is compared with the time that the call may take.
+            // The elapsed time that is compared with the call's timeout.
             (took, "ms"),
             (thread, ""),
             (details.route, ""),
-            // Which part of an elastic data centre it was for, and by way of whom.
+            // Columns for the elastic data center and the forwarding hop.
             ("", ""),
             ("", ""),
             ("", ""),
             (local, ""),
             (port, ""),
-            // The own zone, whether the machine is a real one, and more of the system.
+            // The local zone, whether the host is physical, and extra system attributes.
             ("", ""),
             ("", ""),
             ("", ""),
@@ -355,12 +361,13 @@ fn comma(
         ];
         rest.iter().for_each(|value| value_with_unit(out, *value));
     }
-    // One comma is too many.
+    // Remove the trailing comma.
     out.pop();
     out.push_str("\r\n");
 }
 
-/// A value and the comma behind it. SOFATracer's escape for commas keeps those of a text apart (`.../appender/builder/XStringBuilder.java`).
+/// Writes a value, its unit and a comma. Commas in the value are escaped as in SOFATracer
+/// (`.../appender/builder/XStringBuilder.java`).
 pub(crate) fn value_with_unit(out: &mut String, (value, unit): (&str, &str)) {
     for part in value.split_inclusive([',', '\r', '\n']) {
         let plain = part.trim_end_matches([',', '\r', '\n']);

@@ -1,5 +1,6 @@
-//! Digest and statistics logs in the files that SOFATracer has, for the collectors that read them.
-//! Source: sofastack/sofa-tracer:tracer-core/.../appender/file/TimedRollingFileAppender.java, .../reporter/stat
+//! Writes digest and statistics logs in SOFATracer's file layout, for existing log collectors.
+//! Source: sofastack/sofa-tracer:tracer-core/.../appender/file/TimedRollingFileAppender.java,
+//! .../reporter/stat
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, OpenOptions};
@@ -15,13 +16,14 @@ use crate::digest::{field, in_java_order};
 use crate::lines::{Lines, LogFormat, value_with_unit};
 use crate::tracer::{Ended, Kind, ResultCode, method_name};
 
-/// Files of days before that are kept.
+/// Number of days for which rotated files are kept.
 const DAYS: i64 = 7;
 const STATISTICS_MS: u64 = 60_000;
-/// Lines are written together. To get more memory for them would cost more than writing them.
+/// Size at which buffered lines are written. Growing the buffer further would cost more than
+/// writing it.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// What is counted together, for each application that called.
+/// Aggregation key of the statistics log. Each key has separate sums per calling application.
 #[derive(PartialEq, Eq, Hash)]
 struct Key {
     kind: Kind,
@@ -46,16 +48,17 @@ pub(crate) struct Logs {
     counted_ms: u64,
 }
 
-/// The machine's: what `TZ` names, or `/etc/localtime`.
+/// Returns the local time zone, from `TZ` or `/etc/localtime`.
 fn zone() -> TimeZone {
     let named = std::env::var("TZ").ok().and_then(|name| zone_of(&name));
     let local = || TimeZone::tzif("local", &std::fs::read("/etc/localtime").ok()?).ok();
     named.or_else(local).unwrap_or(TimeZone::UTC)
 }
 
-/// `Asia/Shanghai`, also behind a colon, or a rule such as `CST-8`. (POSIX, 8.3)
+/// Parses a `TZ` value: a name such as `Asia/Shanghai`, optionally preceded by a colon, or a rule
+/// such as `CST-8` (POSIX, section 8.3).
 fn zone_of(name: &str) -> Option<TimeZone> {
-    // For Java, whose logs these are, `GMT+8` is east; for POSIX it is west.
+    // These logs follow Java, where `GMT+8` is east of Greenwich. In POSIX it is west.
     if let Some(hours) = name
         .strip_prefix("GMT")
         .and_then(|hours| hours.parse().ok())
@@ -66,7 +69,7 @@ fn zone_of(name: &str) -> Option<TimeZone> {
     named.or_else(|_| TimeZone::posix(name)).ok()
 }
 
-/// Nanoseconds since 1970 of a time as SOFATracer writes it.
+/// Parses a SOFATracer timestamp into nanoseconds since the Unix epoch.
 pub(crate) fn local_ns(text: &str) -> Option<u64> {
     static ZONE: OnceLock<TimeZone> = OnceLock::new();
     let time = DateTime::strptime("%Y-%m-%d %H:%M:%S%.f", text).ok()?;
@@ -100,7 +103,7 @@ impl Logs {
         let now = self.time(now_ns);
         let mut lines: HashMap<(Kind, bool), String, foldhash::fast::RandomState> =
             HashMap::default();
-        // SOFATracer has no lines for work that is no call.
+        // SOFATracer does not log internal spans.
         for ended in all.iter().filter(|one| one.kind != Kind::Internal) {
             let is_load_test = ended.context.is_load_test();
             let text = lines.entry((ended.kind, is_load_test)).or_default();
@@ -122,7 +125,7 @@ impl Logs {
         Ok(())
     }
 
-    /// The next writing has statistics, whether their minute is over or not.
+    /// Makes the next write include the statistics, even if the current minute is not over.
     pub(crate) fn end_minute(&mut self) {
         self.counted_ms = 0;
     }
@@ -191,8 +194,10 @@ impl Logs {
         line
     }
 
-    /// Who called whom, and what; how many calls, milliseconds, whether they succeeded, whether they were a load test, and in which zone.
-    /// Source: sofastack/sofa-rpc:tracer/tracer-opentracing/.../log/stat/AbstractRpcStatJsonReporter.java, `setKey` and `setEnd`
+    /// Formats a statistics line: time, caller, callee, service, method, call count, total
+    /// milliseconds, success, load test flag and zone. Source:
+    /// sofastack/sofa-rpc:tracer/tracer-opentracing/.../log/stat/AbstractRpcStatJsonReporter.java,
+    /// `setKey` and `setEnd`
     fn comma_statistic(&self, time: &str, key: &Key, caller: &str, sum: &Sum) -> String {
         let (from, to) = match key.kind {
             Kind::Server => (caller, &*self.application),
@@ -208,7 +213,7 @@ impl Logs {
         line + &format!("{calls},{ms},{success},{load_test},\r\n")
     }
 
-    /// Appends to the file of today; that of another day gets its date behind its name first.
+    /// Appends to today's file. A file from an earlier day is first renamed with a date suffix.
     fn append(
         &mut self,
         is_load_test: bool,
@@ -249,7 +254,7 @@ impl Logs {
     }
 
     fn remove_old(&self, path: &Path, now: &DateTime) {
-        // Where a program did not run for some days there are others between.
+        // Check a range of days, because the application may not have run every day.
         for days in DAYS..DAYS + 60 {
             if let Ok(day) = now.checked_sub(jiff::Span::new().days(days)) {
                 let _ = std::fs::remove_file(dated(path, &day.strftime("%Y-%m-%d").to_string()));
@@ -364,7 +369,7 @@ mod tests {
         assert_eq!((days, lines(path)), ([None, Some(1)], Some(1)));
     }
 
-    /// Writes them, and gives what is in a file.
+    /// Logs `calls` and returns the contents of the given files.
     fn written(calls: &[Ended], format: LogFormat, files: &[&str]) -> Vec<String> {
         let directory = tempfile::tempdir().unwrap();
         let mut logs = Logs::new(directory.path().to_owned(), "shop".into());
@@ -375,7 +380,7 @@ mod tests {
         files.iter().map(read).collect()
     }
 
-    /// Recorded lines with these values (`tests/tracelog/rpc-digest.log`).
+    /// The expected lines follow the recordings in `tests/tracelog/rpc-digest.log`.
     #[test]
     fn a_line_says_all_that_the_original_says() {
         let calls = [
@@ -390,7 +395,7 @@ mod tests {
             assert_eq!(line, &format!("{wanted}\r\n"));
             assert_eq!(&Digest::read(line).unwrap().write(), line);
         }
-        // All keys of recorded lines, in their order.
+        // The keys and their order must match a recorded line.
         let recorded = include_str!("../tests/tracelog/rpc-digest.log");
         let keys = |line: &str| {
             let parts = line.split("\":").map(|part| part.rsplit('"').next());

@@ -1,11 +1,11 @@
-//! Names that programs have as constants, as numbers: these leave a thread in less room.
+//! Interns static strings as 16-bit numbers, which take less space in the per-thread rings.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use foldhash::fast::RandomState;
 
-/// Programs have some hundreds. What comes after has no number.
+/// Maximum number of interned names. Applications typically have a few hundred.
 const NAMES_MAX: usize = 1 << 16;
 
 struct AllNames {
@@ -18,13 +18,13 @@ static ALL: Mutex<AllNames> = Mutex::new(AllNames {
     names: Vec::new(),
 });
 
-/// Where a name stands, and its length: that is compared faster than what it says.
+/// Address and length of a static string, which compare faster than its content.
 type Location = (usize, usize);
 
-/// Those that a thread knows.
+/// A thread's cache of interned names.
 pub(crate) struct Numbers {
     all: HashMap<Location, u16, RandomState>,
-    /// Some of them, each where it is looked for first.
+    /// Direct-mapped cache that is checked before `all`.
     near: Box<[(Location, u16); NEAR]>,
 }
 
@@ -79,7 +79,7 @@ fn learn(
     Some(number)
 }
 
-/// The names of all numbers.
+/// Maps interned numbers back to names.
 #[derive(Default)]
 pub(crate) struct KnownNames(Vec<(&'static str, Arc<str>)>);
 

@@ -1,14 +1,15 @@
-//! Numbers and addresses as text. A digest line has 30 of them, for which `std::fmt` takes as long as all the rest of the line does.
+//! Fast formatting of numbers and addresses. A digest line has 30 of them, and with `std::fmt` they
+//! would take half of the line's total time.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
-/// Something that is written as `Display` does.
+/// A value that can append itself to a string, with the same output as `Display`.
 pub(crate) trait Piece {
     fn put(&self, out: &mut String);
 }
 
-/// Writes texts of several pieces one behind the other, and gives each as it stands there.
+/// Concatenates each group of pieces into `buffer` and returns one slice per group.
 pub(crate) fn texts<'b, const N: usize>(
     buffer: &'b mut String,
     texts: [&[&dyn Piece]; N],
@@ -40,7 +41,7 @@ impl Piece for &str {
     }
 }
 
-/// Nothing, if it is not known.
+/// `None` writes nothing.
 impl<T: Piece> Piece for Option<T> {
     fn put(&self, out: &mut String) {
         if let Some(known) = self {

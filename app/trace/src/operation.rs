@@ -1,4 +1,4 @@
-//! Spans of a program's own work.
+//! Spans for an application's own functions.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -12,25 +12,28 @@ use crate::current::{lend, with_current};
 use crate::ring::{Names, SpanEnd};
 use crate::{Kind, ResultCode, SpanContext, Tracer};
 
-/// Work that is a span each time it is done; `#[diwan::traced]` makes one of a function.
+/// A named operation that is recorded as a span each time it runs. `#[diwan::traced]` creates one
+/// for a function.
 #[derive(Debug)]
 pub struct Operation {
     name: &'static str,
 }
 
 impl Operation {
-    /// By the name of its spans.
+    /// Creates an operation whose spans are called `name`.
     pub const fn new(name: &'static str) -> Self {
         Self { name }
     }
 
-    /// Does the work. What it gives says whether it has failed; so has work that panics or is no longer awaited.
+    /// Runs `work` in a new span. `has_failed` decides from the result whether the span failed. A
+    /// panic or cancellation also counts as a failure.
     pub async fn run<T>(
         &self,
         work: impl Future<Output = T>,
         has_failed: impl FnOnce(&T) -> bool,
     ) -> T {
-        // Where it stays: each function that it is given to would have room for it once more.
+        // Pin the future here. Passing it by value would make every inner future reserve space for
+        // another copy.
         let work = pin!(work);
         if Tracer::global().is_on() {
             Running::new(self.name.into()).run(work, has_failed).await
@@ -39,7 +42,8 @@ impl Operation {
         }
     }
 
-    /// Does work of which somebody else has the record: it began at `began_ns`, and gives the rest at its end.
+    /// Runs `work` in a new span that starts at `began_ns`. The end time and outcome come from the
+    /// record that `work` returns.
     pub async fn run_recorded<T>(
         &self,
         began_ns: u64,
@@ -48,7 +52,7 @@ impl Operation {
         recorded(|| self.name.into(), began_ns, pin!(work)).await
     }
 
-    /// The same for work that blocks.
+    /// Like `run_recorded`, but for a blocking function.
     pub fn run_recorded_blocking<T>(&self, began_ns: u64, work: impl FnOnce() -> (T, Record)) -> T {
         if !Tracer::global().is_on() {
             return work().0;
@@ -59,7 +63,7 @@ impl Operation {
         done
     }
 
-    /// [`run`](Self::run) for work that blocks.
+    /// Like [`run`](Self::run), but for a blocking function.
     pub fn run_blocking<T>(
         &self,
         work: impl FnOnce() -> T,
@@ -75,7 +79,7 @@ impl Operation {
     }
 }
 
-/// Does work as a span whose name is known only now; see [`Operation::run`].
+/// Runs `work` in a span whose name is determined at run time. See [`Operation::run`].
 pub async fn traced<T>(
     name: impl Into<Arc<str>>,
     work: impl Future<Output = T>,
@@ -89,7 +93,7 @@ pub async fn traced<T>(
     running.run(work, has_failed).await
 }
 
-/// The same for work of which somebody else has the record; see [`Operation::run_recorded`].
+/// Like [`Operation::run_recorded`], but with a span name that is determined at run time.
 pub async fn traced_recorded<T>(
     name: &str,
     began_ns: u64,
@@ -98,7 +102,8 @@ pub async fn traced_recorded<T>(
     recorded(|| Names::Shared(name.into()), began_ns, pin!(work)).await
 }
 
-/// The same as [`traced`] at a place in a trace that was set aside for it, such as one that waited in a message.
+/// Like [`traced`], but uses a span context that was reserved earlier, such as one carried in a
+/// message.
 pub async fn traced_at<T>(
     place: SpanContext,
     name: impl Into<Arc<str>>,
@@ -133,17 +138,17 @@ impl From<&'static str> for Names {
     }
 }
 
-/// A span that has begun; it is told to the process's tracer when this is dropped.
+/// A span in progress. Dropping it reports the span to the global tracer.
 pub(crate) struct Running {
-    /// None only while a thread works on it.
+    /// `None` while the context is lent to a thread, and after the span has been reported.
     pub(crate) context: Option<Arc<SpanContext>>,
-    /// Made here, since moving it takes as long as reading the clock does.
+    /// Built in place, because moving it costs as much as a clock reading.
     end: SpanEnd,
     pub(crate) has_failed: bool,
 }
 
 impl Running {
-    /// Below the current span.
+    /// Starts a child of the current span, or a new trace if there is none.
     #[inline]
     pub(crate) fn new(names: Names) -> Self {
         Self::begun(names, now_ns())
@@ -161,7 +166,7 @@ impl Running {
         Self::at(names, began_ns, context)
     }
 
-    /// Where it is in its trace may depend on when it began.
+    /// Starts a span with the context that `place` creates from the start time.
     pub(crate) fn of(names: Names, place: impl FnOnce(u64) -> SpanContext) -> Self {
         let began_ns = now_ns();
         Self::at(names, began_ns, place(began_ns).shared())
@@ -203,19 +208,19 @@ impl Running {
         done
     }
 
-    /// Does work as part of it, wherever that is polled.
+    /// Runs `work` with this span as the current span during every poll.
     pub(crate) async fn during<F: Future>(&mut self, work: F) -> F::Output {
         let mut work = pin!(work);
         poll_fn(|cx| lend(&mut self.context, || work.as_mut().poll(cx))).await
     }
 
-    /// Ends it now.
+    /// Ends the span at the current time.
     #[inline]
     pub(crate) fn end(&mut self, has_failed: bool) {
         self.tell(Record::until_now(self.end.record.began_ns, has_failed));
     }
 
-    /// Ends it as somebody else has seen it.
+    /// Ends the span with the given times and outcome.
     #[inline]
     fn tell(&mut self, record: Record) {
         if let Some(context) = self.context.take() {

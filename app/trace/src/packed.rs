@@ -1,5 +1,7 @@
-//! Spans as numbers of eight bytes, which is how they leave their threads. Another thread reads them, and each 64 bytes that it has read take 16 ns
-//! to be written again: so short things take no more room than they need, and constant texts have numbers.
+//! Packs spans into 64-bit words for the per-thread rings.
+//!
+//! Once the exporter thread has read a 64-byte cache line, writing to it again costs 16 ns. The
+//! encoding is therefore compact, and static strings are interned.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
@@ -14,9 +16,9 @@ use crate::ring::{SpanEnd, wake};
 use crate::ring_buffer::WordWriter;
 use crate::{AttributeValue, Kind, ResultCode};
 
-/// Bytes of texts. What is longer goes another way.
+/// Maximum string size in a packed entry, in bytes. Larger entries bypass the ring.
 const TEXT_MAX: usize = 4_096;
-/// At most so many words beside them.
+/// Maximum number of words in a packed span, excluding its strings.
 const SPAN_WORDS: usize = 10;
 const ATTRIBUTE_WORDS: usize = 5;
 
@@ -30,8 +32,9 @@ const RESULTS: [ResultCode; 5] = [
     ResultCode::NoProvider,
 ];
 
-/// Bits of what a span begins with: its kind (2), outcome (2) and result (3), what is true of its place (4), whether it has parts that are no
-/// numbers (1), and the words of who was at the other end (2). Behind these 16 are its name's number, and the lengths of its ids.
+/// Layout of a span's first word, in bits: kind (2), outcome (2), result (3), identity flags (4),
+/// has-parts flag (1), and word count of the remote address (2). The name's number and the ID
+/// lengths follow from bit 16.
 const IS_SAMPLED: u64 = 1 << 7;
 const HAS_COME: u64 = 1 << 8;
 const IS_REQUEST: u64 = 1 << 9;
@@ -39,40 +42,41 @@ const HAS_CALLER: u64 = 1 << 10;
 const HAS_PARTS: u64 = 1 << 11;
 const REMOTE_AT: u32 = 12;
 
-/// An attribute begins with what its value is (3 bits), whether its name is written out (1), the number or the length of that (28), and the value
-/// or its length (32).
+/// Layout of an attribute's first word, in bits: value type (3), inline-name flag (1), name number
+/// or length (28), and value or value length (32).
 const BOOL: u64 = 0;
 const SMALL: u64 = 1;
 const INT: u64 = 2;
 const DOUBLE: u64 = 3;
 const TEXT: u64 = 4;
 const CONSTANT: u64 = 5;
-/// No attribute: whose the next ones are.
+/// Marks an entry that names the span which owns the following attributes.
 const OWNER: u64 = 6;
 const IS_NAMED: u64 = 8;
 
-/// A span that has ended, but for what no number says.
+/// The fields of an ended span that are stored in the word ring.
 pub(crate) struct PackedSpan {
     pub(crate) place: SpanIdentity,
-    /// Under which its attributes are known.
+    /// Key of the span's attributes.
     pub(crate) number: u64,
     pub(crate) kind: Kind,
     pub(crate) record: Record,
     pub(crate) result: ResultCode,
     pub(crate) remote: Option<SocketAddr>,
-    /// That of its name, if it is a constant.
+    /// Interned number of the span's name, if the name is static.
     pub(crate) name: u16,
-    /// There is more, which stands elsewhere.
+    /// Whether more data is stored in the separate parts ring.
     pub(crate) has_parts: bool,
 }
 
-/// Something that a span says, or whose the next of them are.
+/// An entry in the attribute ring: an attribute, or the span that owns the following attributes.
 pub(crate) enum AttributeEntry {
     Owner(u64),
     Attribute(Attribute),
 }
 
-/// Its trace's id as text, if it is not there in short, and its own.
+/// Returns the bytes of the trace ID and the span ID. The trace ID is empty if it has a compact
+/// form.
 #[inline]
 fn ids(place: &SpanIdentity) -> [&[u8]; 2] {
     let trace = match place.trace.own {
@@ -82,7 +86,7 @@ fn ids(place: &SpanIdentity) -> [&[u8]; 2] {
     [trace, place.span.as_bytes()]
 }
 
-/// How many words a span has at most; None if its ids are too long.
+/// Returns an upper bound on the span's size in words, or `None` if its IDs are too long.
 #[inline]
 pub(crate) fn span_words(context: &SpanContext) -> Option<usize> {
     let [trace, span] = ids(&context.place);
@@ -90,7 +94,7 @@ pub(crate) fn span_words(context: &SpanContext) -> Option<usize> {
     (bytes <= TEXT_MAX).then_some(SPAN_WORDS + bytes / 8)
 }
 
-/// Writes a span that has ended, for which there is room.
+/// Writes an ended span. The caller must have checked the free space.
 #[inline]
 pub(crate) fn put_span(
     words: &mut WordWriter,
@@ -147,7 +151,7 @@ pub(crate) fn put_span(
     words.commit();
 }
 
-/// What is all in one word: its first one, but for its name.
+/// Packs a value that fits in a single word, leaving the name bits empty.
 #[inline]
 pub(crate) fn small(value: &AttributeValue) -> Option<u64> {
     let (kind, small) = match value {
@@ -158,7 +162,7 @@ pub(crate) fn small(value: &AttributeValue) -> Option<u64> {
     Some(kind | u64::from(small) << 32)
 }
 
-/// Writes what is all in one word.
+/// Writes a single-word attribute. Returns false if it could not be written.
 #[inline]
 pub(crate) fn put_small(
     words: &mut WordWriter,
@@ -177,7 +181,8 @@ pub(crate) fn put_small(
     true
 }
 
-/// Writes what a span says, and whose span that is if it is another one than before. Not if it is too long, or there is no room.
+/// Writes an attribute, preceded by its owning span if that has changed. Returns false if it is too
+/// long or the ring is full.
 #[inline]
 pub(crate) fn put_attribute(
     words: &mut WordWriter,
@@ -231,7 +236,7 @@ pub(crate) fn put_attribute(
     true
 }
 
-/// Reads what was written.
+/// Decoder for packed words.
 pub(crate) struct PackedReader<'w>(&'w [u64]);
 
 impl<'w> PackedReader<'w> {
@@ -258,7 +263,7 @@ impl<'w> PackedReader<'w> {
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// The next span.
+    /// Decodes the next span.
     pub(crate) fn span(&mut self) -> Option<PackedSpan> {
         let first = self.next()?;
         let is = |flag| first & flag != 0;
@@ -307,7 +312,7 @@ impl<'w> PackedReader<'w> {
         })
     }
 
-    /// The next thing that a span says.
+    /// Decodes the next entry of the attribute ring.
     pub(crate) fn attribute_entry(&mut self, names: &mut KnownNames) -> Option<AttributeEntry> {
         let first = self.next()?;
         if first & 7 == OWNER {

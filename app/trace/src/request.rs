@@ -1,4 +1,4 @@
-//! Requests by HTTP as spans, for any server that takes layers of tower.
+//! A Tower layer that traces HTTP requests.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,8 +13,10 @@ use crate::operation::Running;
 use crate::ring::Names;
 use crate::{SpanContext, Tracer};
 
-/// Makes each request a span, in the trace that its headers name, or in a new one; a status of 5xx is a failure. For axum:
-/// `Router::new().route(..).layer(diwan::trace::TraceLayer)`.
+/// Records each HTTP request as a span. The span joins the trace in the request's headers or starts
+/// a new one. A 5xx status marks it as failed.
+///
+/// With axum: `Router::new().route(..).layer(diwan::trace::TraceLayer)`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TraceLayer;
 
@@ -26,7 +28,7 @@ impl<S> Layer<S> for TraceLayer {
     }
 }
 
-/// What [`TraceLayer`] makes.
+/// The service that [`TraceLayer`] produces.
 #[derive(Clone, Debug)]
 pub struct TracedService<S>(S);
 
@@ -48,7 +50,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let came = SpanContext::from_headers(request.headers());
         if !Tracer::global().is_on() {
-            // What is called meanwhile goes on with it.
+            // Even with tracing off, propagate the incoming context to downstream calls.
             let handled = self.0.call(request);
             return match came {
                 Some(came) => Box::pin(in_span(Arc::new(came), handled)),
@@ -78,7 +80,7 @@ where
     }
 }
 
-/// Only a method that somebody made up needs a name of its own.
+/// Returns the span name for an HTTP method. Only uncommon methods need an allocation.
 fn name(method: &Method) -> Names {
     const KNOWN: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
     match KNOWN.into_iter().find(|known| method == known) {

@@ -1,5 +1,6 @@
-//! Spans that have ended, on their way from the threads that ended them to the one that looks at them. Each thread has rings of its own: it
-//! waits for nobody, and allocates nothing once it has them. Only spans of the process's tracer come this way.
+//! Transfers ended spans from application threads to the exporter thread. Each thread has its own
+//! rings, so it never waits, and it allocates only when it creates them. Only the global tracer
+//! uses rings.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -21,23 +22,24 @@ use crate::packed::{
 use crate::ring_buffer::{self, WordReader, WordWriter};
 use crate::tracer::{Ended, Kind, ResultCode};
 
-/// Spans with parts that are no numbers.
+/// Capacity of the ring for span parts that cannot be packed into words.
 const PARTS_MAX: usize = 2_048;
-/// Spans that have said something and did not end. Of more, those that began to speak first are forgotten.
+/// Maximum number of unfinished spans with buffered attributes. Beyond it, the oldest are
+/// discarded.
 const SPEAKING_MAX: usize = 50_000;
 
-/// What a span is called.
+/// The name of a span.
 #[derive(Clone, Debug)]
 pub(crate) enum Names {
-    /// Work of the program itself.
+    /// An internal span with a static name.
     Static(&'static str),
-    /// The same, of a name that was made up.
+    /// An internal span with a name created at run time.
     Shared(Arc<str>),
     /// A call: service and method.
     Call([Arc<str>; 2]),
 }
 
-/// All that is known of a span when it ends, but for its place in its trace.
+/// The data of an ended span, except its context.
 #[derive(Debug)]
 pub(crate) struct SpanEnd {
     pub(crate) names: Names,
@@ -48,14 +50,14 @@ pub(crate) struct SpanEnd {
     pub(crate) details: Option<Box<CallDetails>>,
 }
 
-/// Parts of a span that are no numbers.
+/// The parts of a span that cannot be packed into words.
 struct Parts {
     names: Names,
     baggage: Option<Arc<Baggage>>,
     details: Option<Box<CallDetails>>,
 }
 
-/// It is time to read.
+/// Wakes the exporter thread so that it drains the rings.
 #[cold]
 pub(crate) fn wake() {
     if let Some(thread) = READING.get() {
@@ -67,7 +69,7 @@ struct Writer {
     spans: WordWriter,
     parts: Producer<Parts>,
     said: WordWriter,
-    /// Who has said the last thing.
+    /// Number of the span that wrote the latest attribute.
     speaker: u64,
     numbers: Numbers,
 }
@@ -83,11 +85,11 @@ thread_local! {
     static WRITER: RefCell<Option<Writer>> = const { RefCell::new(None) };
 }
 
-/// Of threads whose first span has ended since they were last looked at.
+/// Readers of the rings that threads have created since the last collection.
 static NEW_READERS: Mutex<Vec<Reader>> = Mutex::new(Vec::new());
 static READING: OnceLock<Thread> = OnceLock::new();
 
-/// A number that no other span of the process has.
+/// Returns a span number that is unique within the process.
 pub(crate) fn next_number() -> u64 {
     static THREADS: AtomicU64 = AtomicU64::new(1);
     thread_local! {
@@ -122,7 +124,8 @@ impl Writer {
         }
     }
 
-    /// Whether there was room. What is no number is taken out of it then.
+    /// Writes an ended span and moves its unpackable parts out of `end`. Returns false if a ring is
+    /// full.
     #[inline]
     fn end(&mut self, context: &SpanContext, end: &mut SpanEnd) -> bool {
         if !span_words(context).is_some_and(|count| self.spans.has_room(count, wake)) {
@@ -143,7 +146,7 @@ impl Writer {
                 baggage: baggage.clone(),
                 details: end.details.take(),
             };
-            // They are there before the span that they belong to.
+            // Push the parts first, so that they are available when the reader sees the span.
             let _ = self.parts.push(parts);
         }
         put_span(
@@ -156,7 +159,7 @@ impl Writer {
         true
     }
 
-    /// Whether there was room.
+    /// Writes an attribute. Returns false if it does not fit.
     #[inline]
     fn say(&mut self, speaker: u64, attribute: &Attribute) -> bool {
         let new = (self.speaker != speaker).then_some(speaker);
@@ -168,7 +171,7 @@ impl Writer {
     }
 }
 
-/// This thread's rings; nothing happens while it is about to end.
+/// Calls `write` with this thread's rings. Does nothing if the thread is exiting.
 #[inline]
 fn with_writer(write: impl FnOnce(&mut Writer)) {
     let _ = WRITER.try_with(|writer| {
@@ -177,7 +180,7 @@ fn with_writer(write: impl FnOnce(&mut Writer)) {
     });
 }
 
-/// Tells of a span that has ended. Not if there is no room, or the thread is about to end.
+/// Reports an ended span. Returns false if the ring is full or the thread is exiting.
 #[inline]
 pub(crate) fn end(context: &SpanContext, end: &mut SpanEnd) -> bool {
     let mut is_told = false;
@@ -185,7 +188,7 @@ pub(crate) fn end(context: &SpanContext, end: &mut SpanEnd) -> bool {
     is_told
 }
 
-/// Tells what a span says; the span itself keeps it if there is no room.
+/// Reports an attribute. If the ring is full, the attribute is stored in the span context instead.
 #[inline]
 pub(crate) fn say(context: &SpanContext, attribute: Attribute) {
     let mut is_said = true;
@@ -195,7 +198,8 @@ pub(crate) fn say(context: &SpanContext, attribute: Attribute) {
     }
 }
 
-/// Tells something that is all in one word. Not if there is no room for it, or nobody has that number.
+/// Reports a single-word attribute. Returns false if the ring is full or the span is not being
+/// traced.
 pub(crate) fn say_small(speaker: u64, said: (&'static str, u64)) -> bool {
     let mut is_said = false;
     if speaker != 0 && speaker != UNHEARD {
@@ -214,21 +218,21 @@ pub(crate) fn say_small(speaker: u64, said: (&'static str, u64)) -> bool {
 #[derive(Default)]
 pub(crate) struct Collector {
     readers: Vec<Reader>,
-    /// What spans have said that have not ended, and since which look at the rings.
+    /// Attributes of unfinished spans, with the collection round in which they first appeared.
     speaking: HashMap<u64, (u64, Vec<Attribute>), foldhash::fast::RandomState>,
     looks: u64,
     names: KnownNames,
-    /// What was read last.
+    /// Scratch buffer for the words read from a ring.
     words: Vec<u64>,
 }
 
 impl Collector {
-    /// The thread that calls this is woken when there is much to read.
+    /// Registers the current thread as the one to wake when a ring is filling up.
     pub(crate) fn wake_here() {
         let _ = READING.set(std::thread::current());
     }
 
-    /// All spans that have ended; `late` are those that found no room.
+    /// Returns all ended spans. `late` holds those that bypassed the rings.
     pub(crate) fn collect(&mut self, late: Vec<Ended>) -> Vec<Ended> {
         self.looks += 1;
         self.meet_threads();
@@ -243,7 +247,8 @@ impl Collector {
             }
         }
         self.readers = readers;
-        // What a span has said is there before its end. It may have said so in a thread that is newer than the first look.
+        // Read attributes after spans, because a span's attributes are written before its end. They
+        // may come from a thread that appeared after the first check.
         self.meet_threads();
         for reader in &mut self.readers {
             reader.said.read(&mut self.words);
@@ -275,7 +280,7 @@ impl Collector {
         self.readers.append(&mut new);
     }
 
-    /// Spans that never end, and those that speak after their end, must not fill the memory.
+    /// Bounds the memory held for spans that never end or that set attributes after ending.
     fn forget(&mut self) {
         if self.speaking.len() > SPEAKING_MAX {
             let mut since: Vec<u64> = self.speaking.values().map(|(since, _)| *since).collect();
@@ -308,7 +313,7 @@ fn ended(span: PackedSpan, parts: Option<Parts>, names: &mut KnownNames) -> Ende
 }
 
 impl SpanEnd {
-    /// The same without what only one can have.
+    /// Returns a copy, moving the name and details out of `self`.
     pub(crate) fn take(&mut self) -> Self {
         Self {
             names: std::mem::replace(&mut self.names, Names::Static("")),
@@ -317,7 +322,7 @@ impl SpanEnd {
         }
     }
 
-    /// The same for everybody.
+    /// Converts to the public representation of an ended span.
     pub(crate) fn into_ended(self, context: Arc<SpanContext>) -> Ended {
         context.set_details(self.details);
         let [service, method] = match self.names {
@@ -347,7 +352,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::Tracer;
 
-    /// The rings are those of the process: one test at a time reads them.
+    /// Serializes tests that read the rings, which are process-wide.
     pub(crate) fn alone() -> MutexGuard<'static, ()> {
         static ALONE: Mutex<()> = Mutex::new(());
         let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,5 @@
-//! A ring of numbers from one thread to another. They are written where they stay: to copy them there would cost more than all the rest.
+//! A single-producer, single-consumer ring of 64-bit words. Words are written in place, because
+//! copying them in would dominate the cost.
 
 use std::sync::Arc;
 use std::sync::atomic::{
@@ -7,32 +8,32 @@ use std::sync::atomic::{
     fence,
 };
 
-/// What a ring holds.
+/// Capacity of a ring, in words.
 pub(crate) const WORDS_MAX: usize = 16_384;
 
 struct Ring {
     words: Box<[AtomicU64; WORDS_MAX]>,
-    /// How many were ever written, and read.
+    /// Total number of words committed. `read` is the total number consumed.
     written: CacheAligned,
     read: CacheAligned,
 }
 
-/// Away from what others write: processors take more than that from each other.
+/// A counter on its own pair of cache lines, to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
 struct CacheAligned(AtomicU64);
 
 pub(crate) struct WordWriter {
     ring: Arc<Ring>,
-    /// Where the next one goes.
+    /// Next write position.
     at: u64,
-    /// Up to here nothing has to be looked at.
+    /// Position up to which the writer may write without checking the reader.
     until: u64,
 }
 
 pub(crate) struct WordReader(Arc<Ring>);
 
-/// Both ends of a new ring.
+/// Creates a ring and returns its writer and reader.
 pub(crate) fn ring() -> (WordWriter, WordReader) {
     let words: Box<[AtomicU64]> = (0..WORDS_MAX).map(|_| AtomicU64::default()).collect();
     let ring = Arc::new(Ring {
@@ -49,7 +50,8 @@ pub(crate) fn ring() -> (WordWriter, WordReader) {
 }
 
 impl WordWriter {
-    /// Whether so many more fit. `wake` is called when it is time to read, once for each quarter of the ring.
+    /// Returns true if `count` more words fit. If the ring is at least half full, calls `wake`,
+    /// once per quarter of the ring.
     #[inline]
     pub(crate) fn has_room(&mut self, count: usize, wake: impl FnOnce()) -> bool {
         self.at + count as u64 <= self.until || self.look(count as u64, wake)
@@ -67,14 +69,15 @@ impl WordWriter {
         self.at + count <= self.until
     }
 
-    /// Writes one for which there is room. Nobody sees it before [`commit`](Self::commit).
+    /// Writes a word without checking the free space. It is invisible until
+    /// [`commit`](Self::commit).
     #[inline]
     pub(crate) fn put(&mut self, word: u64) {
         self.ring.words[self.at as usize % WORDS_MAX].store(word, Relaxed);
         self.at += 1;
     }
 
-    /// Writes a text for which there is room, with zeros at its end.
+    /// Writes bytes, zero-padded to whole words, without checking the free space.
     #[inline]
     pub(crate) fn put_text(&mut self, text: &[u8]) {
         let (eights, rest) = text.as_chunks::<8>();
@@ -87,7 +90,7 @@ impl WordWriter {
         }
     }
 
-    /// Shows what was written.
+    /// Makes the written words visible to the reader.
     #[inline]
     pub(crate) fn commit(&mut self) {
         self.ring.written.0.store(self.at, Release);
@@ -95,7 +98,7 @@ impl WordWriter {
 }
 
 impl WordReader {
-    /// Takes all that is there.
+    /// Moves all committed words into `into`, replacing its contents.
     pub(crate) fn read(&mut self, into: &mut Vec<u64>) {
         let ring = &*self.0;
         let (read, written) = (ring.read.0.load(Relaxed), ring.written.0.load(Acquire));
@@ -105,10 +108,10 @@ impl WordReader {
         ring.read.0.store(written, Release);
     }
 
-    /// Whether nobody writes any more, and all was read.
+    /// Returns true if the writer has been dropped and all words have been read.
     pub(crate) fn has_ended(&self) -> bool {
         let has_left = Arc::strong_count(&self.0) == 1;
-        // What the writer did before it left.
+        // Synchronize with the writer's last writes before it was dropped.
         fence(Acquire);
         has_left && self.0.read.0.load(Relaxed) == self.0.written.0.load(Relaxed)
     }

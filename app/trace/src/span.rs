@@ -1,4 +1,4 @@
-//! Spans as a node reads them.
+//! Conversion of spans to OTLP.
 
 use bytes::Bytes;
 use diwan_call::Outcome;
@@ -12,7 +12,7 @@ use crate::attributes::key_value;
 use crate::context::ERROR_MESSAGE;
 use crate::tracer::{Ended, Kind};
 
-/// What a node is told of this process.
+/// Returns the OTLP resource that describes this process.
 pub(crate) fn resource(application: &str) -> Resource {
     Resource {
         attributes: vec![
@@ -23,7 +23,7 @@ pub(crate) fn resource(application: &str) -> Resource {
     }
 }
 
-/// Spans of one process.
+/// Builds an OTLP export request from one process's spans.
 pub(crate) fn request<'e>(
     resource: &Resource,
     ended: impl Iterator<Item = &'e Ended>,
@@ -41,7 +41,7 @@ fn span(ended: &Ended) -> Span {
     let context = &ended.context;
     let method = ended.method_name();
     let mut attributes = vec![
-        // As they came, for those who look for them in other logs.
+        // Keep SOFATracer's IDs, for correlation with other logs.
         KeyValue::text("sofa.trace.id", context.trace()),
         KeyValue::text("sofa.span.id", context.span()),
     ];
@@ -71,7 +71,7 @@ fn span(ended: &Ended) -> Span {
     let message = match ended.record.outcome {
         Outcome::Done => None,
         Outcome::Failed => Some(said.unwrap_or_else(|| "failed".to_owned())),
-        Outcome::Refused => Some("refused by a limit or a circuit breaker".to_owned()),
+        Outcome::Refused => Some("blocked by a rate limit or a circuit breaker".to_owned()),
     };
     Span {
         trace_id: Bytes::copy_from_slice(&context.trace_bytes()),

@@ -1,4 +1,4 @@
-//! Spans of calls that have ended, until it is decided which of them are kept.
+//! The tracer, which collects ended spans and hands them to the exporter.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,37 +18,37 @@ use crate::lines::LogFormat;
 use crate::ring::{self, Collector, Names, SpanEnd};
 use crate::{CallDetails, SpanContext};
 
-/// Spans that wait to be looked at and are in no ring.
+/// Maximum number of uncollected spans that are buffered outside the rings.
 const LATE_MAX: usize = 65_536;
 
-/// Which side of a call it is.
+/// The role of a span in a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Who called.
+    /// The calling side.
     Client,
-    /// Who answered.
+    /// The handling side.
     Server,
-    /// Neither: work of the program itself.
+    /// Local work that is not a remote call.
     Internal,
 }
 
-/// What came of a call, as SOFATracer numbers it.
+/// Result of a call, with SOFATracer's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultCode {
-    /// `00`
+    /// `00`: the call succeeded.
     Success,
-    /// `01`: the method has thrown.
+    /// `01`: the method threw an exception.
     Exception,
-    /// `02`: it could not be called, or a limit refused it.
+    /// `02`: an RPC error occurred, or a guard rule blocked the call.
     RpcError,
-    /// `03`
+    /// `03`: the call timed out.
     Timeout,
-    /// `04`: nobody provides it.
+    /// `04`: no provider was available.
     NoProvider,
 }
 
 impl ResultCode {
-    /// Two digits.
+    /// Returns the two-digit code.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Success => "00",
@@ -60,27 +60,27 @@ impl ResultCode {
     }
 }
 
-/// A call that has ended.
+/// The span of a call that has ended.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its place in its trace.
+    /// The span's IDs and baggage.
     pub context: Arc<SpanContext>,
-    /// Whose view it is.
+    /// Whether this is a client, server or internal span.
     pub kind: Kind,
     /// The unique name of the service.
     pub service: Arc<str>,
-    /// `INTERFACE#METHOD(TYPES)`, as limits know it.
+    /// The method's guard resource name, `INTERFACE#METHOD(TYPES)`.
     pub method: Arc<str>,
-    /// When, and what came of it.
+    /// Start time, end time and outcome.
     pub record: Record,
-    /// The same in more words.
+    /// SOFATracer result code, which is more specific than the record's outcome.
     pub result: ResultCode,
-    /// Who was at the other end.
+    /// Address of the peer.
     pub remote: Option<SocketAddr>,
 }
 
 impl Ended {
-    /// The method's name alone. Work of the program itself may have any name.
+    /// Returns the bare method name, or the full name of an internal span.
     pub(crate) fn method_name(&self) -> &str {
         match self.kind {
             Kind::Internal => &self.method,
@@ -89,29 +89,30 @@ impl Ended {
     }
 }
 
-/// `pay` of `x.Teller#pay(long)`.
+/// Extracts `pay` from `x.Teller#pay(long)`.
 pub(crate) fn method_name(method: &str) -> &str {
     let name = method.split_once('#').map_or(method, |(_, name)| name);
     name.split('(').next().unwrap_or(name)
 }
 
-/// How spans are kept.
+/// Options for sampling and exporting spans.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The node's address for OTLP over HTTP.
     pub node: String,
-    /// This program's name.
+    /// Application name.
     pub application: String,
-    /// Of traces in which nothing failed or was slow: one in so many is kept. 0: none.
+    /// Keeps one in this many traces that have no failed or slow span. 0 keeps none of them.
     pub keep_one_in: u32,
-    /// How long a span waits for word that another program keeps its trace.
+    /// Time for which a span is buffered, in case another process decides to keep its trace.
     pub wait: Duration,
-    /// Where digest and statistics logs are written as SOFATracer does (`tracelog`); nowhere if it is left out.
+    /// Directory for digest and statistics logs in SOFATracer's format (its `tracelog`). `None`
+    /// disables them.
     pub logs: Option<PathBuf>,
 }
 
 impl Options {
-    /// One in a hundred, and 10 s.
+    /// Returns the default options: keep one trace in 100, and buffer spans for 10 s.
     pub fn new(node: impl Into<String>, application: impl Into<String>) -> Self {
         Self {
             node: node.into(),
@@ -123,50 +124,50 @@ impl Options {
     }
 }
 
-/// What became of spans.
+/// Counts of exported and dropped spans.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// They are at the node.
+    /// Number of spans exported to the node.
     pub sent: u64,
-    /// Nothing was to be seen in their traces.
+    /// Number of spans dropped by sampling.
     pub unremarkable: u64,
-    /// More ended than there was room for until something was known of their traces.
+    /// Number of spans dropped because a buffer was full before a sampling decision.
     pub overflow: u64,
-    /// The node did not answer, or refused them.
+    /// Number of kept spans dropped because the node was unreachable or rejected them.
     pub unsent: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Shared {
     is_on: AtomicBool,
-    /// Digest logs are written; with commas.
+    /// Whether digest logs are enabled. `has_commas` selects the comma-separated format.
     has_logs: AtomicBool,
     has_commas: AtomicBool,
     application: OnceLock<String>,
-    /// Spans that ended where no ring had room for them, and those of tracers that have no rings.
+    /// Ended spans that did not fit in a ring, and all spans of a tracer without rings.
     late: Mutex<Vec<Ended>>,
-    /// The rings of the process's tracer.
+    /// Reader of the per-thread rings. Only the global tracer has one.
     rings: Option<Mutex<Collector>>,
-    /// Spans for which there was no room, since they were last looked at.
+    /// Number of spans dropped for lack of space since the last collection.
     overflow: AtomicU64,
     counts: Mutex<Counts>,
-    /// How often the exporter has looked at what ended.
+    /// Number of completed export cycles.
     turns: AtomicU64,
-    /// Until so many somebody waits for it, and it does not rest.
+    /// Cycle count that a flush is waiting for. The exporter does not pause until it is reached.
     turns_wanted: AtomicU64,
-    /// The program ends.
+    /// Whether the application is shutting down.
     pub(crate) is_closed: AtomicBool,
-    /// After the last one the node had all that is kept.
+    /// Whether all kept spans had been exported at the end of the last cycle.
     has_sent_all: AtomicBool,
     exporter: OnceLock<Thread>,
 }
 
-/// Takes the spans of a program. Cheap to clone.
+/// Collects and exports an application's spans. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Tracer(pub(crate) Arc<Shared>);
 
 impl Tracer {
-    /// That of the process, to which servers and clients of SOFARPC give their calls.
+    /// Returns the process-wide tracer, which RPC servers and clients report to.
     pub fn global() -> &'static Self {
         static GLOBAL: OnceLock<Tracer> = OnceLock::new();
         GLOBAL.get_or_init(|| {
@@ -177,14 +178,16 @@ impl Tracer {
         })
     }
 
-    /// Tells a node of calls from now on. It counts once.
+    /// Enables tracing and starts exporting spans to a node. Can be called only once.
+    ///
     /// # Errors
-    /// It does so already, or there is no thread for it.
+    ///
+    /// Fails if the tracer is already connected or the exporter thread cannot be spawned.
     pub fn connect(&self, options: Options) -> io::Result<()> {
         if self.0.application.set(options.application.clone()).is_err() {
             return Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
-                "this tracer has a node already",
+                "this tracer is already connected to a node",
             ));
         }
         self.0.has_logs.store(options.logs.is_some(), Relaxed);
@@ -212,10 +215,12 @@ impl Tracer {
         Ok(())
     }
 
-    /// [`connect`](Self::connect)s to what OpenTelemetry's variables name, `OTEL_EXPORTER_OTLP_ENDPOINT` and `OTEL_SERVICE_NAME`. Whether
-    /// there is an endpoint.
+    /// Calls [`connect`](Self::connect) with the settings from `OTEL_EXPORTER_OTLP_ENDPOINT` and
+    /// `OTEL_SERVICE_NAME`. Returns false if no endpoint is set.
+    ///
     /// # Errors
-    /// As there; or the endpoint is not `http://HOST:PORT`.
+    ///
+    /// Fails if `connect` fails or the endpoint is not of the form `http://HOST:PORT`.
     pub fn connect_by_environment(&self, application: &str) -> io::Result<bool> {
         let Ok(endpoint) = std::env::var("OTEL_EXPORTER_OTLP_ENDPOINT") else {
             return Ok(false);
@@ -229,35 +234,35 @@ impl Tracer {
         Ok(true)
     }
 
-    /// Whether anybody wants to know of calls.
+    /// Returns true if tracing is enabled.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.0.is_on.load(Relaxed)
     }
 
-    /// Whether somebody writes digest logs, who wants [`CallDetails`].
+    /// Returns true if digest logs are enabled, in which case calls should supply [`CallDetails`].
     #[inline]
     pub fn has_logs(&self) -> bool {
         self.0.has_logs.load(Relaxed)
     }
 
-    /// Digest and statistics logs are written so from now on.
+    /// Sets the format of the digest and statistics logs.
     pub fn set_log_format(&self, format: LogFormat) {
         let has_commas = format == LogFormat::Comma;
         self.0.has_commas.store(has_commas, Relaxed);
     }
 
-    /// This program's name; empty before [`connect`](Self::connect).
+    /// Returns the application name, which is empty before [`connect`](Self::connect).
     pub fn application(&self) -> &str {
         self.0.application.get().map_or("", String::as_str)
     }
 
-    /// Takes a call that has ended.
+    /// Reports an ended span.
     pub fn ended(&self, span: Ended) {
         self.ended_in_detail(span, None);
     }
 
-    /// The same, with more for digest logs.
+    /// Reports an ended span with additional details for the digest logs.
     pub fn ended_in_detail(&self, span: Ended, details: Option<Box<CallDetails>>) {
         if span.context.number == 0 || self.0.rings.is_none() {
             span.context.set_details(details);
@@ -274,7 +279,7 @@ impl Tracer {
         self.end(span.context, &mut end);
     }
 
-    /// Takes a span of the process's tracer, and what of it is no number.
+    /// Reports a span of the global tracer, moving its unpackable parts out of `end`.
     pub(crate) fn end(&self, context: Arc<SpanContext>, end: &mut SpanEnd) {
         if !context.has_attributes() && ring::end(&context, end) {
             SpanContext::recycle(context)
@@ -283,12 +288,13 @@ impl Tracer {
         }
     }
 
-    /// Waits until what has ended and is kept was sent, before the program ends; for so long at most. Whether it was.
+    /// Blocks until all kept spans that have ended are exported, or until `timeout`. Returns true
+    /// if all were exported.
     pub fn flush(&self, timeout: Duration) -> bool {
         if !self.is_on() {
             return true;
         }
-        // One may be under way that has looked already.
+        // Wait for two cycles, because the current one may already have collected its spans.
         let (began, turns) = (Instant::now(), self.0.turns.load(Relaxed) + 2);
         self.0.turns_wanted.fetch_max(turns, Relaxed);
         self.0.exporter.get().inspect(|thread| thread.unpark());
@@ -301,7 +307,8 @@ impl Tracer {
         self.0.has_sent_all.load(Relaxed)
     }
 
-    /// The same at a program's end. Spans that still wait for a decision count as unremarkable, and statistics are written.
+    /// Flushes at shutdown. Undecided spans are counted as dropped by sampling, and the statistics
+    /// logs are written. Returns true if all kept spans were exported.
     pub fn close(&self, timeout: Duration) -> bool {
         let began = Instant::now();
         self.flush(timeout);
@@ -314,7 +321,7 @@ impl Tracer {
         self.0.is_on.store(true, Relaxed);
     }
 
-    /// What became of spans so far.
+    /// Returns the counts of exported and dropped spans so far.
     pub fn counts(&self) -> Counts {
         self.0.counts()
     }
@@ -335,7 +342,7 @@ impl Shared {
         self.turns.fetch_add(1, Release);
     }
 
-    /// Whether somebody waits for the next turn.
+    /// Returns true if a flush is waiting for another export cycle.
     pub(crate) fn is_flushing(&self) -> bool {
         self.turns.load(Relaxed) < self.turns_wanted.load(Relaxed)
     }
@@ -357,7 +364,7 @@ impl Shared {
         }
     }
 
-    /// All that has ended, and for how many there was no room.
+    /// Drains all ended spans and returns them with the number of spans dropped for lack of space.
     pub(crate) fn take(&self) -> (Vec<Ended>, u64) {
         let late = std::mem::take(&mut *lock(&self.late));
         let all = match &self.rings {

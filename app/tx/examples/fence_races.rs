@@ -1,5 +1,6 @@
-//! The fence on a real database, with steps that come too early, twice and at the same time. Drops the tables `tcc_fence_log` and
-//! `fenced_account` of the database that it is given.
+//! Tests the TCC fence on a real database with out-of-order, duplicate and concurrent operations.
+//! Drops the tables `tcc_fence_log` and `fenced_account` in the given database.
+//!
 //! ```text
 //! cargo run -p diwan-tx-client --features mysql --example fence_races mysql://root@127.0.0.1:3306/test
 //! ```
@@ -16,7 +17,7 @@ use sqlx::{Executor, MySqlPool};
 
 type Outcome = Result<Entered, FenceError<String>>;
 
-/// Branches of each race.
+/// Number of branches in each race.
 const RACES: i64 = 200;
 
 fn key(branch: i64) -> FenceKey {
@@ -28,7 +29,8 @@ fn key(branch: i64) -> FenceKey {
     FenceKey::branch(&branch).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// One step with its business' change in one local transaction, as a participant takes it.
+/// Runs one fence operation and its business update in a single local transaction, as a participant
+/// would.
 async fn step(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
     let failed = |error: sqlx::Error| FenceError::Store(error.to_string());
     let mut local = database.begin().await.map_err(failed)?;
@@ -57,7 +59,7 @@ async fn step(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Out
     Ok(entered)
 }
 
-/// The same until the database has not failed: a deadlock is no answer, the coordinator tells it again.
+/// Retries a step after a deadlock or write conflict, as the coordinator would.
 async fn told_again(database: &MySqlPool, key: &FenceKey, operation: Operation) -> Outcome {
     loop {
         match step(database, key, operation).await {
@@ -97,12 +99,12 @@ async fn anew(database: &MySqlPool) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-/// What was seen is what should be.
+/// Returns an error if `seen` differs from `should`.
 fn check<T: PartialEq + std::fmt::Debug>(what: &str, seen: T, should: T) -> Result<(), String> {
     if seen == should {
         Ok(())
     } else {
-        Err(format!("{what}: {seen:?}, should be {should:?}"))
+        Err(format!("{what}: got {seen:?}, expected {should:?}"))
     }
 }
 
@@ -117,12 +119,12 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     }
     let refused = |refusal| Err(FenceError::Refused(refusal));
     check(
-        "a try after it",
+        "a try after the rollback",
         step(database, &early, Operation::Try).await,
         refused(Rejection::RolledBackBefore),
     )?;
     check(
-        "a commit of it",
+        "a commit after the rollback",
         step(database, &early, Operation::Commit).await,
         refused(Rejection::RolledBackBefore),
     )?;
@@ -138,23 +140,23 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         Ok(Entered::Do),
     )?;
     check(
-        "the same again",
+        "a duplicate try",
         step(database, &key(3), Operation::Try).await,
         refused(Rejection::TriedBefore),
     )?;
     check("amounts", amounts(database).await?, (1000, 1))?;
     check(
-        "its rollback",
+        "a rollback after a try",
         step(database, &key(3), Operation::Rollback).await,
         Ok(Entered::Do),
     )?;
     check(
-        "the same again",
+        "a duplicate rollback",
         step(database, &key(3), Operation::Rollback).await,
         Ok(Entered::Nothing),
     )?;
     check("amounts", amounts(database).await?, (1000, 0))?;
-    // As the original's participant writes it.
+    // Insert the row as Seata's Java participant does.
     sqlx::query("insert into tcc_fence_log (xid, branch_id, action_name, status, gmt_create, gmt_modified) values (?, ?, ?, ?, now(), now())")
         .bind(key(4).xid())
         .bind(4)
@@ -163,7 +165,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         .execute(database)
         .await?;
     check(
-        "a commit of what Java tried",
+        "a commit of a branch that Java tried",
         step(database, &key(4), Operation::Commit).await,
         Ok(Entered::Do),
     )?;
@@ -187,13 +189,13 @@ async fn commits_at_once(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         for commit in commits {
             done += usize::from(commit.await? == Ok(Entered::Do));
         }
-        check("commits that did it", done, 1)?;
+        check("commits that took effect", done, 1)?;
     }
     check("amounts", amounts(database).await?, (1000 - RACES / 4, 0))?;
     Ok(())
 }
 
-/// Two operations of each branch at the same time.
+/// Runs two operations concurrently on each branch.
 async fn race(
     database: &MySqlPool,
     operations: [Operation; 2],
@@ -216,7 +218,7 @@ async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>
         let is_undone = tried == &Ok(Entered::Do) && undone == &Ok(Entered::Do);
         let is_kept_out = tried == &late && undone == &Ok(Entered::Nothing);
         check(
-            "a try and its rollback at once",
+            "a concurrent try and rollback",
             is_undone || is_kept_out,
             true,
         )
@@ -226,11 +228,11 @@ async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>
     check("amounts", amounts(database).await?, (1000, 0))?;
     check("rows rolled back", rows(database, 3).await?, first)?;
     check("rows suspended", rows(database, 4).await?, RACES - first)?;
-    println!("     of {RACES} the try came first {first} times");
+    println!("     the try won {first} of {RACES} races");
     Ok(())
 }
 
-/// No coordinator does that; a row still has one end.
+/// A coordinator never sends both, but a row must still reach only one final state.
 async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     for branch in 0..RACES {
         check(
@@ -243,7 +245,7 @@ async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Err
     let committed = outcomes.iter().filter(|[commit, _]| commit.is_ok()).count() as i64;
     for [commit, rollback] in &outcomes {
         check(
-            "exactly one is done",
+            "exactly one operation succeeds",
             commit.is_ok() != rollback.is_ok(),
             true,
         )?;
@@ -267,7 +269,7 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     }
     for should in [Entered::Do, Entered::Nothing] {
         check(
-            "its compensation",
+            "a compensation",
             step(database, &done, Operation::Compensate).await,
             Ok(should),
         )?;
@@ -316,8 +318,8 @@ async fn old_rows(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     database.execute(age).await?;
     let day = Duration::from_secs(86_400);
     check("old rows", clean_up(database, day).await?, 2)?;
-    check("what is not ended stays", rows(database, 1).await?, 1)?;
-    check("what is new stays", rows(database, 2).await?, 1)?;
+    check("unfinished rows are kept", rows(database, 1).await?, 1)?;
+    check("recent rows are kept", rows(database, 2).await?, 1)?;
     Ok(())
 }
 
@@ -337,7 +339,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Whether something is not as it should be.
+/// Runs all scenarios. Returns true if any failed.
 async fn run(url: &str) -> Result<bool, Box<dyn Error>> {
     let mut failed = false;
     for isolation in ["READ COMMITTED", "REPEATABLE READ"] {

@@ -10,15 +10,18 @@ use crate::options::TxOptions;
 use crate::state::{Failure, Role};
 use crate::tcc::{Resources, Tcc, TccAction};
 
-/// What an i16 length can say: the original's codec has it before names and xids.
+/// Maximum length of a name or xid. Seata's codec prefixes them with an `i16` length.
 const SHORT_TEXT_MAX: usize = i16::MAX as usize;
-/// Leaves room for the rest of a frame of 8 MiB.
+/// Maximum size of a branch's application data. It leaves space for the rest of an 8 MiB frame.
 const DATA_BYTES_MAX: usize = 7 << 20;
 
 static INSTALLED: OnceLock<TxClient> = OnceLock::new();
 
-/// Connections to coordinators, over which transactions begin and end and branches take part. Cheap to clone; its requests can be awaited
-/// in any runtime. Connections end with the last clone.
+/// A client of Seata-compatible transaction coordinators. It begins and ends global transactions
+/// and registers branches.
+///
+/// The client is cheap to clone, and its requests can be awaited in any runtime. The connections
+/// close when the last clone is dropped.
 #[derive(Clone)]
 pub struct TxClient {
     shared: Arc<Shared>,
@@ -33,10 +36,13 @@ struct Shared {
 }
 
 impl TxClient {
-    /// Starts to connect; returns at once. What is asked before there is a connection waits for it.
+    /// Starts connecting in the background and returns immediately. Requests wait until a
+    /// connection is available.
     ///
     /// # Errors
-    /// When no coordinator is given or an address is malformed, or the threads that hold connections cannot be started.
+    ///
+    /// Fails if no coordinator is given, an address is malformed, or the network worker threads
+    /// cannot be started.
     pub fn start(options: TxOptions) -> Result<Self, TxSetupError> {
         options.check()?;
         let resources = Resources::default();
@@ -53,33 +59,38 @@ impl TxClient {
         })
     }
 
-    /// What it has done since it was started.
+    /// Returns the client's counters since it was started.
     pub fn counters(&self) -> Counters {
         self.shared.tally.read()
     }
 
-    /// Makes this the client of the process: functions with `#[diwan::transactional]` use it.
+    /// Installs this client as the process-wide default, which `#[diwan::transactional]` functions
+    /// use.
     ///
     /// # Errors
-    /// When there is one already.
+    ///
+    /// Fails if a client is already installed.
     pub fn install(&self) -> Result<(), TxSetupError> {
         let installed = INSTALLED.set(self.clone());
         installed.map_err(|_| TxSetupError::Installed)
     }
 
-    /// The client of the process.
+    /// Returns the process-wide client.
     ///
     /// # Errors
-    /// When none was installed.
+    ///
+    /// Fails if no client has been installed.
     pub fn installed() -> Result<Self, TransactionError> {
         INSTALLED.get().cloned().ok_or(TransactionError::NoClient)
     }
 
-    /// Begins a transaction and returns its xid. Unless it is committed or rolled back before, it is rolled back after `timeout`, which
-    /// is at most 24 days.
+    /// Begins a global transaction and returns its xid. The coordinator rolls it back if it has not
+    /// ended within `timeout`, which is capped at 24 days.
     ///
     /// # Errors
-    /// When it has not begun, or nobody knows; then the coordinator ends it after its time.
+    ///
+    /// Fails if the transaction did not begin or the outcome is unknown. If it did begin, the
+    /// coordinator rolls it back at its timeout.
     pub async fn begin(&self, name: &str, timeout: Duration) -> Result<String, TxError> {
         short("name", name)?;
         let message = Message::GlobalBegin {
@@ -90,33 +101,42 @@ impl TxClient {
             Message::GlobalBeginResult { outcome, xid, .. } => {
                 accepted(outcome)?;
                 self.shared.tally.add(Count::Begun);
-                tracing::debug!(xid, name, "a transaction has begun");
+                tracing::debug!(xid, name, "began a global transaction");
                 Ok(xid)
             }
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Commits a transaction and returns where it is then: `Committed`, or `CommitRetrying` if not all branches have done it yet;
-    /// `TimeoutRollbacking` or the like if it was too late; `Finished` if the coordinator does not know it (any more). Asks as often as
-    /// [`TxOptions::end_attempts`] says.
+    /// Commits a transaction and returns its resulting status. Makes up to
+    /// [`TxOptions::end_attempts`] attempts.
+    ///
+    /// The status is `Committed`, or `CommitRetrying` if some branches have not committed yet. It
+    /// is `TimeoutRollbacking` or similar if the transaction timed out, and `Finished` if the
+    /// coordinator has no record of it.
     ///
     /// # Errors
-    /// When no attempt was answered, or the coordinator refuses.
+    ///
+    /// Fails if no attempt got a response or the coordinator rejects the request.
     pub async fn commit(&self, xid: &str) -> Result<GlobalStatus, TxError> {
         self.end(xid, true).await
     }
 
-    /// Rolls a transaction back and returns where it is then: `Rollbacked`, or `RollbackRetrying` if not all branches have done it yet;
-    /// `Finished` if the coordinator does not know it (any more).
+    /// Rolls a transaction back and returns its resulting status.
+    ///
+    /// The status is `Rollbacked`, or `RollbackRetrying` if some branches have not rolled back yet.
+    /// It is `Finished` if the coordinator has no record of the transaction.
     ///
     /// # Errors
-    /// As with [`commit`](Self::commit). It is rolled back when its time is over.
+    ///
+    /// Fails in the same cases as [`commit`](Self::commit). The coordinator then rolls the
+    /// transaction back at its timeout.
     pub async fn rollback(&self, xid: &str) -> Result<GlobalStatus, TxError> {
         self.end(xid, false).await
     }
 
-    /// Source: apache/incubator-seata:tm/src/main/java/org/apache/seata/tm/api/DefaultGlobalTransaction.java.
+    /// Commits or rolls back a transaction, with retries. Source:
+    /// apache/incubator-seata:tm/src/main/java/org/apache/seata/tm/api/DefaultGlobalTransaction.java.
     async fn end(&self, xid: &str, commit: bool) -> Result<GlobalStatus, TxError> {
         let mut attempt = 0;
         loop {
@@ -126,34 +146,42 @@ impl TxClient {
             tally.add_result(&answer, Count::Ended, Count::EndFailed);
             match answer {
                 Err(error) if attempt < self.shared.end_attempts && is_worth_repeating(&error) => {
-                    tracing::warn!(xid, commit, attempt, %error, "a transaction is not ended yet");
+                    tracing::warn!(xid, commit, attempt, %error, "failed to commit or roll back the transaction; retrying");
                 }
                 answer => {
-                    tracing::debug!(xid, commit, ?answer, "a transaction ends");
+                    tracing::debug!(
+                        xid,
+                        commit,
+                        ?answer,
+                        "the commit or rollback request finished"
+                    );
                     return answer;
                 }
             }
         }
     }
 
-    /// Asks for a rollback and does not wait for its answer.
+    /// Requests a rollback without waiting for the response.
     pub(crate) fn roll_back_behind(&self, xid: &str) {
         let message = end_message(xid, false);
         self.shared.tm.send(message);
     }
 
-    /// Where a transaction is; `Finished` if the coordinator does not know it (any more).
+    /// Returns a transaction's status, which is `Finished` if the coordinator has no record of it.
     ///
     /// # Errors
-    /// When there is no answer.
+    ///
+    /// Fails if the coordinator does not respond.
     pub async fn status(&self, xid: &str) -> Result<GlobalStatus, TxError> {
         self.ask_status(Message::GlobalStatus(named(xid))).await
     }
 
-    /// Tells the coordinator how a saga ended, or that it is to be gone on with; returns where it is then.
+    /// Reports a saga's status to the coordinator, either a final one or a request to retry.
+    /// Returns the resulting status.
     ///
     /// # Errors
-    /// When there is no answer, or the coordinator refuses.
+    ///
+    /// Fails if the coordinator does not respond or rejects the report.
     pub async fn report(&self, xid: &str, status: GlobalStatus) -> Result<GlobalStatus, TxError> {
         self.ask_status(Message::GlobalReport {
             xid: named(xid),
@@ -182,11 +210,12 @@ impl TxClient {
         }
     }
 
-    /// Offers an action: from now on the coordinator tells its branches to this process, too. They are committed and rolled back in the
-    /// runtime that this is called in, if there is one.
+    /// Registers a TCC action, so that the coordinator can send commits and rollbacks of its
+    /// branches to this process. They run on the current Tokio runtime, if there is one.
     ///
     /// # Errors
-    /// When there is an action of that name, or the name is none.
+    ///
+    /// Fails if the action's name is invalid or already registered.
     pub fn tcc<A: TccAction>(&self, action: A) -> Result<Tcc<A>, TxSetupError> {
         let name = action.name().to_owned();
         let is_name = !name.is_empty() && !name.contains(',') && name.len() <= SHORT_TEXT_MAX;
@@ -199,7 +228,7 @@ impl TxClient {
         Ok(Tcc::new(self.clone(), action))
     }
 
-    /// A branch takes part in a transaction; returns its number.
+    /// Registers a branch in a transaction and returns the branch ID.
     pub(crate) async fn register(
         &self,
         xid: &str,
@@ -240,7 +269,7 @@ impl TxClient {
         match ask(&self.shared.rm, message, false).await? {
             Message::BranchRegisterResult { outcome, branch_id } => {
                 accepted(outcome)?;
-                tracing::debug!(xid, branch = branch_id, resource, "a branch takes part");
+                tracing::debug!(xid, branch = branch_id, resource, "registered a branch");
                 Ok(branch_id)
             }
             other => Err(unexpected(&other)),
@@ -248,7 +277,7 @@ impl TxClient {
     }
 }
 
-/// A second attempt cannot change what is certain.
+/// Returns false for errors that a retry cannot fix.
 fn is_worth_repeating(error: &TxError) -> bool {
     !matches!(error, TxError::TooLong { .. } | TxError::Stopped)
 }

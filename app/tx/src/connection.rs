@@ -1,4 +1,4 @@
-//! A connection's bytes: frames in, frames out.
+//! Reads and writes Seata frames on one TCP connection.
 
 use std::io;
 
@@ -10,15 +10,16 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
-/// Room for what is read at once.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 16 << 10;
-/// More that is ready leaves in a later write.
+/// Batch size at which queued frames are flushed. Further frames go into the next write.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// A frame as it is sent or was received; without a message if it is a ping or its answer.
+/// A frame's kind, ID and message. Pings and pongs have no message.
 pub(crate) type Framed = (Kind, i32, Option<Message>);
 
-/// Makes a connection, then sends what comes out of `frames` and hands over what was received, until it ends. Says why.
+/// Connects, then sends `frames` and passes incoming frames to `received`. Returns the reason why
+/// the connection ended.
 pub(crate) async fn run(
     addr: String,
     connected: impl FnOnce(),
@@ -74,7 +75,7 @@ async fn receive(mut stream: ReadHalf<'_>, mut received: impl FnMut(Framed)) -> 
     loop {
         input.reserve(READ_BYTES);
         match stream.read_buf(&mut input).await {
-            Ok(0) => return "the coordinator has ended it".to_owned(),
+            Ok(0) => return "the coordinator closed the connection".to_owned(),
             Ok(_) => {}
             Err(error) => return error.to_string(),
         }
@@ -100,7 +101,8 @@ async fn receive(mut stream: ReadHalf<'_>, mut received: impl FnMut(Framed)) -> 
     }
 }
 
-/// A message that cannot be read may be the answer to anything, so that the connection is of no use any more.
+/// Decodes a frame's message. A failure closes the connection, because the message could be the
+/// response to any request.
 fn read(frame: &Frame<'_>) -> Result<Framed, String> {
     let message = match frame.kind {
         Kind::Ping | Kind::Pong => None,

@@ -1,4 +1,4 @@
-//! Which transaction the running work is part of.
+//! Tracks the global transaction that the current task belongs to.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use diwan_rpc::Context;
 use diwan_seata::BranchType;
 
-/// The key of the xid in the properties of a SOFARPC request and in the headers of an HTTP request.
-/// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/context/RootContext.java.
+/// Key of the xid in SOFARPC request properties and HTTP headers. Source:
+/// apache/incubator-seata:core/src/main/java/org/apache/seata/core/context/RootContext.java.
 pub(crate) const KEY_XID: &str = "TX_XID";
-/// The key of the kind of branch that the caller is in.
+/// Key of the caller's branch type.
 pub(crate) const KEY_BRANCH_TYPE: &str = "TX_BRANCH_TYPE";
 
 tokio::task_local! {
@@ -18,20 +18,22 @@ tokio::task_local! {
 
 #[derive(Clone)]
 enum Bound {
-    /// In no transaction, whatever the request that is handled says.
+    /// Outside any transaction, even if the current request carries an xid.
     Outside,
     Inside(Inside),
 }
 
-/// The transaction, and in which kind of branch of it.
+/// The current transaction and branch type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inside {
     pub(crate) xid: Arc<str>,
     pub(crate) branch_type: BranchType,
 }
 
-/// The transaction that the running work is part of: the one that it was put in, else the one of the SOFARPC request that is being
-/// handled. It follows the work's future, not the tasks that the work spawns: see [`in_transaction`].
+/// Returns the xid of the current transaction: the one bound to this task, or else the one in the
+/// SOFARPC request being handled.
+///
+/// Spawned tasks do not inherit the transaction. See [`in_transaction`].
 pub fn current_xid() -> Option<String> {
     current().map(|inside| inside.xid.as_ref().to_owned())
 }
@@ -44,8 +46,9 @@ pub(crate) fn current() -> Option<Inside> {
     }
 }
 
-/// As the original's filter of a provider reads it, in either case; other branches than TCC's are AT's there.
-/// Source: apache/incubator-seata:integration/sofa-rpc/src/main/java/org/apache/seata/integration/sofa/rpc/
+/// Reads the transaction from a request, as Seata's provider filter does. The key may be upper or
+/// lower case, and any branch type other than TCC is treated as AT. Source:
+/// apache/incubator-seata:integration/sofa-rpc/src/main/java/org/apache/seata/integration/sofa/rpc/
 /// TransactionContextProviderFilter.java.
 fn of_request(context: &Context) -> Option<Inside> {
     let entry = context.entry(KEY_XID).or_else(|| context.entry("tx_xid"));
@@ -61,7 +64,8 @@ fn of_request(context: &Context) -> Option<Inside> {
     })
 }
 
-/// Does work as part of a transaction: that of an HTTP request, or in a spawned task that of its parent.
+/// Runs `work` as part of the transaction `xid`. Use it for the xid of an HTTP request, or to carry
+/// a transaction into a spawned task.
 pub async fn in_transaction<F: Future>(xid: impl Into<Arc<str>>, work: F) -> F::Output {
     in_branch(xid.into(), BranchType::At, work).await
 }
@@ -75,7 +79,7 @@ pub(crate) async fn in_branch<F: Future>(
     BOUND.scope(bound, work).await
 }
 
-/// Does work in no transaction.
+/// Runs `work` outside any transaction.
 pub async fn outside<F: Future>(work: F) -> F::Output {
     BOUND.scope(Bound::Outside, work).await
 }

@@ -1,11 +1,11 @@
-//! What a client has done: numbers for whoever looks after it.
+//! Counters for monitoring a transaction client.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use diwan_seata::BranchStatus;
 
-/// Names each counter once: for who counts, for who reads it, and for Prometheus.
+/// Generates the counter enum, the public struct and the Prometheus output from one list.
 macro_rules! counters {
     ($($count:ident $name:ident $what:literal)*) => {
         #[derive(Clone, Copy)]
@@ -13,7 +13,8 @@ macro_rules! counters {
             $($count,)*
         }
 
-        /// What a client has done since it was started. Its text is Prometheus'.
+        /// A client's counters since it was started. `Display` renders them in Prometheus text
+        /// format.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct Counters {
@@ -42,17 +43,17 @@ macro_rules! counters {
 }
 
 counters! {
-    Begun begun "Transactions that have begun."
-    Ended ended "Answers that said where a transaction is that was to be committed or rolled back."
-    EndFailed end_failed "Attempts to commit or roll back that were refused or not answered."
-    Registered branches_registered "Branches that take part."
-    NotRegistered branches_not_registered "Branches that were refused, or of which nobody knows."
-    Committed branches_committed "Branches that were told to commit, and have."
-    RolledBack branches_rolled_back "Branches that were told to roll back, and have."
-    InVain branches_in_vain "Branches that were told, and are to be told again."
-    Connected connections "Registrations with a coordinator, one for each connection."
-    NotConnected connections_failed "Connections that ended, or did not come about."
-    Unexpected messages_unexpected "Messages that a coordinator does not send, or that nobody waits for any more."
+    Begun begun "Number of global transactions begun."
+    Ended ended "Number of commit or rollback requests that returned a transaction status."
+    EndFailed end_failed "Number of commit or rollback attempts that were rejected or got no response."
+    Registered branches_registered "Number of branches registered."
+    NotRegistered branches_not_registered "Number of branch registrations that failed or whose outcome is unknown."
+    Committed branches_committed "Number of branches committed."
+    RolledBack branches_rolled_back "Number of branches rolled back."
+    InVain branches_in_vain "Number of branch commit or rollback requests that failed, were duplicates or exceeded the limit."
+    Connected connections "Number of connections that a coordinator accepted."
+    NotConnected connections_failed "Number of connections that were lost or could not be established."
+    Unexpected messages_unexpected "Number of unexpected messages and late responses from coordinators."
 }
 
 #[derive(Debug, Default)]
@@ -63,12 +64,12 @@ impl Tally {
         self.0[count as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// What came of something.
+    /// Increments `done` if `result` is `Ok`, and `failed` otherwise.
     pub(crate) fn add_result<T, E>(&self, result: &Result<T, E>, done: Count, failed: Count) {
         self.add(if result.is_ok() { done } else { failed });
     }
 
-    /// Where a branch is that was told.
+    /// Counts the result of a branch commit or rollback.
     pub(crate) fn add_branch(&self, status: BranchStatus) {
         self.add(match status {
             BranchStatus::PhaseTwoCommitted => Count::Committed,

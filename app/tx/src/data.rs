@@ -1,6 +1,6 @@
-//! What a branch wants to be told in the second phase, as the original's participants write it: `{"actionContext": {...}}` with the
-//! arguments by name and a few of the framework's own keys.
-//! Source: apache/incubator-seata:integration-tx-api/src/main/java/org/apache/seata/integration/tx/api/interceptor/
+//! A branch's application data, which the coordinator returns in phase two. The format is Seata's:
+//! `{"actionContext": {...}}`, with the arguments by name and some framework keys. Source:
+//! apache/incubator-seata:integration-tx-api/src/main/java/org/apache/seata/integration/tx/api/interceptor/
 //! ActionInterceptorHandler.java.
 
 use diwan_trace::SpanContext;
@@ -9,12 +9,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 const ACTION_CONTEXT: &str = "actionContext";
-/// Beside it, where the original does not look: the second phase's place in the trace of the first.
+/// Key of the span context reserved for phase two. It is outside `actionContext`, so Seata ignores
+/// it.
 const TRACE: &str = "sftc_head";
-/// When the action began, in milliseconds since 1970.
+/// Key of the action's start time, in milliseconds since the Unix epoch.
 const ACTION_START_TIME: &str = "action-start-time";
-/// The framework's keys: no arguments.
-/// Source: apache/incubator-seata:common/src/main/java/org/apache/seata/common/Constants.java.
+/// Keys that Seata reserves and that are not arguments. Source:
+/// apache/incubator-seata:common/src/main/java/org/apache/seata/common/Constants.java.
 const FRAMEWORK_KEYS: [&str; 8] = [
     ACTION_START_TIME,
     "host-name",
@@ -26,7 +27,7 @@ const FRAMEWORK_KEYS: [&str; 8] = [
     "txIsolation",
 ];
 
-/// The text for a branch's arguments.
+/// Serializes a branch's arguments as application data.
 pub(crate) fn write(
     arguments: &impl Serialize,
     unix_ms: u64,
@@ -36,7 +37,11 @@ pub(crate) fn write(
     let mut context = match value {
         Value::Object(fields) => fields,
         Value::Null => Map::new(),
-        other => return Err(format!("arguments are a struct or a map, not {other}")),
+        other => {
+            return Err(format!(
+                "the arguments must be a struct or a map, not {other}"
+            ));
+        }
     };
     if let Some(key) = FRAMEWORK_KEYS
         .iter()
@@ -51,13 +56,14 @@ pub(crate) fn write(
     Ok(Value::Object(data).to_string())
 }
 
-/// The place in a trace that was set aside in it.
+/// Extracts the span context reserved for phase two.
 pub(crate) fn trace(text: &str) -> Option<SpanContext> {
     let data: Value = serde_json::from_str(text).ok()?;
     SpanContext::from_text(data[TRACE].as_str()?)
 }
 
-/// The arguments in it. Without any, as in the original, the context is empty.
+/// Deserializes the arguments from application data. As in Seata, missing data means an empty
+/// context.
 pub(crate) fn read<A: DeserializeOwned>(text: &str) -> Result<A, String> {
     let data: Value = match text.trim() {
         "" => Value::Null,
@@ -68,9 +74,9 @@ pub(crate) fn read<A: DeserializeOwned>(text: &str) -> Result<A, String> {
         Value::Object(mut data) => match data.remove(ACTION_CONTEXT) {
             None | Some(Value::Null) => Map::new(),
             Some(Value::Object(context)) => context,
-            Some(_) => return Err(format!("its {ACTION_CONTEXT} is no object")),
+            Some(_) => return Err(format!("{ACTION_CONTEXT} is not a JSON object")),
         },
-        _ => return Err("it is no object".to_owned()),
+        _ => return Err("the data is not a JSON object".to_owned()),
     };
     for key in FRAMEWORK_KEYS {
         context.remove(key);
@@ -78,7 +84,7 @@ pub(crate) fn read<A: DeserializeOwned>(text: &str) -> Result<A, String> {
     let of_fields = serde_json::from_value(Value::Object(context.clone()));
     of_fields.or_else(|error| {
         if context.is_empty() {
-            // Arguments that are none are null.
+            // An action without arguments uses `()`, which deserializes from null.
             serde_json::from_value(Value::Null).map_err(|_| error.to_string())
         } else {
             Err(error.to_string())
@@ -114,7 +120,7 @@ mod tests {
         assert_eq!(read::<()>(&write(&(), 7, None).unwrap()), Ok(()));
     }
 
-    /// As `seata-all` 2.6.0 writes them for an action with two parameters.
+    /// The data is as `seata-all` 2.6.0 writes it for an action with two parameters.
     #[test]
     fn what_java_wrote_is_read() {
         let text = r#"{"actionContext":{"action-start-time":1700000000000,"cents":5,"useTCCFence":true,"sys::prepare":"prepare",

@@ -1,4 +1,5 @@
-//! The state with its clock and its connections: one task on one of the threads that hold connections.
+//! The task that drives the client state machine with a clock and connections. It runs on a shared
+//! network worker.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -16,7 +17,7 @@ use crate::connection::{self, Framed};
 use crate::counters::{Count, Tally};
 use crate::state::{Config, Connection, Event, Failure, OrderId, Output, State, Ticket};
 
-/// Carries out an order, whatever happens.
+/// Executes a branch commit (true) or rollback (false). It always produces a result.
 pub(crate) type Branches =
     Arc<dyn Fn(bool, BranchEnd) -> Pin<Box<dyn Future<Output = BranchEnded> + Send>> + Send + Sync>;
 
@@ -33,11 +34,11 @@ enum Input {
     Received(Connection, Framed),
     Ended(Connection, String),
     CarriedOut(OrderId, BranchEnded),
-    /// There is no handle any more.
+    /// The handle was dropped.
     Abandoned,
 }
 
-/// Where requests and resources go. When the last one is gone the connections end.
+/// Handle for sending requests and resources to the driver. Dropping it closes the connections.
 pub(crate) struct Handle {
     inputs: mpsc::UnboundedSender<Input>,
 }
@@ -49,7 +50,7 @@ impl Drop for Handle {
 }
 
 impl Handle {
-    /// Starts to connect.
+    /// Spawns the driver, which starts connecting.
     pub(crate) fn start(
         config: Config,
         branches: Branches,
@@ -63,7 +64,7 @@ impl Handle {
         Ok(Self { inputs })
     }
 
-    /// Asks. None if the driver is gone.
+    /// Sends a request and waits for the result. Returns `None` if the driver has stopped.
     pub(crate) async fn request(
         &self,
         message: Message,
@@ -79,7 +80,7 @@ impl Handle {
         told.await.ok()
     }
 
-    /// Asks, and does not wait for the answer.
+    /// Sends a request without waiting for the response.
     pub(crate) fn send(&self, message: Message) {
         let (tell, _) = oneshot::channel();
         let _ = self.inputs.send(Input::Request {
@@ -94,7 +95,7 @@ impl Handle {
     }
 }
 
-/// A connection's task.
+/// Handle to a connection's task.
 struct Link {
     number: u64,
     frames: mpsc::UnboundedSender<Framed>,
@@ -200,14 +201,14 @@ impl Driver {
                 if let Some(link) = self.links.get(&connection.server)
                     && link.number == connection.number
                 {
-                    // Of a connection that has just ended the state will be told.
+                    // If the connection has just closed, the state machine is notified separately.
                     let _ = link.frames.send((kind, id, message));
                 }
             }
             Output::Close(connection) => self.drop_link(connection),
             Output::Answer(ticket, result) => {
                 if let Some(tell) = self.waiting.remove(&ticket) {
-                    // Whoever asked may have stopped waiting.
+                    // The caller may have stopped waiting.
                     let _ = tell.send(result);
                 }
             }
@@ -270,7 +271,12 @@ impl Driver {
                 Count::NotConnected
             }
             Event::Late { server, id } => {
-                tracing::debug!(role, server, id, "an answer that nobody waits for");
+                tracing::debug!(
+                    role,
+                    server,
+                    id,
+                    "ignored a late response from a coordinator"
+                );
                 Count::Unexpected
             }
             Event::Held { server, end } => {
@@ -279,12 +285,17 @@ impl Driver {
                     server,
                     xid = end.xid,
                     branch = end.branch_id,
-                    "a branch is told again while it does what it was told, or too many are told"
+                    "did not start a branch commit or rollback: it is already in progress, or too many are"
                 );
                 Count::InVain
             }
             Event::Unexpected { server, message } => {
-                tracing::warn!(role, server, ?message, "not what a coordinator says");
+                tracing::warn!(
+                    role,
+                    server,
+                    ?message,
+                    "unexpected message from a coordinator"
+                );
                 Count::Unexpected
             }
         };

@@ -3,49 +3,49 @@ use std::time::Duration;
 use diwan_seata::{ExceptionCode, GlobalStatus};
 use thiserror::Error;
 
-/// Why a coordinator was not asked, or did not do what it was asked for.
+/// Error of a request to a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TxError {
-    /// There was no connection to any coordinator for so long; nothing was sent.
+    /// No coordinator was connected within the timeout. Nothing was sent.
     #[error("no coordinator was connected within {0:?}")]
     NotConnected(Duration),
-    /// Too many requests wait for their answers; nothing was sent.
-    #[error("{0} requests wait for a coordinator already")]
+    /// Too many requests are pending. Nothing was sent.
+    #[error("too many pending requests to the coordinator ({0})")]
     TooManyRequests(usize),
-    /// Something is too long for Seata's protocol; nothing was sent.
-    #[error("the {what} has {bytes} bytes, {limit} are the most")]
+    /// A value is too long for the Seata protocol. Nothing was sent.
+    #[error("{what} too long: {bytes} bytes, the maximum is {limit}")]
     TooLong {
-        /// What.
+        /// Name of the value.
         what: &'static str,
-        /// Its length.
+        /// Actual length, in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// Maximum length, in bytes.
         limit: usize,
     },
-    /// No answer in time: whether it was done is unknown.
-    #[error("the coordinator has not answered within {0:?}")]
+    /// No response arrived in time. The outcome is unknown.
+    #[error("the coordinator did not respond within {0:?}")]
     Timeout(Duration),
-    /// The connection ended before the answer: whether it was done is unknown.
-    #[error("the connection ended before the answer: {0}")]
+    /// The connection closed before the response arrived. The outcome is unknown.
+    #[error("the connection closed before the coordinator responded: {0}")]
     ConnectionLost(String),
-    /// The answer is to something else: whether it was done is unknown.
-    #[error("the coordinator answered something else: {0}")]
+    /// The response has the wrong type for the request. The outcome is unknown.
+    #[error("unexpected response from the coordinator: {0}")]
     UnexpectedAnswer(String),
-    /// The coordinator refuses; it has done nothing.
-    #[error("the coordinator refuses ({code}): {why}")]
+    /// The coordinator rejected the request and did not execute it.
+    #[error("the coordinator rejected the request ({code}): {why}")]
     Refused {
-        /// For programs.
+        /// Seata's exception code.
         code: ExceptionCode,
-        /// For people.
+        /// The coordinator's error message.
         why: String,
     },
-    /// The thread that holds the connections is gone: whether it was done is unknown.
+    /// The client's background task has stopped. The outcome is unknown.
     #[error("the client has stopped")]
     Stopped,
 }
 
 impl TxError {
-    /// Whether it is certain that the coordinator has not done what it was asked for.
+    /// Returns true if the coordinator certainly did not execute the request.
     pub fn was_not_executed(&self) -> bool {
         matches!(
             self,
@@ -57,86 +57,93 @@ impl TxError {
     }
 }
 
-/// Why a client cannot be set up as asked.
+/// Error returned when a transaction client or resource cannot be set up.
 #[derive(Debug, Error)]
 pub enum TxSetupError {
-    /// There is no address of a coordinator.
-    #[error("a client of transactions needs at least one coordinator's address")]
+    /// No coordinator address was given.
+    #[error("a transaction client needs at least one coordinator address")]
     NoCoordinator,
-    /// It is not `host:port`.
-    #[error("{0:?} is no address of a coordinator: host:port is needed")]
+    /// A coordinator address is not of the form `host:port`.
+    #[error("invalid coordinator address {0:?}: expected host:port")]
     Address(String),
-    /// A second one of the same name.
-    #[error("there is a resource {0:?} already")]
+    /// A resource with this name is already registered.
+    #[error("resource {0:?} is already registered")]
     Duplicate(String),
-    /// Names of resources travel in one text, separated by commas.
-    #[error("{0:?} is no name of a resource: it is empty, too long or has a comma")]
+    /// The resource name is invalid. Names cannot contain commas, because they are sent as a
+    /// comma-separated list.
+    #[error(
+        "invalid resource name {0:?}: it is empty, exceeds the length limit or contains a comma"
+    )]
     Resource(String),
-    /// The client of the process was installed before.
-    #[error("this process has a client of transactions already")]
+    /// A process-wide client is already installed.
+    #[error("a transaction client is already installed in this process")]
     Installed,
-    /// The threads that hold connections cannot be had.
-    #[error("threads for connections: {0}")]
+    /// The network worker threads could not be started.
+    #[error("failed to start the network worker threads: {0}")]
     Io(#[from] std::io::Error),
 }
 
-/// Why work that was to be a transaction, or part of one, is not.
+/// Error of running work in a global transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TransactionError {
     /// No client was installed: see [`TxClient::install`](crate::TxClient::install).
-    #[error("there is no client of transactions in this process: call TxClient::install")]
+    #[error("no transaction client is installed in this process: call TxClient::install")]
     NoClient,
-    /// [`Propagation::Never`](crate::Propagation::Never) inside of a transaction; the work was not begun.
-    #[error("{name} must not run in a transaction, and is in {xid}")]
+    /// Work with [`Propagation::Never`](crate::Propagation::Never) was called inside a transaction.
+    /// The work was not started.
+    #[error("{name} must not run in a transaction, but was called in {xid}")]
     InTransaction {
-        /// Of the work.
+        /// Name of the transactional work.
         name: String,
-        /// The transaction.
+        /// ID of the enclosing transaction.
         xid: String,
     },
-    /// [`Propagation::Mandatory`](crate::Propagation::Mandatory) outside of one; the work was not begun.
-    #[error("{0} must run in a transaction, and is in none")]
+    /// Work with [`Propagation::Mandatory`](crate::Propagation::Mandatory) was called outside a
+    /// transaction. The work was not started.
+    #[error("{0} must run in a transaction, but was called outside one")]
     NotInTransaction(String),
-    /// The transaction did not begin; the work was not begun.
+    /// The transaction could not be begun. The work was not started.
     #[error("the transaction did not begin: {0}")]
     Begin(TxError),
-    /// The work is done, but the transaction was too late and is rolled back.
+    /// The work succeeded, but the transaction timed out and is rolled back.
     #[error("transaction {xid} took too long and is rolled back ({status})")]
     TimedOut {
-        /// The transaction.
+        /// ID of the transaction.
         xid: String,
-        /// Where it is.
+        /// Status of the transaction.
         status: GlobalStatus,
     },
-    /// The work is done, but somebody else has decided that the transaction is rolled back.
-    #[error("transaction {xid} is not committed but {status}")]
+    /// The work succeeded, but another party decided to roll the transaction back.
+    #[error("transaction {xid} was not committed: its status is {status}")]
     RolledBack {
-        /// The transaction.
+        /// ID of the transaction.
         xid: String,
-        /// Where it is.
+        /// Status of the transaction.
         status: GlobalStatus,
     },
-    /// The work is done, and the coordinator knows the transaction no more: whether it was committed or rolled back is unknown.
+    /// The work succeeded, but the coordinator's status does not show whether the transaction
+    /// committed. Typically, the coordinator no longer has a record of it.
     #[error("transaction {xid} is {status}: whether it was committed is unknown")]
     Unknown {
-        /// The transaction.
+        /// ID of the transaction.
         xid: String,
-        /// Where it is.
+        /// Status of the transaction.
         status: GlobalStatus,
     },
-    /// The work is done, and the coordinator could not be asked to commit: the transaction is committed if it was heard, and rolled back
-    /// when its time is over if it was not.
-    #[error("whether transaction {xid} is committed is unknown: {error}")]
+    /// The work succeeded, but the commit request failed. The transaction commits if the
+    /// coordinator received the request, and is otherwise rolled back at its timeout.
+    #[error("the outcome of transaction {xid} is unknown: {error}")]
     Commit {
-        /// The transaction.
+        /// ID of the transaction.
         xid: String,
-        /// What happened at last.
+        /// Error of the last commit attempt.
         error: TxError,
     },
 }
 
 impl TransactionError {
-    /// Whether it is certain that the work's transaction is not committed and never will be; it may not have begun.
+    /// Returns true if the transaction is certainly not committed and never will be. This includes
+    /// a transaction that never began.
     pub fn was_not_committed(&self) -> bool {
         !matches!(self, Self::Unknown { .. } | Self::Commit { .. })
     }

@@ -1,21 +1,21 @@
-//! The transaction in the headers of HTTP, whatever library has them.
+//! Propagation of the xid in HTTP headers, independent of any HTTP library.
 //!
-//! The original's clients and servers use the same header.
-//! Source: apache/incubator-seata:integration/http/src/main/java/org/apache/seata/integration/http/
+//! Seata's clients and servers use the same header. Source:
+//! apache/incubator-seata:integration/http/src/main/java/org/apache/seata/integration/http/
 //! {TransactionPropagationInterceptor,AbstractHttpExecutor}.java.
 
 use crate::current_xid;
 
-/// Name of the header. Java spells it `TX_XID`; names of headers are the same in either case.
+/// Name of the xid header. Java spells it `TX_XID`, but header names are case-insensitive.
 pub const XID_HEADER: &str = "tx_xid";
 
-/// The header that a request of the running work is to have, if the work is part of a transaction.
+/// Returns the header to add to an outgoing request, or `None` outside a transaction.
 pub fn header() -> Option<(&'static str, String)> {
     Some((XID_HEADER, current_xid()?))
 }
 
-/// The transaction that a request came in, by its headers: names in either case, values as bytes. For
-/// [`in_transaction`](crate::in_transaction).
+/// Extracts the xid from a request's headers, for use with
+/// [`in_transaction`](crate::in_transaction). Names are matched case-insensitively.
 pub fn xid_of<'h>(headers: impl IntoIterator<Item = (&'h str, &'h [u8])>) -> Option<String> {
     let mut headers = headers.into_iter();
     let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(XID_HEADER))?;

@@ -1,10 +1,14 @@
-//! Distributed transactions for an application: Seata's transaction manager (TM) and resource manager (RM), over Seata's RPC to a
-//! coordinator, Diwan's or the original's.
+//! Distributed transactions for applications. This crate implements Seata's transaction manager
+//! (TM) and resource manager (RM), and works with Diwan and Seata coordinators.
 //!
-//! A [`TxClient`] keeps the connections. [`Transactional`] runs work as a transaction, or as part of the one that it is called in;
-//! [`current_xid`] says which, and [`XidFilter`] and [`http`] carry it to other services. A [`TccAction`] is a branch that is tried,
-//! then committed or rolled back; a [`fence`] keeps its steps in order whatever the network does. What is sent when is decided in
-//! `state/`, which knows no clock and no socket.
+//! Start with [`TxClient`], which maintains the connections, and [`Transactional`], which runs work
+//! in a new or existing transaction. [`current_xid`] returns the current transaction, and
+//! [`XidFilter`] and [`http`] propagate it to other services.
+//!
+//! A [`TccAction`] is a branch that is tried and then committed or rolled back. A [`fence`]
+//! protects it against duplicate and out-of-order operations.
+//!
+//! The protocol state machine is in `state/`. It uses no clock and no socket.
 
 #![warn(missing_docs)]
 

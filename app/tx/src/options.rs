@@ -5,36 +5,41 @@ use diwan_seata::Identify;
 use crate::TxSetupError;
 use crate::state::{Config, Role};
 
-/// What coordinators are told of the client's version: from 1.5 on they may batch answers, and from 2.0 on they have the usual form.
+/// Seata version reported to coordinators. From 1.5 on they may batch responses, and from 2.0 on
+/// they use the current message format.
 const VERSION: &str = "2.0.0";
 
-/// How a [`TxClient`](crate::TxClient) works. Times are the original's where it has them.
+/// Options of a [`TxClient`](crate::TxClient). The default timeouts match Seata's, where it has an
+/// equivalent.
 #[derive(Clone, Debug)]
 pub struct TxOptions {
-    /// Coordinators: `host:port` each. Connections are kept to all of them.
+    /// Coordinator addresses (`host:port`). The client stays connected to all of them.
     pub coordinators: Vec<String>,
-    /// This application. A branch is told its end by a process of the same application.
+    /// Application name. The coordinator sends a branch's commit or rollback to a process of the
+    /// same application.
     pub application: String,
-    /// The group of transactions that it is in; coordinators only show it.
+    /// Transaction service group. Coordinators only display it.
     pub group: String,
-    /// A request is given up after this. It waits for a connection in this time, too.
+    /// Timeout of a request, including the wait for a connection.
     pub request_timeout: Duration,
-    /// A connection is given up that is not made, or not accepted, within this.
+    /// Timeout for establishing a connection, and for the coordinator to accept the registration.
     pub connect_timeout: Duration,
-    /// A ping follows when nothing was sent for so long.
+    /// Idle time after which the client sends a heartbeat.
     pub ping_after: Duration,
-    /// A connection over which nothing came for so long is made anew.
+    /// Time without incoming data after which the client reconnects.
     pub silent_max: Duration,
-    /// Requests on their way or waiting; more fail with [`TxError::TooManyRequests`](crate::TxError::TooManyRequests).
+    /// Maximum number of pending requests. Further requests fail with
+    /// [`TxError::TooManyRequests`](crate::TxError::TooManyRequests).
     pub requests_max: usize,
-    /// Branches that are being committed or rolled back; of more the coordinator is told to ask again.
+    /// Maximum number of concurrent branch commits and rollbacks. The coordinator must retry any
+    /// beyond this limit.
     pub orders_max: usize,
-    /// How often the coordinator is asked to commit or to roll back until it has answered.
+    /// Maximum number of attempts for a global commit or rollback request.
     pub end_attempts: u32,
 }
 
 impl TxOptions {
-    /// The defaults for an application and its coordinators.
+    /// Returns the default options for an application and its coordinators.
     pub fn new<A: Into<String>>(
         application: impl Into<String>,
         coordinators: impl IntoIterator<Item = A>,

@@ -2,10 +2,12 @@ use diwan_rpc::client::{CallInfo, ClientFilter};
 
 use crate::context::{KEY_BRANCH_TYPE, KEY_XID, current};
 
-/// Tells the servers of a consumer's calls which transaction they are part of, under the keys of Seata's own filter for SOFARPC. A
-/// server needs no filter: [`current_xid`](crate::current_xid) reads the request that is being handled.
+/// A client filter that propagates the current transaction to the called service, with the same
+/// keys as Seata's SOFARPC filter. Servers need no filter, because
+/// [`current_xid`](crate::current_xid) reads the request being handled.
 ///
-/// Source: apache/incubator-seata:integration/sofa-rpc/src/main/java/org/apache/seata/integration/sofa/rpc/
+/// Source:
+/// apache/incubator-seata:integration/sofa-rpc/src/main/java/org/apache/seata/integration/sofa/rpc/
 /// TransactionContextConsumerFilter.java. Java reads header entries as properties of the request
 /// (sofastack/sofa-rpc:remoting/remoting-bolt/src/main/java/com/alipay/sofa/rpc/codec/bolt/SofaRpcSerialization.java).
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,4 +1,4 @@
-//! Branches that are tried, then committed or rolled back.
+//! TCC (try, confirm, cancel) branches.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,45 +22,47 @@ use crate::{TxClient, TxError, TxSetupError, data};
 /// A branch of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Branch {
-    /// The transaction.
+    /// ID of the global transaction.
     pub xid: String,
-    /// Its number.
+    /// ID of the branch.
     pub id: i64,
     /// The action's name.
     pub resource: String,
 }
 
-/// An action of three steps. `prepare` sets aside what is needed, so that `commit` cannot fail for a reason of the business, and
-/// `rollback` gives it back.
+/// A TCC action with three steps. `prepare` reserves resources so that `commit` cannot fail for a
+/// business reason, and `rollback` releases them.
 ///
-/// The coordinator repeats `commit` and `rollback` until one is `Ok`. `rollback` may come before `prepare`, or without it, and `prepare`
-/// after it: a [`fence`](crate::fence) sorts that out.
+/// The coordinator retries `commit` or `rollback` until it returns `Ok`. `rollback` can arrive
+/// before `prepare` or without it. Use a [`fence`](crate::fence) to handle these cases.
 pub trait TccAction: Send + Sync + 'static {
-    /// What all three steps are given. It travels as JSON, field by field: a struct, a map, or `()`.
+    /// Arguments of all three steps. They are sent as a JSON object, so the type must be a struct,
+    /// a map or `()`.
     type Arguments: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// What `prepare` gives.
+    /// Return value of `prepare`.
     type Prepared: Send;
-    /// Why a step is not done.
+    /// Error type of all three steps.
     type Error: Display + Send;
 
-    /// Its name, the same in all processes that can commit and roll back its branches, and no other action's.
+    /// Returns the action's unique name. It must be the same in every process that can commit or
+    /// roll back the action's branches.
     fn name(&self) -> &str;
 
-    /// Tries. On an error the caller is to let the transaction be rolled back.
+    /// Reserves the resources (phase one). On an error, the caller must roll the transaction back.
     fn prepare(
         &self,
         branch: &Branch,
         arguments: &Self::Arguments,
     ) -> impl Future<Output = Result<Self::Prepared, Self::Error>> + Send;
 
-    /// Does what was tried. It is told again after an error.
+    /// Applies the reservation. The coordinator retries after an error.
     fn commit(
         &self,
         branch: &Branch,
         arguments: Self::Arguments,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Undoes what was tried, if it was. It is told again after an error.
+    /// Releases the reservation, if one was made. The coordinator retries after an error.
     fn rollback(
         &self,
         branch: &Branch,
@@ -68,21 +70,21 @@ pub trait TccAction: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
-/// Why an action was not tried, or its try has failed: the transaction is to be rolled back.
+/// Error of a TCC action's first phase. The caller must roll the transaction back.
 #[derive(Debug, Error)]
 pub enum PrepareError<E> {
-    /// The caller is in no transaction.
-    #[error("{0} is tried in no transaction")]
+    /// The caller is not in a transaction.
+    #[error("TCC action {0} was called outside a transaction")]
     NotInTransaction(String),
-    /// The arguments cannot be written as an object of JSON.
-    #[error("arguments of {resource}: {problem}")]
+    /// The arguments cannot be serialized as a JSON object.
+    #[error("invalid arguments for {resource}: {problem}")]
     Arguments {
-        /// The action.
+        /// Name of the action.
         resource: String,
-        /// What is wrong.
+        /// Description of the problem.
         problem: String,
     },
-    /// The coordinator has not taken the branch, or nobody knows; it was not tried.
+    /// Registering the branch failed or its outcome is unknown. `prepare` was not called.
     #[error("the branch was not registered: {0}")]
     Register(TxError),
     /// The action's own error.
@@ -90,7 +92,7 @@ pub enum PrepareError<E> {
     Prepare(E),
 }
 
-/// An action that was offered to the coordinator.
+/// Handle to a TCC action that is registered with the coordinator.
 pub struct Tcc<A> {
     client: TxClient,
     action: Arc<A>,
@@ -110,15 +112,17 @@ impl<A: TccAction> Tcc<A> {
         Self { client, action }
     }
 
-    /// The action.
+    /// Returns the underlying action.
     pub fn action(&self) -> &A {
         &self.action
     }
 
-    /// Registers a branch of the [current transaction](crate::current_xid), then tries the action.
+    /// Registers a branch in the [current transaction](crate::current_xid), then runs the action's
+    /// `prepare` step.
     ///
     /// # Errors
-    /// Why it was not tried, or what its try came to.
+    ///
+    /// Fails if the branch cannot be registered or the action returns an error.
     pub async fn prepare(
         &self,
         arguments: &A::Arguments,
@@ -151,16 +155,16 @@ impl<A: TccAction> Tcc<A> {
 }
 
 type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
-/// Commits a branch, or rolls it back, given its data.
+/// Commits (true) or rolls back (false) a branch, given its application data.
 type End = Box<dyn Fn(bool, Branch, &str) -> Work + Send + Sync>;
 
-/// An action, whatever its type, and where its steps run.
+/// A type-erased action and the runtime on which its steps run.
 struct Resource {
     end: End,
     runtime: Option<Runtime>,
 }
 
-/// The actions of a client, by their names.
+/// A client's actions, by name.
 #[derive(Clone, Default)]
 pub(crate) struct Resources(Arc<Mutex<BTreeMap<String, Arc<Resource>>>>);
 
@@ -178,8 +182,8 @@ impl Resources {
         let end = move |commit, branch: Branch, data: &str| -> Work {
             let (action, arguments) = (action.clone(), data::read(data));
             Box::pin(async move {
-                let arguments =
-                    arguments.map_err(|why| format!("what it was to be told: {why}"))?;
+                let arguments = arguments
+                    .map_err(|why| format!("invalid application data of the branch: {why}"))?;
                 let done = if commit {
                     action.commit(&branch, arguments).await
                 } else {
@@ -196,7 +200,7 @@ impl Resources {
         Ok(())
     }
 
-    /// What carries out the coordinator's orders.
+    /// Returns the function that executes the coordinator's commit and rollback requests.
     pub(crate) fn branches(&self) -> Branches {
         let resources = self.clone();
         Arc::new(move |commit, end| {
@@ -207,13 +211,17 @@ impl Resources {
     }
 }
 
-/// Answers as the original does: what is thrown, refused or cannot be read is told again; of an action that is not here it says so.
-/// Source: apache/incubator-seata:tcc/src/main/java/org/apache/seata/rm/tcc/TCCResourceManager.java.
+/// Commits or rolls back a branch and builds the response as Seata does. Errors, panics and invalid
+/// data are retryable, and an unknown action is reported as a failure. Source:
+/// apache/incubator-seata:tcc/src/main/java/org/apache/seata/rm/tcc/TCCResourceManager.java.
 async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd) -> BranchEnded {
     let (xid, branch_id) = (&end.xid, end.branch_id);
     let Some(resource) = resource else {
-        let why = format!("there is no TCC resource {:?} here", end.resource_id);
-        tracing::error!(xid, branch_id, why, "a branch is told what cannot be done");
+        let why = format!(
+            "TCC resource {:?} is not registered in this process",
+            end.resource_id
+        );
+        tracing::error!(xid, branch_id, why, "cannot commit or roll back a branch");
         return failed(&end, commit, why);
     };
     let branch = Branch {
@@ -223,7 +231,7 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
     };
     let data = end.application_data.clone();
     let work_of = resource.clone();
-    // Made inside of the task, so that a panic there is noticed like any other.
+    // Create the future inside the task, so that a panic during its creation is also caught.
     let work = async move {
         let Some(place) = Tracer::global()
             .is_on()
@@ -260,12 +268,12 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
                 resource = end.resource_id,
                 commit,
                 why,
-                "a branch is to be told again"
+                "branch commit or rollback failed; the coordinator will retry"
             );
             retryable(commit)
         }
     };
-    tracing::debug!(xid, branch_id, resource = end.resource_id, %status, "a branch ends");
+    tracing::debug!(xid, branch_id, resource = end.resource_id, %status, "branch commit or rollback finished");
     BranchEnded {
         outcome: Outcome::SUCCESS,
         xid: end.xid,
@@ -278,7 +286,7 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
 mod tests {
     use super::*;
 
-    /// Commits what it is told, in the way that it is told.
+    /// A test action whose behaviour is selected by its `how` argument.
     struct Told;
 
     #[derive(Serialize, serde::Deserialize)]

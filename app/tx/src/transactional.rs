@@ -1,4 +1,5 @@
-//! Work as a transaction. Source: apache/incubator-seata:tm/src/main/java/org/apache/seata/tm/api/TransactionalTemplate.java.
+//! Runs work in a global transaction. Source:
+//! apache/incubator-seata:tm/src/main/java/org/apache/seata/tm/api/TransactionalTemplate.java.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -15,26 +16,26 @@ use diwan_trace::traced_recorded;
 use crate::context::{current_xid, in_branch, outside};
 use crate::{TransactionError, TxClient};
 
-/// What work has to do with the transaction that it is called in.
+/// Specifies how transactional work relates to an enclosing transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// It takes part, or begins one if there is none.
+    /// Joins the current transaction, or begins one if there is none.
     #[default]
     Required,
-    /// It begins one of its own.
+    /// Always begins a new transaction.
     RequiresNew,
-    /// It takes part if there is one.
+    /// Joins the current transaction, or runs without one if there is none.
     Supports,
-    /// It never takes part.
+    /// Always runs outside any transaction.
     NotSupported,
-    /// It refuses to be called in one.
+    /// Fails if there is a current transaction.
     Never,
-    /// It refuses to be called outside of one.
+    /// Joins the current transaction, and fails if there is none.
     Mandatory,
 }
 
 impl Propagation {
-    /// All of them.
+    /// All propagation modes.
     pub const ALL: [Self; 6] = [
         Self::Required,
         Self::RequiresNew,
@@ -44,7 +45,7 @@ impl Propagation {
         Self::Mandatory,
     ];
 
-    /// As the original has it, in small letters.
+    /// Returns Seata's name for this mode, in lower case.
     pub fn name(self) -> &'static str {
         match self {
             Self::Required => "required",
@@ -63,23 +64,23 @@ impl FromStr for Propagation {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut all = Self::ALL.into_iter();
         let found = all.find(|one| one.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("{text:?} is no propagation"))
+        found.ok_or_else(|| format!("unknown propagation mode {text:?}"))
     }
 }
 
-/// How work is a transaction.
+/// Settings for running work in a global transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transactional {
-    /// What the coordinator calls it.
+    /// Transaction name, as shown by the coordinator.
     pub name: String,
-    /// It is rolled back after this.
+    /// Timeout after which the transaction is rolled back.
     pub timeout: Duration,
-    /// What it has to do with the one that it is called in.
+    /// Behaviour inside an enclosing transaction.
     pub propagation: Propagation,
 }
 
 impl Transactional {
-    /// [`Propagation::Required`], and a minute, as in the original.
+    /// Returns Seata's defaults: [`Propagation::Required`] and a timeout of one minute.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -88,12 +89,15 @@ impl Transactional {
         }
     }
 
-    /// Does the work. If it begins a transaction, the transaction is committed when the work is `Ok`, and rolled back when it is `Err`,
-    /// panics or is no longer awaited; if it takes part in one, whoever has begun that one decides.
+    /// Runs `work` according to the propagation mode.
+    ///
+    /// If this call begins the transaction, `Ok` commits it, and an `Err`, a panic or cancellation
+    /// rolls it back. If it joins an existing transaction, the initiator decides the outcome. If a
+    /// rollback request fails, the coordinator rolls back at the timeout.
     ///
     /// # Errors
-    /// The work's own; or why it is not committed although the work is `Ok`. If it cannot be rolled back, the coordinator does it when its
-    /// time is over.
+    ///
+    /// Returns the error of `work`, or the reason why the transaction could not begin or commit.
     pub async fn run<T, E, F>(&self, client: &TxClient, work: F) -> Result<T, E>
     where
         F: Future<Output = Result<T, E>>,
@@ -164,7 +168,7 @@ impl Transactional {
     }
 }
 
-/// Work that is no longer awaited has not ended: its transaction is rolled back.
+/// Drop guard that rolls the transaction back if its work is cancelled.
 struct Unfinished<'c> {
     client: &'c TxClient,
     xid: Option<String>,
@@ -173,7 +177,7 @@ struct Unfinished<'c> {
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let Some(xid) = &self.xid {
-            tracing::warn!(xid, "the work of a transaction is no longer awaited");
+            tracing::warn!(xid, "the transaction's work was cancelled; rolling back");
             self.client.roll_back_behind(xid);
         }
     }
@@ -182,7 +186,7 @@ impl Drop for Unfinished<'_> {
 async fn unwound<F: Future>(work: F) -> Result<F::Output, Box<dyn Any + Send>> {
     let mut work = pin!(work);
     poll_fn(|cx| {
-        // It is not polled again after a panic.
+        // Unwind safety holds because the future is not polled again after a panic.
         match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
             Ok(poll) => poll.map(Ok),
             Err(panic) => std::task::Poll::Ready(Err(panic)),
@@ -195,13 +199,13 @@ async fn roll_back(client: &TxClient, xid: &str) -> Option<GlobalStatus> {
     match client.rollback(xid).await {
         Ok(status) => Some(status),
         Err(error) => {
-            tracing::warn!(xid, %error, "a transaction is rolled back only when its time is over");
+            tracing::warn!(xid, %error, "the rollback request failed; the coordinator will roll back at the transaction's timeout");
             None
         }
     }
 }
 
-/// What the coordinator's answer to a commit means.
+/// Converts the coordinator's response to a commit into a result.
 fn committed(
     xid: &str,
     answer: Result<GlobalStatus, crate::TxError>,

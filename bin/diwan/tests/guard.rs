@@ -334,7 +334,7 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     until("nobody is told why", || {
         call();
         let (_, why, _) = ask(&["guard", "explain", "pay"]);
-        why.contains("at most 0 calls a second")
+        why.contains("at most 0 calls per second")
     });
     let (_, top, _) = ask(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);

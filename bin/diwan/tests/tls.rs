@@ -303,7 +303,10 @@ async fn tls_only_rejects_plaintext_on_every_port_whose_clients_have_tls() {
     // The node's own trace exporter has had time to connect, and it is not among the rejected.
     node.until_rejected("plaintext", TLS_PORTS.len() + 1).await;
     let logged = node.server.logged();
-    assert!(!logged.contains("no spans for this node"), "{logged}");
+    assert!(
+        !logged.contains("failed to export spans to the node"),
+        "{logged}"
+    );
 }
 
 #[tokio::test]

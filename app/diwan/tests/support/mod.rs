@@ -1,4 +1,4 @@
-//! A service with every kind of method, and a raw connection to a server.
+//! Test support: a service with every kind of method, and a raw connection to a server.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -14,7 +14,6 @@ use diwan::Hessian;
 use diwan::net::bolt::{Client, ClientOptions, OwnedFrame};
 use diwan::rpc::{ConsumerOptions, Context, Server, ServerBuilder, ServiceClient};
 
-/// An argument with fields.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.x.Person")]
 pub struct Person {
@@ -22,7 +21,7 @@ pub struct Person {
     pub age: i32,
 }
 
-/// The declared exception.
+/// The exception that `Hello::fail` declares.
 #[derive(Clone, Debug, PartialEq, Hessian)]
 #[hessian(class = "com.x.HelloException", throwable)]
 pub struct HelloException {
@@ -37,7 +36,7 @@ impl std::fmt::Display for HelloException {
     }
 }
 
-/// Every kind of method.
+/// A test service with every kind of method.
 #[diwan::service(interface = "com.x.Hello", version = "1.0")]
 pub trait Hello {
     async fn say(&self, name: String) -> String;
@@ -50,7 +49,7 @@ pub trait Hello {
     async fn note(&self, text: String);
     async fn notes(&self) -> i32;
     fn block(&self, ms: i64) -> i64;
-    /// What the current context says.
+    /// Returns values from the current call context.
     async fn context(&self, baggage: String) -> Vec<String>;
     #[rpc(name = "overloaded")]
     async fn overloaded_one(&self, text: String) -> String;
@@ -58,7 +57,7 @@ pub trait Hello {
     async fn overloaded_two(&self, text: String, number: i32) -> String;
 }
 
-/// Its implementation; `name` tells instances apart.
+/// Implementation of `Hello`. `name` distinguishes instances.
 #[derive(Default)]
 pub struct HelloService {
     pub name: String,
@@ -146,12 +145,12 @@ pub fn client(server: &Server) -> HelloClient {
     HelloClient::direct(&url(server), ConsumerOptions::default()).unwrap()
 }
 
-/// Sends whole frames as a test wants them and gets the answers.
+/// A connection that sends raw frames and returns the responses.
 pub struct Raw(Arc<Client>);
 
 impl Raw {
     pub fn connect(addr: SocketAddr) -> Self {
-        // A trace, so that consumers' shared connections are not these.
+        // Open a dedicated connection instead of one that consumers share.
         Self(Arc::new(
             Client::connect(addr, ClientOptions::default()).unwrap(),
         ))

@@ -3,13 +3,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use diwan_bolt::HeaderMap;
 use diwan_sofarpc::names::RESPONSE_BAGGAGE;
 
-/// What the server of a call gave back besides its answer. Clones share it: one goes into the
-/// [`CallOptions`](super::CallOptions), another is read when the call has ended.
+/// Receives the baggage that a server returns with its response.
+///
+/// Clones share the same storage. Put one clone in the [`CallOptions`](super::CallOptions) and read
+/// another after the call.
 #[derive(Clone, Debug, Default)]
 pub struct ResponseBaggage(Arc<Mutex<Vec<(String, String)>>>);
 
 impl ResponseBaggage {
-    /// The item of this key that came with the last answer.
+    /// Returns the value of `key` in the latest response's baggage.
     pub fn get(&self, key: &str) -> Option<String> {
         let items = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         items
@@ -18,7 +20,7 @@ impl ResponseBaggage {
             .map(|(_, value)| value.clone())
     }
 
-    /// Takes the items of an answer's header.
+    /// Replaces the stored items with the baggage in a response header.
     pub(super) fn fill(&self, header: &[u8]) {
         let item = |(key, value): (&str, &str)| {
             let key = key.strip_prefix(RESPONSE_BAGGAGE)?.strip_prefix('.')?;

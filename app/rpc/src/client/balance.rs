@@ -9,45 +9,46 @@ use diwan_random::random;
 use super::endpoint::Endpoint;
 use super::ring::{POINTS, Ring};
 
-/// How the server of a call is chosen, by the names of the original.
+/// Load balancing strategy. The names follow SOFARPC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Balancer {
-    /// By chance, in proportion to the weights.
+    /// Weighted random choice.
     Random,
-    /// By chance among the servers of this host, if it has any.
+    /// Weighted random choice that prefers providers on the local host.
     LocalPref,
-    /// One after the other, for each method.
+    /// Round robin, with a separate position for each method.
     RoundRobin,
-    /// One after the other, each as often as its weight says.
+    /// Weighted round robin.
     WeightRoundRobin,
-    /// By the hash of the first argument.
+    /// Consistent hashing of the first argument.
     ConsistentHash,
-    /// By the hash of the first argument, in proportion to the weights.
+    /// Weighted consistent hashing of the first argument.
     WeightConsistentHash,
-    /// What the dynamic configuration says; random while there is none.
+    /// SOFARPC's `auto` strategy, which is selected by dynamic configuration. Currently the same as
+    /// `Random`.
     #[default]
     Auto,
 }
 
 impl Balancer {
-    /// Whether the choice depends on the first argument.
+    /// Returns true if the strategy hashes the first argument.
     pub(super) fn wants_key(self) -> bool {
         matches!(self, Self::ConsistentHash | Self::WeightConsistentHash)
     }
 }
 
-/// A balancer with what it remembers between calls of one consumer.
+/// Load balancer state of one consumer.
 #[derive(Default)]
 pub(super) struct Balance {
     turns: Mutex<HashMap<String, AtomicUsize>>,
     ring: Mutex<Option<(Vec<Member>, Arc<Ring>)>>,
 }
 
-/// A server on the ring: its name and how many points it has.
+/// A provider on the hash ring: its name and its number of points.
 type Member = (String, u32);
 
 impl Balance {
-    /// The server for a call of `method`; `candidates` is not empty.
+    /// Selects the provider for a call of `method`. `candidates` must not be empty.
     pub(super) fn select<'e>(
         &self,
         balancer: Balancer,
@@ -121,7 +122,8 @@ fn weights(candidates: &[Arc<Endpoint>], now: SystemTime) -> Vec<u32> {
         .collect()
 }
 
-/// The index that a random number falls on when each has its weight; all alike when there is no weight at all.
+/// Maps a random number to an index in proportion to `weights`. If all weights are zero, the choice
+/// is uniform.
 fn weighted(weights: &[u32], random: u64) -> usize {
     let total: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
     if total == 0 {
@@ -137,8 +139,10 @@ fn weighted(weights: &[u32], random: u64) -> usize {
     weights.len() - 1
 }
 
-/// The index of a turn when in each round the servers take turns until each has had as many as its weight: the first
-/// column holds everyone, the last only the heaviest
+/// Returns the index for `turn` in weighted round robin.
+///
+/// A cycle consists of passes over the providers, and each provider takes part in as many passes as
+/// its weight. The first pass includes all providers and the last only the heaviest
 /// (`sofastack/sofa-rpc:core-impl/client/.../WeightRoundRobinLoadBalancer.java`).
 fn in_turn(weights: &[u32], turn: usize) -> usize {
     let total: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
@@ -149,7 +153,7 @@ fn in_turn(weights: &[u32], turn: usize) -> usize {
     let mut sorted = weights.to_vec();
     sorted.sort_unstable();
     let mut level = 0;
-    // Between two neighbouring weights the columns are alike: skip them in one step.
+    // All passes between two adjacent weights are identical, so skip them in one step.
     for (lighter, &weight) in sorted.iter().enumerate() {
         let width = (sorted.len() - lighter) as u64;
         let block = width * u64::from(weight - level);
@@ -188,7 +192,7 @@ fn is_local(ip: IpAddr) -> bool {
         .get_or_init(Mutex::default)
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    // Only an address of this host can be bound.
+    // Binding succeeds only for an address of this host.
     *known
         .entry(ip)
         .or_insert_with(|| std::net::UdpSocket::bind((ip, 0)).is_ok())
@@ -209,7 +213,8 @@ mod tests {
         assert_eq!(weighted(&[0, 0], 3), 1);
     }
 
-    /// The order of the original for weights 1, 3, 2: columns of everyone, then of those with weight left.
+    /// Checks SOFARPC's order for weights 1, 3, 2: first all providers, then those with weight
+    /// remaining.
     #[test]
     fn weighted_turns_go_in_the_order_of_the_original() {
         let order: Vec<usize> = (0..12).map(|turn| in_turn(&[1, 3, 2], turn)).collect();

@@ -16,11 +16,14 @@ impl Wake for Unpark {
     }
 }
 
-/// Starts a call and hands its outcome to `callback`: the callback form of every client method, for callers without a
-/// runtime. The callback runs on a thread that carries connections and must not block.
+/// Starts a call and passes its result to `callback`. Works with any client method and needs no
+/// async runtime.
+///
+/// The callback runs on a network worker thread and must not block.
 ///
 /// # Errors
-/// When those threads cannot be started.
+///
+/// Fails if the worker threads cannot be started.
 pub fn callback<F>(call: F, callback: impl FnOnce(F::Output) + Send + 'static) -> io::Result<()>
 where
     F: Future + Send + 'static,
@@ -29,7 +32,8 @@ where
     Ok(())
 }
 
-/// Runs a future that needs a clock or a socket for somebody who may have no runtime; `None` when there is no thread for it.
+/// Runs a future that needs timers or sockets on a shared worker, because the caller may have no
+/// runtime. Returns `None` if no worker is available.
 pub(crate) async fn on_worker<T, F>(make: impl FnOnce() -> F + Send + 'static) -> Option<T>
 where
     T: Send + 'static,
@@ -41,8 +45,10 @@ where
     told.await.ok()
 }
 
-/// Waits for a call on a thread without a runtime: the synchronous form of every client method. Not to be used inside
-/// of async code, whose thread it would block.
+/// Blocks the current thread until a call completes. Works with any client method and needs no
+/// async runtime.
+///
+/// Do not use it in async code, where it would block the executor's thread.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut cx = Context::from_waker(&waker);

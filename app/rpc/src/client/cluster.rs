@@ -1,4 +1,4 @@
-//! The path of an outgoing call: filters, choice of the server, sending, judging, trying again.
+//! The path of an outgoing call: filters, provider selection, sending, fault tolerance and retries.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,24 +25,24 @@ use crate::phase_timings::PhaseTimings;
 use crate::trace::Traced;
 use crate::{Context, ErrorKind, RpcError, SetupError};
 
-/// A consumer's state.
+/// Shared state of a consumer.
 pub(super) struct Inner {
     pub(super) service: String,
     options: ConsumerOptions,
     selection: Selection,
 }
 
-/// One call, whatever its types.
+/// A type-erased outgoing call.
 struct Outgoing<'a> {
     info: CallInfo<'a>,
     options: &'a CallOptions,
     codec: u8,
-    /// What consistent hashing goes by.
+    /// Key for consistent hashing.
     key: String,
-    /// What limits know it by.
+    /// The guard resources that limit this call.
     resources: Arc<Resources>,
     arguments: Arguments,
-    /// Writes the request into a frame of the given head.
+    /// Encodes the request as a frame with the given head.
     write: &'a Write<'a>,
 }
 
@@ -96,7 +96,7 @@ impl Inner {
         self.oneway(&outgoing.map_err(failed)?).map_err(failed)
     }
 
-    /// A call of a typed method.
+    /// Prepares a call of a typed method.
     fn outgoing<'a, A, T, E>(
         &'a self,
         method: &'a ClientMethod<A, T, E>,
@@ -165,7 +165,7 @@ impl Inner {
             let value = |decoder: &mut Decoder<'_>| decoder.value().map(Value::into_owned);
             let exception = |decoder: &mut Decoder<'_>| Throwable::decode(decoder);
             read(frame, self.options.hessian, value, exception, |_| {
-                Err("it is not Hessian".into())
+                Err("the response is not in Hessian format".into())
             })
         };
         let answered = self.call(&outgoing, &read).await;
@@ -174,7 +174,7 @@ impl Inner {
             .into_result()
     }
 
-    /// The whole way of one call.
+    /// Executes a call: runs the filters and guard rules, makes the attempts, and records the span.
     async fn call<T, E>(
         &self,
         call: &Outgoing<'_>,
@@ -227,7 +227,7 @@ impl Inner {
         ))
     }
 
-    /// The header entries of a call, once every filter has let it pass.
+    /// Runs the client filters and returns the header entries for the request.
     fn before(&self, call: &Outgoing<'_>) -> Result<Entries, Failure> {
         let mut entries = carried(call.options);
         for filter in &self.options.filters {
@@ -237,7 +237,7 @@ impl Inner {
         Ok(entries)
     }
 
-    /// Attempts at one server after the other until one answers or the policy says stop.
+    /// Tries providers in turn until one responds or the retry policy is exhausted.
     async fn attempts<T, E>(
         &self,
         call: &Outgoing<'_>,
@@ -260,7 +260,7 @@ impl Inner {
             timings.end(|details| &mut details.selection);
             let endpoint = match (selected, last) {
                 (Ok(endpoint), _) => endpoint,
-                // Nobody is left to try: what the last one said is of more use.
+                // If no provider is left, the previous attempt's error is more informative.
                 (Err(_), Some(failure)) | (Err(failure), None) => return Err(failure),
             };
             let addr = endpoint.provider.addr;
@@ -274,8 +274,9 @@ impl Inner {
                 Ok(answered) => return Ok((addr, answered)),
                 Err(failure) => failure.at(addr),
             };
-            // Never sent is free to try elsewhere. So is one busy answer, which every stopping server gives; more of
-            // them would add load where there is too much already.
+            // A request that was never sent does not count as a retry. Neither does the first busy
+            // response, which every stopping server sends. Further free retries would add load to
+            // overloaded servers.
             let free = match failure.kind {
                 ErrorKind::NoProvider => failover,
                 ErrorKind::Busy => {
@@ -293,7 +294,7 @@ impl Inner {
                 retries_left -= 1;
             }
             let (service, method, reason) = (&self.service, call.info.method, &failure.message);
-            tracing::debug!(service, method, %addr, reason, "trying again");
+            tracing::debug!(service, method, %addr, reason, "retrying the call");
             tried.push(endpoint);
             last = Some(failure);
         }
@@ -333,7 +334,7 @@ impl Inner {
         answered
     }
 
-    /// How the call reaches the server.
+    /// Records the routing and connection details for the digest log.
     fn tell_way(&self, peer: &Peer, timings: &mut PhaseTimings) {
         timings.tell(|details| {
             details.route = if self.selection.is_discovered() {
@@ -341,7 +342,7 @@ impl Inner {
             } else {
                 "DIRECT"
             };
-            // A call that has to wait for its connection does not know how long.
+            // The connection time is unknown if the call still has to wait for the connection.
             let is_connected = peer.state() == PeerState::Connected;
             details.connection = is_connected.then_some(Duration::ZERO);
             details.local = peer.local_addr();
@@ -351,7 +352,8 @@ impl Inner {
 
     fn oneway(&self, call: &Outgoing<'_>) -> Result<(), Failure> {
         if self.selection.awaits_first_list().is_some() {
-            let why = "no list of servers has come yet, and a oneway call does not wait";
+            let why =
+                "the provider list has not arrived yet, and a oneway call does not wait for it";
             return Err(Failure::new(ErrorKind::NoList, why));
         }
         let began_ns = diwan_call::now_ns();
@@ -372,7 +374,7 @@ impl Inner {
         sent.map(drop)
     }
 
-    /// To whom it was sent.
+    /// Sends a oneway request and returns the provider's address.
     fn send_oneway(
         &self,
         call: &Outgoing<'_>,
@@ -433,9 +435,11 @@ impl Inner {
         }
     }
 
-    /// The time of an attempt: the call's, the consumer's, the provider's or the default one, in this order
-    /// (sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/client/AbstractCluster.java, `resolveTimeout`), and not longer than
-    /// the caller of the current request waits.
+    /// Returns the timeout of one attempt, capped by the deadline of the request being handled.
+    ///
+    /// The order of precedence is call, consumer, provider, default
+    /// (sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/client/AbstractCluster.java,
+    /// `resolveTimeout`).
     fn time_left(&self, options: &CallOptions, provider: &Provider) -> Result<Duration, Failure> {
         let own = Some(self.options.timeout).filter(|timeout| *timeout != TIMEOUT_UNSET);
         let timeout = options.timeout.or(own).or_else(|| provider.timeout());
@@ -446,7 +450,7 @@ impl Inner {
         if left.is_zero() {
             return Err(Failure::new(
                 ErrorKind::Timeout,
-                "the deadline of the request being handled is over",
+                "the deadline of the request being handled has expired",
             ));
         }
         Ok(timeout.min(left))
@@ -460,7 +464,7 @@ impl Inner {
         }
         Err(Failure::new(
             ErrorKind::Codec,
-            format!("codec {codec} is not among the codecs of this service"),
+            format!("this service does not support codec {codec}"),
         ))
     }
 
@@ -471,8 +475,8 @@ impl Inner {
         }
     }
 
-    /// What consistent hashing goes by: the first argument as Java's `toString` gives it, where it is simple, else its
-    /// bytes.
+    /// Returns the consistent hashing key. For a string or integer, this is Java's `toString` of
+    /// the first argument. Otherwise it is the argument's bytes in hex.
     fn key_of(&self, encode: &dyn Fn(&mut Encoder<'_>)) -> String {
         if !self.options.balancer.wants_key() {
             return String::new();
@@ -493,7 +497,7 @@ impl Inner {
     }
 }
 
-/// The arguments, if a limit looks at them.
+/// Returns the call's arguments if a guard rule needs them, and an empty list otherwise.
 fn looked_at(resources: &Resources, count: usize, encode: &dyn Fn(&mut Encoder<'_>)) -> Arguments {
     if !resources.look_at_arguments() {
         return Arguments::default();
@@ -503,7 +507,7 @@ fn looked_at(resources: &Resources, count: usize, encode: &dyn Fn(&mut Encoder<'
     read_arguments(count, &mut Decoder::new(&bytes))
 }
 
-/// Waits until limits and breakers let a call begin.
+/// Checks the guard rules, and waits if a rule queues the call.
 async fn enter(
     guarded: &mut Guarded<Shared<Arc<Resources>>>,
     mut now_ns: u64,
@@ -511,7 +515,7 @@ async fn enter(
     loop {
         match guarded.ask(now_ns) {
             Ok(None) => return Ok(()),
-            // Whoever calls may have no clock that wakes it.
+            // Sleep on a worker, because the caller may have no runtime with timers.
             Ok(Some(wait)) => drop(on_worker(move || tokio::time::sleep(wait)).await),
             Err(refused) => {
                 let message = crate::guard::message(&refused);
@@ -522,7 +526,7 @@ async fn enter(
     }
 }
 
-/// How long the caller of the current request still waits.
+/// Returns the time remaining until the deadline of the request being handled.
 fn caller_waits() -> Option<Duration> {
     let deadline = Context::current()?.deadline()?;
     Some(deadline.saturating_duration_since(tokio::time::Instant::now()))
@@ -555,7 +559,8 @@ fn as_ms(timeout: Duration) -> i32 {
         .max(1)
 }
 
-/// Entries that the request being handled passes on, and the call's own baggage.
+/// Returns the header entries propagated from the current request, followed by the call's own
+/// baggage.
 fn carried(options: &CallOptions) -> Entries {
     let mut entries = Entries::new();
     if let Some(context) = Context::current() {

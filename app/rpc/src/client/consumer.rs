@@ -15,54 +15,58 @@ use super::{
 };
 use crate::{RpcError, SetupError};
 
-/// What to do when a call fails.
+/// Policy for handling a failed call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cluster {
-    /// Try other servers, as often as `retries` says; a request that never left is always tried elsewhere.
+    /// Retries on other providers, up to `retries` times. A request that was never sent is always
+    /// retried.
     #[default]
     Failover,
-    /// Fail at once.
+    /// Fails immediately, without a retry.
     Failfast,
 }
 
-/// Time of one attempt where nobody says another.
+/// Default timeout of one attempt.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
-/// What stands for it in [`ConsumerOptions`]: told apart by a nanosecond from the same time set on purpose.
+/// Sentinel value for an unset timeout in [`ConsumerOptions`]. The extra nanosecond distinguishes
+/// it from an explicit 3 s.
 pub(super) const TIMEOUT_UNSET: Duration = Duration::new(3, 1);
 
-/// How a service is called. Defaults are the original's.
+/// Options of a consumer. The defaults match SOFARPC.
 #[derive(Clone)]
 pub struct ConsumerOptions {
-    /// Version of the service; its type's own when empty.
+    /// Service version. If empty, a typed client uses the version from its service definition.
     pub version: String,
-    /// Part of the unique name that tells several services of one interface apart.
+    /// Unique ID, which distinguishes several services that have the same interface.
     pub unique_id: String,
-    /// Application called, for servers that look at it.
+    /// Name of the target application, sent in the request header.
     pub target_app: Option<String>,
-    /// Time of one attempt. Unless it is set, the provider's counts, if it publishes one, and otherwise 3 s.
+    /// Timeout of one attempt. If left at its default, the provider's published timeout applies, or
+    /// else 3 s.
     pub timeout: Duration,
     /// Failure policy.
     pub cluster: Cluster,
-    /// Further attempts after a busy server or a timeout. A call that timed out may have been carried out: only set
-    /// it where the service bears repetition.
+    /// Number of retries after a busy response or a timeout. A call that timed out may have been
+    /// executed, so set this only for idempotent services.
     pub retries: u32,
-    /// Choice of the server.
+    /// Load balancing strategy.
     pub balancer: Balancer,
-    /// Stay with one server while it is available.
+    /// Keeps using the same provider while it is available.
     pub sticky: bool,
-    /// Give fewer calls to servers that fail more than others.
+    /// Fault tolerance rule, which sends fewer calls to providers with a high error rate.
     pub tolerance: Option<ToleranceRule>,
-    /// Codec number: 1 Hessian, 11 protocol buffers, 12 JSON; the first that the service has when `None`.
+    /// Codec number: 1 for Hessian, 11 for Protocol Buffers, 12 for JSON. `None` selects the
+    /// service's first codec.
     pub codec: Option<u8>,
-    /// Tell the server how much of the time is left (`deadline.enable` of the original).
+    /// Sends the remaining time to the server (SOFARPC's `deadline.enable`).
     pub send_deadline: bool,
-    /// Connections: number, TLS, heartbeats, limits.
+    /// Connection options: count, TLS, heartbeats and limits.
     pub connection: ClientOptions,
-    /// Bounds of Hessian decoding.
+    /// Limits for Hessian decoding.
     pub hessian: Limits,
-    /// Before and after each call, in this order.
+    /// Filters that run around each call. `before` runs in list order and `after` in reverse order.
     pub filters: Vec<Arc<dyn ClientFilter>>,
-    /// Narrow the servers of each call, in this order.
+    /// Routers that restrict the providers of each call, applied in list order.
     pub routers: Vec<Arc<dyn Router>>,
 }
 
@@ -88,51 +92,54 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// What one call has of its own.
+/// Options of a single call.
 #[derive(Clone, Debug, Default)]
 pub struct CallOptions {
-    /// Time of one attempt, instead of the consumer's.
+    /// Timeout of one attempt. Overrides the consumer's timeout.
     pub timeout: Option<Duration>,
-    /// Only this server.
+    /// Restricts the call to the provider at this address.
     pub target: Option<SocketAddr>,
-    /// Baggage for the server and those it calls.
+    /// Baggage that is sent to the server and propagated to downstream calls.
     pub baggage: Vec<(String, String)>,
-    /// Takes the baggage that comes back with the answer.
+    /// Receives the baggage of the response.
     pub response_baggage: Option<ResponseBaggage>,
 }
 
-/// Calls one service. Cheap to clone; usable from any thread and any runtime.
+/// A client of one service. It is cheap to clone and works on any thread, with any runtime or none.
 #[derive(Clone)]
 pub struct Consumer {
     inner: Arc<Inner>,
 }
 
-/// Those of this process, by their services, for operators.
+/// All consumers in this process with their service names, for the actuator.
 static CONSUMERS: Mutex<Vec<(String, Weak<Inner>)>> = Mutex::new(Vec::new());
 
-/// A typed client made by `#[diwan::service]`.
+/// A typed client generated by `#[diwan::service]`.
 pub trait ServiceClient: Sized {
     /// Java interface of the service.
     const INTERFACE: &'static str;
     /// Version of the service.
     const VERSION: &'static str;
 
-    /// The client over a consumer of the service.
+    /// Creates the typed client from a consumer of the service.
     fn over(consumer: Consumer) -> Self;
 
-    /// A client of the servers at `urls`: one or several `bolt://host:port`, separated by commas.
+    /// Creates a client for fixed addresses. `urls` is a comma-separated list of
+    /// `bolt://host:port`.
     ///
     /// # Errors
-    /// When a URL is malformed.
+    ///
+    /// Fails if a URL is malformed.
     fn direct(urls: &str, options: ConsumerOptions) -> Result<Self, SetupError> {
         let options = with_version(options, Self::VERSION);
         Consumer::direct(Self::INTERFACE, urls, options).map(Self::over)
     }
 
-    /// A client of the servers that `discovery` tells.
+    /// Creates a client that gets its providers from `discovery`.
     ///
     /// # Errors
-    /// When the connections' threads cannot be started.
+    ///
+    /// Fails if the network worker threads cannot be started.
     fn discovered(discovery: &dyn Discovery, options: ConsumerOptions) -> Result<Self, SetupError> {
         let options = with_version(options, Self::VERSION);
         Consumer::discovered(Self::INTERFACE, discovery, options).map(Self::over)
@@ -147,10 +154,11 @@ fn with_version(mut options: ConsumerOptions, version: &str) -> ConsumerOptions 
 }
 
 impl Consumer {
-    /// A consumer of an interface at fixed addresses.
+    /// Creates a consumer of `interface` for the fixed addresses in `urls`.
     ///
     /// # Errors
-    /// When a URL is malformed.
+    ///
+    /// Fails if a URL is malformed.
     pub fn direct(
         interface: &str,
         urls: &str,
@@ -162,10 +170,11 @@ impl Consumer {
         Self::discovered(interface, &discovery, options)
     }
 
-    /// A consumer of an interface whose servers `discovery` tells.
+    /// Creates a consumer of `interface` that gets its providers from `discovery`.
     ///
     /// # Errors
-    /// When the connections' threads cannot be started.
+    ///
+    /// Fails if the network worker threads cannot be started.
     pub fn discovered(
         interface: &str,
         discovery: &dyn Discovery,
@@ -186,14 +195,14 @@ impl Consumer {
         Ok(Self { inner })
     }
 
-    /// The unique names of the services that this process has consumers of.
+    /// Returns the unique names of all services that this process consumes.
     pub fn services() -> BTreeSet<String> {
         let all = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
         let living = all.iter().filter(|(_, inner)| inner.strong_count() > 0);
         living.map(|(service, _)| service.clone()).collect()
     }
 
-    /// Unique name of the service.
+    /// Returns the unique name of the service.
     pub fn service(&self) -> &str {
         &self.inner.service
     }
@@ -201,7 +210,8 @@ impl Consumer {
     /// Calls a method.
     ///
     /// # Errors
-    /// What the method throws, or why it could not be called.
+    ///
+    /// Returns the exception that the method threw, or the reason why the call failed.
     pub async fn call<A: Sync, T, E>(
         &self,
         method: &ClientMethod<A, T, E>,
@@ -211,10 +221,11 @@ impl Consumer {
             .await
     }
 
-    /// Calls a method with options of its own.
+    /// Calls a method with per-call options.
     ///
     /// # Errors
-    /// What the method throws, or why it could not be called.
+    ///
+    /// Returns the exception that the method threw, or the reason why the call failed.
     pub async fn call_with<A: Sync, T, E>(
         &self,
         method: &ClientMethod<A, T, E>,
@@ -224,10 +235,12 @@ impl Consumer {
         self.inner.call_typed(method, &arguments, options).await
     }
 
-    /// Sends a request that is never answered.
+    /// Sends a oneway request, which has no response. `Ok` does not mean that the server received
+    /// it.
     ///
     /// # Errors
-    /// When no server is known or the arguments cannot be written. Success says nothing about the server.
+    ///
+    /// Fails if no provider is available or the arguments cannot be encoded.
     pub fn oneway<A: Sync, T, E>(
         &self,
         method: &ClientMethod<A, T, E>,
@@ -237,11 +250,12 @@ impl Consumer {
         self.inner.oneway_typed(method, &arguments, options)
     }
 
-    /// Calls a method by name with dynamic values: generic invocation. `signatures` are Java's, one for each
-    /// argument; the Java server compares them literally.
+    /// Calls a method by name with dynamically typed values (generic invocation). `signatures`
+    /// holds the Java type of each argument, which a Java server matches exactly.
     ///
     /// # Errors
-    /// The exception that the method throws, or why it could not be called.
+    ///
+    /// Returns the exception that the method threw, or the reason why the call failed.
     pub async fn generic(
         &self,
         method: &str,

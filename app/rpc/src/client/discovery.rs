@@ -7,26 +7,29 @@ use tokio::sync::watch;
 use super::Provider;
 use crate::SetupError;
 
-/// Tells a consumer which servers offer a service, now and whenever it changes. A registry implements it.
+/// A source of provider lists for consumers. Registry clients implement this trait.
 pub trait Discovery: Send + Sync + 'static {
-    /// The providers of a service by its unique name; the list changes under the receiver.
+    /// Subscribes to the providers of a service, given its unique name. The receiver is updated
+    /// whenever the list changes.
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>>;
 
-    /// For one that learns its lists over the network: how long a call waits for the first list, which is the first change that
-    /// the receiver has not seen. `None` if what [`subscribe`](Self::subscribe) gives is the list already.
+    /// Returns how long a call waits for the first list, if lists arrive asynchronously. The first
+    /// list is the first change that the receiver has not seen.
+    ///
+    /// Returns `None` if the receiver from [`subscribe`](Self::subscribe) already holds the list.
     fn first_list_timeout(&self) -> Option<Duration> {
         None
     }
 }
 
-/// Lists that the application sets itself.
+/// A discovery whose provider lists the application sets itself.
 #[derive(Debug, Default)]
 pub struct StaticDiscovery {
     services: Mutex<HashMap<String, watch::Sender<Arc<[Provider]>>>>,
 }
 
 impl StaticDiscovery {
-    /// No service yet.
+    /// Creates a discovery with no services.
     pub fn new() -> Self {
         Self::default()
     }
@@ -52,7 +55,7 @@ impl Discovery for StaticDiscovery {
     }
 }
 
-/// The providers of a direct URL: one or several, separated by commas or semicolons.
+/// Parses a list of direct URLs, separated by commas or semicolons.
 pub(super) fn direct(urls: &str) -> Result<Arc<[Provider]>, SetupError> {
     let providers: Arc<[Provider]> = urls
         .split([',', ';'])
@@ -63,7 +66,7 @@ pub(super) fn direct(urls: &str) -> Result<Arc<[Provider]>, SetupError> {
     if providers.is_empty() {
         return Err(SetupError::Address {
             url: urls.to_owned(),
-            problem: "no address in it".into(),
+            problem: "no address given".into(),
         });
     }
     Ok(providers)

@@ -9,25 +9,26 @@ use diwan_net::bolt::{Client, ClientOptions, PeerState};
 use super::Provider;
 use crate::SetupError;
 
-/// A provider with its connections and what is known of its health.
+/// A provider with its connections and health statistics.
 pub(super) struct Endpoint {
     pub(super) provider: Provider,
     pub(super) client: Arc<Client>,
     pub(super) health: Health,
 }
 
-/// Counts of the current window and the share of its weight that fault tolerance leaves an endpoint.
+/// Fault tolerance state of an endpoint: the counters of the current window and the remaining share
+/// of its weight.
 pub(super) struct Health {
     pub(super) calls: AtomicU32,
     pub(super) errors: AtomicU32,
-    /// In thousandths of the provider's weight.
+    /// Remaining weight, in thousandths of the provider's full weight.
     pub(super) permille: AtomicU32,
-    /// When it last said that it is busy, in milliseconds since [`epoch`]; 0 for never.
+    /// Time of the last busy response, in milliseconds since [`epoch`], or 0 if there was none.
     busy_at_ms: AtomicU64,
 }
 
-/// A server that said busy is left alone for so long while others are available: it may be stopping, and closes its
-/// connections when nothing comes any more.
+/// Time for which a busy server is avoided if others are available. The server may be stopping, and
+/// it closes its connections once they are idle.
 const REST_MS: u64 = 1000;
 
 fn epoch() -> Instant {
@@ -62,7 +63,8 @@ impl Endpoint {
         }
     }
 
-    /// Weight now: warm-up and fault tolerance counted in. Never 0 by degradation alone.
+    /// Returns the effective weight, including warm-up and fault tolerance. Degradation alone never
+    /// reduces it to 0.
     pub(super) fn weight(&self, now: SystemTime) -> u32 {
         let full = self.provider.weight_at(now);
         let permille = self.health.permille.load(Relaxed);
@@ -70,20 +72,20 @@ impl Endpoint {
         (left as u32).max(full.min(1))
     }
 
-    /// The server said that it is busy.
+    /// Records a busy response.
     pub(super) fn on_busy(&self) {
         self.health
             .busy_at_ms
             .store(epoch().elapsed().as_millis() as u64 + 1, Relaxed);
     }
 
-    /// Whether it should be left alone for a while.
+    /// Returns true if the server was recently busy and should be avoided.
     pub(super) fn is_resting(&self) -> bool {
         let busy_at_ms = self.health.busy_at_ms.load(Relaxed);
         busy_at_ms > 0 && (epoch().elapsed().as_millis() as u64) < busy_at_ms + REST_MS
     }
 
-    /// Whether a call has a chance: connected, or not tried yet.
+    /// Returns true if the endpoint is connected or is still connecting.
     pub(super) fn is_available(&self) -> bool {
         matches!(
             self.client.state(),
@@ -92,8 +94,8 @@ impl Endpoint {
     }
 }
 
-/// The connections to an address. Consumers that leave the connection options as they are share them; a consumer with
-/// a handler, TLS or events of its own has its own.
+/// Returns the client for `addr`. Consumers with equal connection options share it. A consumer with
+/// its own handler, TLS or event callback gets a dedicated client.
 pub(super) fn shared_client(
     addr: SocketAddr,
     options: &ClientOptions,

@@ -3,23 +3,24 @@ use std::time::Duration;
 
 use crate::ErrorKind;
 
-/// What filters, routers and logs see of a call.
+/// Information about a call that is passed to filters and routers.
 #[derive(Clone, Copy, Debug)]
 pub struct CallInfo<'a> {
     /// Unique name of the service.
     pub service: &'a str,
     /// Method name.
     pub method: &'a str,
-    /// Whether no answer is expected.
+    /// Whether the call is oneway and has no response.
     pub oneway: bool,
 }
 
-/// Stands before and after every call of a consumer.
+/// A hook that runs before and after every call of a consumer.
 pub trait ClientFilter: Send + Sync + 'static {
-    /// Lets the call pass, adding header entries if it likes, or refuses it with a message.
+    /// Runs before the call is sent. It can add header entries or reject the call.
     ///
     /// # Errors
-    /// The refusal.
+    ///
+    /// An error rejects the call with that message.
     fn before(
         &self,
         _call: &CallInfo<'_>,
@@ -28,7 +29,8 @@ pub trait ClientFilter: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Is told how the call ended: with which failure, or `None` when the server answered, be it with an exception.
+    /// Runs after the call. The failure is `None` if the method returned a value or threw an
+    /// exception.
     fn after(
         &self,
         _call: &CallInfo<'_>,

@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 use crate::codec::Codecs;
 use crate::guard::Resources;
 
-/// A method as a client calls it: arguments `A` (a tuple), value `T`, declared exception `E`.
+/// Client-side description of a method with arguments `A` (a tuple), return value `T` and declared
+/// exception `E`.
 #[derive(Debug)]
 pub struct ClientMethod<A, T, E> {
     pub(crate) name: &'static str,
@@ -14,7 +15,7 @@ pub struct ClientMethod<A, T, E> {
 }
 
 impl<A, T, E> ClientMethod<A, T, E> {
-    /// A method by its Java name and signatures.
+    /// Creates a method from its Java name, parameter types and codecs.
     pub fn new(
         name: &'static str,
         signatures: Vec<Cow<'static, str>>,

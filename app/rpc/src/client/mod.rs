@@ -1,4 +1,4 @@
-//! Calling services.
+//! The client side: consumers, service discovery, load balancing and retries.
 
 mod baggage;
 mod balance;

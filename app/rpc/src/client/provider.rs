@@ -5,28 +5,28 @@ use std::time::{Duration, SystemTime};
 use crate::SetupError;
 use crate::server::resolve;
 
-/// A server that offers a service, as a registry or a direct URL tells it
+/// A server that offers a service, as described by a registry entry or a direct URL
 /// (`sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/client/ProviderHelper.java`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provider {
-    /// Where it listens.
+    /// Address of the provider.
     pub addr: SocketAddr,
-    /// Host as it was written: consistent hashing goes by it.
+    /// Host as written in the URL. Consistent hashing uses this string.
     pub host: String,
-    /// Share of the calls; the original's default is 100.
+    /// Load balancing weight. The default is 100, as in SOFARPC.
     pub weight: u32,
-    /// Until when `warmup_weight` applies instead.
+    /// End of the warm-up period, during which `warmup_weight` applies.
     pub warmup_until: Option<SystemTime>,
-    /// Weight while it warms up.
+    /// Weight during the warm-up period.
     pub warmup_weight: u32,
-    /// Everything else the URL says.
+    /// Query parameters of the URL.
     pub attributes: BTreeMap<String, String>,
 }
 
 const WEIGHT_DEFAULT: u32 = 100;
 
 impl Provider {
-    /// A provider at an address, with the default weight.
+    /// Creates a provider with the default weight.
     pub fn new(addr: SocketAddr) -> Self {
         Self {
             addr,
@@ -38,10 +38,13 @@ impl Provider {
         }
     }
 
-    /// Reads `bolt://host:port?weight=100&warmupTime=..&warmupWeight=..&startTime=..`, or `host:port` alone.
+    /// Parses
+    /// `bolt://host:port?weight=100&warmupTime=..&warmupWeight=..&startTime=..`, or a bare `host:port`.
     ///
     /// # Errors
-    /// When the scheme is another, the address cannot be resolved or a number is none.
+    ///
+    /// Fails if the scheme is not `bolt`, the address cannot be resolved, or a numeric parameter is
+    /// invalid.
     pub fn parse(url: &str) -> Result<Self, SetupError> {
         let problem = |problem: String| SetupError::Address {
             url: url.to_owned(),
@@ -52,7 +55,7 @@ impl Provider {
             Some(("bolt", rest)) => rest,
             Some((scheme, _)) => {
                 return Err(problem(format!(
-                    "the protocol {scheme} is not spoken here, only bolt"
+                    "unsupported protocol {scheme}: only bolt is supported"
                 )));
             }
         };
@@ -72,7 +75,7 @@ impl Provider {
             Some(text) => text
                 .parse::<u64>()
                 .map(Some)
-                .map_err(|_| problem(format!("{key} is no number: {text:?}"))),
+                .map_err(|_| problem(format!("{key} is not a number: {text:?}"))),
         };
         let as_weight = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
         let weight = number("weight")?.map_or(WEIGHT_DEFAULT, as_weight);
@@ -87,13 +90,14 @@ impl Provider {
         Ok(provider)
     }
 
-    /// How long its callers are to wait, if it says so. Java's providers publish 0 where nothing is configured.
+    /// Returns the call timeout that the provider published, if any. Java providers publish 0 if
+    /// none is configured.
     pub fn timeout(&self) -> Option<Duration> {
         let timeout_ms = self.attributes.get("timeout")?.parse().ok()?;
         (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms))
     }
 
-    /// Its weight at a time.
+    /// Returns the weight at time `now`, taking warm-up into account.
     pub fn weight_at(&self, now: SystemTime) -> u32 {
         match self.warmup_until {
             Some(until) if now < until => self.warmup_weight,
@@ -128,11 +132,11 @@ mod tests {
         for (url, problem) in [
             (
                 "dubbo://127.0.0.1:1",
-                "the protocol dubbo is not spoken here, only bolt",
+                "unsupported protocol dubbo: only bolt is supported",
             ),
             (
                 "bolt://127.0.0.1:1?weight=heavy",
-                "weight is no number: \"heavy\"",
+                "weight is not a number: \"heavy\"",
             ),
             ("127.0.0.1", "invalid socket address"),
         ] {

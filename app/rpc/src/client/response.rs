@@ -1,4 +1,4 @@
-//! What a call comes to: an answer of the method, or a failure on the way.
+//! Decodes responses into a method's result or a call failure.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::codec::Codecs;
 use crate::guard::retry_after;
 use crate::{ErrorKind, NoException, RpcError};
 
-/// A failure with the server it happened at.
+/// A call failure, with the provider's address if one was selected.
 pub(super) struct Failure {
     pub(super) kind: ErrorKind,
     pub(super) message: String,
@@ -47,7 +47,7 @@ impl Failure {
     fn unreadable(error: &dyn Display) -> Self {
         Self::new(
             ErrorKind::Codec,
-            format!("the answer cannot be read: {error}"),
+            format!("failed to decode the response: {error}"),
         )
     }
 }
@@ -67,7 +67,7 @@ impl From<CallError> for Failure {
     }
 }
 
-/// What a method answers.
+/// The value or exception that a method produced.
 pub(super) enum MethodReply<T, E> {
     Value(T),
     Exception(E),
@@ -85,7 +85,7 @@ impl<T, E> MethodReply<T, E> {
     }
 }
 
-/// Reads the answer to a typed call.
+/// Decodes the response to a typed call.
 pub(super) fn read_typed<A, T, E>(
     frame: &OwnedFrame,
     limits: Limits,
@@ -94,7 +94,7 @@ pub(super) fn read_typed<A, T, E>(
     let codec = frame.frame().head.codec;
     let other = |content: &[u8]| match codecs.content(codec) {
         Some(content_codec) => (content_codec.decode_value)(content),
-        None => Err(format!("it is in codec {codec}")),
+        None => Err(format!("unsupported response codec {codec}")),
     };
     match &codecs.hessian {
         Some(hessian) => read(
@@ -108,7 +108,8 @@ pub(super) fn read_typed<A, T, E>(
     }
 }
 
-/// Reads an answer with the functions of its types; `other` reads a value in another codec than Hessian.
+/// Decodes a response with the given decoders. `other` decodes a value in a codec other than
+/// Hessian.
 pub(super) fn read<T, E>(
     frame: &OwnedFrame,
     limits: Limits,
@@ -130,7 +131,7 @@ pub(super) fn read<T, E>(
         |content| other(content).map_err(diwan_sofarpc::Error::Content),
     );
     let answer = match declared {
-        // An exception that is not the declared one is read again, as what every exception has.
+        // If the exception is not of the declared type, decode it again as a generic `Throwable`.
         Err(_) if is_exception => {
             let any = |decoder: &mut Decoder<'_>| {
                 Throwable::decode(decoder).map(|any| MethodReply::Thrown(Box::new(any)))
@@ -152,7 +153,7 @@ pub(super) fn read<T, E>(
             if retry_after(&message).is_some() {
                 return Err(Failure::new(ErrorKind::Rejected, message));
             }
-            // Numbers of the original's messages: no such service, no such method.
+            // SOFARPC's error codes for an unknown service and an unknown method.
             let missing = ["RPC-020100010", "RPC-020100011"]
                 .iter()
                 .any(|code| message.starts_with(code));
@@ -189,7 +190,7 @@ fn status_failure(code: u16, message: Option<String>) -> Failure {
     )
 }
 
-/// Reads what no Hessian stream holds.
+/// A Hessian decoder that always fails, for cases in which no Hessian value is expected.
 fn no_hessian<T>(decoder: &mut Decoder<'_>) -> diwan_hessian::Result<T> {
     NoException::decode(decoder).map(|never| match never {})
 }

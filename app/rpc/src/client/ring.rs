@@ -1,19 +1,20 @@
-//! The hash ring of the original, so that a key goes to the same server from every client
+//! SOFARPC's hash ring, so that Rust and Java clients map a key to the same provider
 //! (`sofastack/sofa-rpc:core-impl/client/.../ConsistentHashLoadBalancer.java` and `HashUtils.java`).
 
 use std::collections::BTreeMap;
 
-/// Points of a server on the ring.
+/// Number of points (virtual nodes) per provider.
 pub(super) const POINTS: u32 = 128;
 
-/// Servers by the points they own.
+/// A hash ring that maps points to provider indexes.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     points: BTreeMap<u64, usize>,
 }
 
 impl Ring {
-    /// A ring of servers, each with its name (host and port, nothing between) and number of points.
+    /// Builds a ring from each provider's name (host and port, with no separator) and number of
+    /// points.
     pub(super) fn new<'a>(servers: impl Iterator<Item = (&'a str, u32)>) -> Self {
         let mut points = BTreeMap::new();
         for (index, (name, count)) in servers.enumerate() {
@@ -27,7 +28,7 @@ impl Ring {
         Self { points }
     }
 
-    /// The server that owns a key; `None` when the ring is empty.
+    /// Returns the index of the provider that owns `key`, or `None` if the ring is empty.
     pub(super) fn owner(&self, key: &str) -> Option<usize> {
         let at = point(&md5::compute(key), 0);
         let next = self

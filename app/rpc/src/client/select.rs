@@ -1,4 +1,4 @@
-//! Which server a call goes to.
+//! Provider selection for each call.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,10 +16,11 @@ use super::response::Failure;
 use super::{CallInfo, Provider};
 use crate::{ErrorKind, SetupError};
 
-/// The servers of a consumer and what it remembers of them.
+/// A consumer's providers, with their connection and load balancing state.
 pub(super) struct Selection {
     providers: watch::Receiver<Arc<[Provider]>>,
-    /// Until the providers' first change nothing is known of them, if this is set.
+    /// If set, the provider list is unknown until its first change, and calls wait up to this long
+    /// for it.
     first_list_timeout: Option<Duration>,
     known: RwLock<KnownEndpoints>,
     balance: Balance,
@@ -29,7 +30,7 @@ pub(super) struct Selection {
     began: Instant,
 }
 
-/// Endpoints, and the list of providers that they were made from.
+/// Cached endpoints, with the provider list that they were built from.
 #[derive(Default)]
 struct KnownEndpoints {
     providers: Arc<[Provider]>,
@@ -56,37 +57,39 @@ impl Selection {
             window_ends_ms: AtomicU64::new(window_ms),
             began: Instant::now(),
         };
-        // Connections are made at once, not at the first call.
+        // Connect eagerly instead of on the first call.
         selection.endpoints(options)?;
         Ok(selection)
     }
 
-    /// Whether somebody tells which servers there are.
+    /// Returns true if the providers come from a registry instead of a static list.
     pub(super) fn is_discovered(&self) -> bool {
         self.first_list_timeout.is_some()
     }
 
-    /// How long to wait for the first list; `None` when it is known.
+    /// Returns the timeout for the first provider list, or `None` if the list has arrived.
     pub(super) fn awaits_first_list(&self) -> Option<Duration> {
-        // Nothing here marks a change as seen. An error means that nobody tells anything any more.
+        // This receiver never marks a change as seen, so "unchanged" means that no list has
+        // arrived. An error means that the sender is gone.
         self.first_list_timeout
             .filter(|_| matches!(self.providers.has_changed(), Ok(false)))
     }
 
-    /// Waits for the first list, in any runtime or none.
+    /// Waits for the first provider list. Needs no runtime.
     pub(super) async fn first_list(&self, limit: Duration) -> Result<(), Failure> {
         let mut providers = self.providers.clone();
         let wait = move || async move { timeout(limit, providers.changed()).await.is_ok() };
         match on_worker(wait).await {
             Some(true) => Ok(()),
             _ => {
-                let why = format!("no list of servers came within {limit:?}");
+                let why = format!("no provider list arrived within {limit:?}");
                 Err(Failure::new(ErrorKind::NoList, why))
             }
         }
     }
 
-    /// The server of the next attempt at a call; `tried` failed already.
+    /// Selects the provider for the next attempt. `tried` lists the providers that have already
+    /// failed.
     pub(super) fn select(
         &self,
         options: &ConsumerOptions,
@@ -111,10 +114,11 @@ impl Selection {
         };
         let routed: Vec<Arc<Endpoint>> = endpoints.iter().filter(allowed).cloned().collect();
         if routed.is_empty() {
-            return Err(none("routing leaves no server"));
+            return Err(none("the routing rules exclude every provider"));
         }
-        // The best that there is: available and not busy a moment ago; available; down as far as is known, where an
-        // attempt says why; and at last one that was tried already, for a retry with a single server.
+        // Order of preference: (0) available and not recently busy; (1) available; (2) believed to
+        // be down, where an attempt yields a precise error; (3) already tried, which allows retries
+        // with a single provider.
         let untried =
             |endpoint: &Endpoint| !tried.iter().any(|other| std::ptr::eq(&**other, endpoint));
         let rank = |endpoint: &Endpoint| match (untried(endpoint), endpoint.is_available()) {
@@ -124,14 +128,14 @@ impl Selection {
             (false, true) => 3,
             (false, false) => 4,
         };
-        // Asked once: a connection may come or go meanwhile.
+        // Rank each endpoint only once, because its connection state can change concurrently.
         let ranked: Vec<(u8, Arc<Endpoint>)> = routed
             .into_iter()
             .map(|endpoint| (rank(&endpoint), endpoint))
             .collect();
         let best = ranked.iter().map(|(rank, _)| *rank).min().unwrap_or(4);
         if best == 4 {
-            return Err(none("no server is left to try"));
+            return Err(none("no provider is left to try"));
         }
         let candidates = ranked.into_iter().filter(|(rank, _)| *rank == best);
         let candidates: Vec<_> = candidates.map(|(_, endpoint)| endpoint).collect();
@@ -169,14 +173,14 @@ impl Selection {
             .clone()
     }
 
-    /// Whether there is another server than this.
+    /// Returns true if there is a provider other than `endpoint`.
     pub(super) fn has_other(&self, options: &ConsumerOptions, endpoint: &Arc<Endpoint>) -> bool {
         let is_other = |other: &Arc<Endpoint>| !Arc::ptr_eq(other, endpoint);
         self.endpoints(options)
             .is_ok_and(|endpoints| endpoints.iter().any(is_other))
     }
 
-    /// Feeds fault tolerance with the outcome of an attempt.
+    /// Records the outcome of an attempt for fault tolerance.
     pub(super) fn judge(
         &self,
         options: &ConsumerOptions,
@@ -210,7 +214,8 @@ impl Selection {
         }
     }
 
-    /// The endpoints of the current list; those that stay keep their connections and health.
+    /// Returns the endpoints of the current provider list. Unchanged providers keep their
+    /// connections and health statistics.
     fn endpoints(&self, options: &ConsumerOptions) -> Result<Endpoints, SetupError> {
         let current = self.providers.borrow().clone();
         {

@@ -4,21 +4,23 @@ use std::time::Duration;
 
 use super::endpoint::{Endpoint, PERMILLE_FULL};
 
-/// When a server that fails more than the others gets fewer calls: the original's fault tolerance
-/// (`sofastack/sofa-rpc:fault/fault-tolerance/.../FaultToleranceConfig.java`), off by default there and here.
+/// Fault tolerance rule, which lowers the weight of a provider that fails more often than the
+/// others (`sofastack/sofa-rpc:fault/fault-tolerance/.../FaultToleranceConfig.java`). Disabled by
+/// default, as in SOFARPC.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ToleranceRule {
-    /// Calls are judged in windows of this length.
+    /// Length of the window over which error rates are measured.
     pub window: Duration,
-    /// A server is judged when it had so many calls in the window, fewer in proportion to a degraded weight.
+    /// Minimum number of calls in a window for a provider to be evaluated. It is scaled down with a
+    /// degraded provider's weight.
     pub calls_min: u32,
-    /// Abnormal is an error rate of so many times the average of all servers.
+    /// A provider is abnormal if its error rate is at least this multiple of the average.
     pub rate_multiple: f64,
-    /// An abnormal server's weight is multiplied by this.
+    /// Factor applied to the weight of an abnormal provider.
     pub degrade_rate: f64,
-    /// A degraded server that is normal again gets its weight multiplied by this.
+    /// Factor applied to the weight of a degraded provider that is healthy again.
     pub recover_rate: f64,
-    /// No more servers than this are degraded at a time.
+    /// Maximum number of providers that are degraded at the same time.
     pub degraded_max: usize,
 }
 
@@ -36,7 +38,7 @@ impl Default for ToleranceRule {
 }
 
 impl ToleranceRule {
-    /// Ends a window: judges every endpoint and begins to count anew.
+    /// Closes the current window: adjusts each endpoint's weight and resets its counters.
     pub(super) fn judge(&self, endpoints: &[Arc<Endpoint>]) {
         let counts: Vec<(u32, u32)> = endpoints
             .iter()
@@ -53,12 +55,13 @@ impl ToleranceRule {
             .collect();
         for (endpoint, permille) in endpoints.iter().zip(self.judged(&counts, &before)) {
             if endpoint.health.permille.swap(permille, Relaxed) != permille {
-                tracing::warn!(addr = %endpoint.provider.addr, permille, "weight changed by fault tolerance");
+                tracing::warn!(addr = %endpoint.provider.addr, permille, "fault tolerance changed a provider's weight");
             }
         }
     }
 
-    /// The new share of each endpoint from calls and errors of the window and its share before.
+    /// Computes each endpoint's new weight share from its (calls, errors) counts and its previous
+    /// share.
     fn judged(&self, counts: &[(u32, u32)], before: &[u32]) -> Vec<u32> {
         let enough = |calls: u32, permille: u32| {
             let wanted = f64::from(self.calls_min) * f64::from(permille) / f64::from(PERMILLE_FULL);
@@ -116,7 +119,7 @@ mod tests {
         assert_eq!(share, [50, 1000, 1000, 1000, 1000, 1000, 1000, 1000]);
         share = RULE().judged(&counts, &share);
         assert_eq!(share[0], 2);
-        // Normal again, with the few calls that its weight brings.
+        // The provider is healthy again, and gets only a few calls because of its low weight.
         let well = [(1, 0), good, good, good, good, good, good, good];
         for expected in [4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000] {
             let mut counts = well;

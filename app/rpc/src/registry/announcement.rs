@@ -1,4 +1,4 @@
-//! What stands in the registry for one provider, as SOFARPC writes and reads it
+//! The registry entry of a provider, in SOFARPC's format
 //! (`sofastack/sofa-rpc:registry/registry-sofa/src/main/java/com/alipay/sofa/rpc/registry/sofa/SofaRegistryHelper.java`).
 
 use std::collections::BTreeMap;
@@ -9,45 +9,48 @@ use std::time::Duration;
 use crate::SetupError;
 use crate::client::Provider;
 
-/// The group that SOFARPC's lists of providers are in.
+/// The registry group that holds SOFARPC's provider lists.
 pub(super) const GROUP: &str = "SOFA";
-/// The version of SOFARPC whose manners are ours; consumers look at it for what old providers could not do.
+/// SOFARPC version that Diwan reports. Consumers use it to detect features that old providers lack.
 pub(super) const RPC_VERSION: u32 = 51_302;
 
-/// The dataId of a service's list: `interface:version[:uniqueId]@DEFAULT`, where DEFAULT stands for Bolt.
+/// Returns the dataId of a service's provider list: `interface:version[:uniqueId]@DEFAULT`, where
+/// `DEFAULT` means Bolt.
 pub(super) fn data_id(service: &str) -> String {
     format!("{service}@DEFAULT")
 }
 
-/// How a server presents its services to consumers.
+/// The provider details that a server publishes to the registry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Announcement {
-    /// Where consumers reach it; where it listens if `None`, or if that is every address, the address from which this
-    /// machine reaches the registry.
+    /// Host that consumers connect to. Defaults to the listen address or, if that is a wildcard, to
+    /// the local address that routes to the registry.
     pub host: Option<String>,
-    /// Port that consumers connect to; the one it listens on if `None`.
+    /// Port that consumers connect to. Defaults to the listen port.
     pub port: Option<u16>,
-    /// Share of the calls; the original's default is 100.
+    /// Load balancing weight. The default is 100, as in SOFARPC.
     pub weight: u32,
-    /// Fewer calls at first.
+    /// Reduced weight for a period after publishing.
     pub warmup: Option<Warmup>,
-    /// How long consumers should wait for an answer.
+    /// Call timeout that consumers should use.
     pub timeout: Option<Duration>,
-    /// What consumers should write, by the original's name: `hessian2`, `protobuf`, `json`.
+    /// Serialization that consumers should use, by its SOFARPC name: `hessian2`, `protobuf` or
+    /// `json`.
     pub serialization: String,
-    /// Whatever else consumers are to know. Written as it is, as the original does it: without `&`, and without `=` in keys.
+    /// Additional URL parameters. As in SOFARPC, they are not escaped, so they must not contain
+    /// `&`, and keys must not contain `=`.
     pub attributes: BTreeMap<String, String>,
-    /// When the server stops, it still takes calls for so long after it has seen the list without itself: some consumers learn it
-    /// a little later.
+    /// Time for which a stopping server keeps accepting calls after it has seen itself removed from
+    /// the provider list. Some consumers receive the update later.
     pub notice: Duration,
 }
 
-/// A weight for the beginning.
+/// A warm-up period with a reduced weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Warmup {
-    /// How long it lasts from the moment of publishing.
+    /// Length of the warm-up period, starting when the service is published.
     pub time: Duration,
-    /// The weight meanwhile.
+    /// Weight during the warm-up period.
     pub weight: u32,
 }
 
@@ -67,8 +70,8 @@ impl Default for Announcement {
 }
 
 impl Announcement {
-    /// The provider as text. Every second entry is the same in the words of SOFARPC's predecessor, which the original
-    /// writes, too.
+    /// Formats the registry entry. As in SOFARPC, several parameters are repeated under the names
+    /// that its predecessor used.
     pub(crate) fn data(&self, host: &str, port: u16, app: Option<&str>, start_ms: u64) -> String {
         let mut text = format!("{host}:{port}?rpcVer={RPC_VERSION}");
         let mut put = |key: &str, value: &dyn std::fmt::Display| {
@@ -106,7 +109,7 @@ impl Announcement {
     }
 }
 
-/// Keys of SOFARPC's predecessor and what they are called since.
+/// Parameter names of SOFARPC's predecessor, with their current names.
 const OLD_KEYS: [(&str, &str); 6] = [
     ("_WEIGHT", "weight"),
     ("_WARMUPTIME", "warmupTime"),
@@ -116,10 +119,12 @@ const OLD_KEYS: [(&str, &str); 6] = [
     ("app_name", "appName"),
 ];
 
-/// Reads what a provider published. It blocks while a host name is looked up: see [`needs_lookup`].
+/// Parses a provider's registry entry. Blocks if a host name must be resolved; see
+/// [`needs_lookup`].
 ///
 /// # Errors
-/// When it is not a provider that can be called over Bolt.
+///
+/// Fails if the entry is malformed or its protocol is not Bolt.
 pub(super) fn provider(data: &str) -> Result<Provider, SetupError> {
     let (body, query) = data.split_once('?').unwrap_or((data, ""));
     let (scheme, _) = parts(body);
@@ -147,12 +152,12 @@ pub(super) fn provider(data: &str) -> Result<Provider, SetupError> {
     Provider::parse(&format!("{scheme}://{authority}?{query}"))
 }
 
-/// Whether a provider is given by a name instead of an address.
+/// Returns true if the entry contains a host name instead of an IP address.
 pub(super) fn needs_lookup(data: &str) -> bool {
     authority(data).parse::<SocketAddr>().is_err()
 }
 
-/// `host:port` of a provider.
+/// Returns the `host:port` part of a registry entry.
 pub(super) fn authority(data: &str) -> &str {
     let (_, rest) = parts(data.split('?').next().unwrap_or_default());
     rest.split('/').next().unwrap_or_default()
@@ -165,7 +170,7 @@ fn parts(body: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// The address from which this machine reaches `target`; nothing is sent.
+/// Returns the local address that routes to `target`. No packet is sent.
 pub(super) fn local_ip_towards(target: &str) -> std::io::Result<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket.connect(target)?;
@@ -215,7 +220,8 @@ mod tests {
 
     #[test]
     fn providers_of_the_original_and_its_predecessor_are_read() {
-        // Written by sofa-rpc-all 5.13.2, and what SofaRegistryHelperTest.java has for older ones.
+        // Entries written by sofa-rpc-all 5.13.2, and older formats from
+        // SofaRegistryHelperTest.java.
         for (data, weight) in [
             (
                 "127.0.0.1:12250?rpcVer=51302&serialization=hessian2&weight=100&appName=a&p=1&v=4.0&_SERIALIZETYPE=hessian2\
@@ -239,9 +245,9 @@ mod tests {
     #[test]
     fn other_protocols_and_nonsense_are_errors() {
         for (data, problem) in [
-            ("127.0.0.1:1?p=13", "the protocol tr is not spoken"),
-            ("rest://127.0.0.1:1", "the protocol rest is not spoken"),
-            ("127.0.0.1:1?weight=much", "weight is no number"),
+            ("127.0.0.1:1?p=13", "unsupported protocol tr"),
+            ("rest://127.0.0.1:1", "unsupported protocol rest"),
+            ("127.0.0.1:1?weight=much", "weight is not a number"),
             ("", "invalid socket address"),
             ("127.0.0.1", "invalid socket address"),
         ] {
@@ -251,12 +257,12 @@ mod tests {
     }
 
     proptest! {
-        /// Nothing that stands in a registry makes a consumer panic.
+        /// No registry entry can make a consumer panic.
         #[test]
         fn anything_is_read_or_refused(text in ".{0,40}", query in "[a-z=&?%_0-9]{0,60}") {
             let _ = provider(&format!("127.0.0.1:1?{query}"));
             for data in [text.clone(), format!("127.0.0.1:1{text}")] {
-                // Names are not looked up in a test.
+                // Avoid DNS lookups in tests.
                 if !needs_lookup(&data) {
                     let _ = provider(&data);
                 }

@@ -19,46 +19,50 @@ use super::zookeeper::{self, ZooKeeper};
 use crate::SetupError;
 use crate::client::{Discovery, Provider};
 
-/// Where a registry is.
+/// The type and addresses of a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Servers {
-    /// Endpoints that tell over HTTP which servers there are: `host:9603` each, in the order in which they are asked.
+    /// HTTP endpoints (`host:9603`) that return the list of registry servers. They are queried in
+    /// order.
     Ask(Vec<String>),
-    /// The servers themselves: `host:9600` each.
+    /// Fixed addresses of registry servers (`host:9600`).
     Fixed(Vec<String>),
-    /// ZooKeeper, where SOFARPC has its services unless told otherwise.
+    /// A ZooKeeper ensemble, which is SOFARPC's default registry.
     ZooKeeper(ZooKeeper),
 }
 
-/// How a [`RegistryClient`] works.
+/// Options of a [`RegistryClient`].
 #[derive(Clone)]
 pub struct RegistryOptions {
-    /// Where the registry is.
+    /// The type and addresses of the registry.
     pub servers: Servers,
     /// This application's name.
     pub app: Option<String>,
-    /// The cell that this process runs in. Consumers in a cell call providers of their own cell, if it has any. Not in ZooKeeper.
+    /// The zone (cell) of this process. Consumers in a zone prefer providers of the same zone, if
+    /// there are any. Ignored with ZooKeeper.
     pub zone: String,
-    /// The tenant. Not in ZooKeeper.
+    /// The tenant ID. Ignored with ZooKeeper.
     pub instance_id: Option<String>,
-    /// File that keeps the last lists for a start without any registry. Each process needs its own.
+    /// File that caches the latest provider lists, for starting while the registry is unreachable.
+    /// Each process needs its own file.
     pub snapshot: Option<PathBuf>,
-    /// If no list has come so long after the first question for it, the snapshot's is used.
+    /// Time after subscribing at which the snapshot's list is used, if the registry has not sent
+    /// one.
     pub snapshot_after: Duration,
-    /// A consumer's calls wait so long for the first list, then they fail with
+    /// Maximum time for which calls wait for the first provider list before they fail with
     /// [`ErrorKind::NoList`](crate::ErrorKind::NoList).
     pub first_list_timeout: Duration,
-    /// When a list that shrinks is believed.
+    /// Protection against provider lists that shrink sharply after a reconnect.
     pub guard: GuardRule,
-    /// Connections to the registry: TLS, heartbeats, limits. Handler, events and number are the client's own matter. ZooKeeper's
-    /// connections are plain TCP.
+    /// Options of the registry connection: TLS, heartbeats and limits. The handler, events and
+    /// connection count are overridden. ZooKeeper connections always use plain TCP.
     pub connection: ClientOptions,
-    /// Is told what happens.
+    /// Callback for registry events.
     pub events: Option<RegistryEvents>,
 }
 
 impl RegistryOptions {
-    /// The defaults with a registry at these servers.
+    /// Returns the default options for the given registry.
     pub fn new(servers: Servers) -> Self {
         Self {
             servers,
@@ -95,14 +99,14 @@ impl fmt::Debug for RegistryOptions {
     }
 }
 
-/// A list as it is handed to consumers.
+/// The provider list of one service, as published to consumers.
 pub(super) struct Listed {
     pub(super) sender: watch::Sender<Arc<[Provider]>>,
-    /// It has been told at least once.
+    /// Whether a list has been published at least once.
     pub(super) known: bool,
 }
 
-/// The lists of all services that were asked for.
+/// The provider lists of all subscribed services.
 #[derive(Clone, Default)]
 pub(super) struct Lists(Arc<Mutex<HashMap<String, Listed>>>);
 
@@ -112,8 +116,11 @@ impl Lists {
     }
 }
 
-/// A connection to a registry that is kept, and everything that is published and asked for over it. Cheap to clone. It works on
-/// after the last handle is gone for as long as a consumer or a published service needs it.
+/// A registry client, which maintains a connection and all publications and subscriptions on it.
+/// Cheap to clone.
+///
+/// After the last handle is dropped, the client keeps running as long as a consumer or a published
+/// service needs it.
 #[derive(Clone)]
 pub struct RegistryClient {
     shared: Arc<Shared>,
@@ -125,7 +132,7 @@ struct Shared {
     stats: Arc<RegistryStats>,
     first_list_timeout: Duration,
     app: Option<String>,
-    /// Some address of the registry.
+    /// The first configured registry address.
     registry: String,
     is_zookeeper: bool,
 }
@@ -137,10 +144,12 @@ impl Drop for Shared {
 }
 
 impl RegistryClient {
-    /// Starts to connect; returns at once. The snapshot is read here.
+    /// Reads the snapshot and starts connecting in the background. Returns without waiting for the
+    /// connection.
     ///
     /// # Errors
-    /// When no server is given, or the threads that hold connections cannot be started.
+    ///
+    /// Fails if no registry address is given or the network worker threads cannot be started.
     pub fn start(options: RegistryOptions) -> Result<Self, SetupError> {
         let addrs = match &options.servers {
             Servers::Ask(addrs) | Servers::Fixed(addrs) => addrs,
@@ -180,16 +189,19 @@ impl RegistryClient {
         })
     }
 
-    /// How often what happened.
+    /// Returns the event counters.
     pub fn stats(&self) -> &Arc<RegistryStats> {
         &self.shared.stats
     }
 
-    /// Publishes a service that listens on `addr`, until what this returns is dropped. A [`Server`](crate::Server) does it itself:
-    /// this is for who speaks for other programs.
+    /// Publishes a service that listens on `addr`, until the returned value is dropped.
+    ///
+    /// A [`Server`](crate::Server) publishes its own services. Use this method to register on
+    /// behalf of another process.
     ///
     /// # Errors
-    /// When `addr` is every address, and none of this machine's leads to the registry.
+    ///
+    /// Fails if `addr` is a wildcard address and no local address routes to the registry.
     pub fn publish(
         &self,
         service: &str,
@@ -257,7 +269,7 @@ impl Discovery for RegistryClient {
     }
 }
 
-/// A service that is published until this is dropped.
+/// A registered service. Dropping this value deregisters it.
 pub struct Publication {
     id: RegistId,
     service: String,
@@ -267,8 +279,10 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Takes the service off the list, and waits until the list comes without it: others are told it then, too. False at once if
-    /// there is no registry to do so.
+    /// Deregisters the service and waits until the registry pushes a list without it. Other
+    /// subscribers get that list at about the same time.
+    ///
+    /// Returns false immediately if the registry is not connected.
     pub fn end(self) -> impl Future<Output = bool> + Send + use<> {
         let mut list = self.registry.subscribe(&self.service);
         let (tell, told) = oneshot::channel();
@@ -284,7 +298,7 @@ impl Publication {
                     .map(|one| (one.host.as_str(), one.addr.port()));
                 !places.any(|(host, port)| (host, port) == (place.0.as_str(), place.1))
             };
-            // An error means that nobody tells anything any more.
+            // An error means that the registry client has stopped.
             if list.changed().await.is_ok() {
                 let _ = list.wait_for(is_gone).await;
             }
@@ -292,7 +306,7 @@ impl Publication {
         }
     }
 
-    /// Host and port, as published.
+    /// Returns the published host and port.
     pub(crate) fn place(&self) -> (String, u16) {
         self.place.clone()
     }
@@ -306,12 +320,12 @@ impl Publication {
 
 impl Drop for Publication {
     fn drop(&mut self) {
-        // One that has ended already stays so.
+        // Has no effect if the service is already deregistered.
         self.unregister(None);
     }
 }
 
-/// A UUID of version 4.
+/// Generates a registration ID, which is a version 4 UUID.
 fn new_id() -> RegistId {
     let bits = (u128::from(random()) << 64) | u128::from(random());
     let bits = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);

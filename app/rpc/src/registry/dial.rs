@@ -1,21 +1,22 @@
-//! Which server is tried next, and when.
+//! Server rotation and reconnect backoff for the registry connection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// After a connection has ended the next one is tried within this: all clients of a server that went down would come at once
-/// otherwise. A registry's server keeps who comes back soon; Diwan's for 1.5 s.
+/// Maximum random delay before reconnecting, so that the clients of a failed server do not all
+/// reconnect at once. It is short because the registry keeps a disconnected client's registrations
+/// only briefly (1.5 s in Diwan).
 const AFTER_LOSS_MAX: Duration = Duration::from_millis(100);
-/// First and largest wait after all servers have failed.
+/// Initial and maximum backoff after all servers have failed.
 const AFTER_ROUND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
-/// What to do about a connection.
+/// The next step in establishing a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Find out which servers there are.
+    /// Fetch the list of servers.
     Ask,
-    /// Connect.
+    /// Connect to this server.
     Connect(SocketAddr),
 }
 
@@ -24,7 +25,7 @@ pub(super) enum Step {
 pub(super) struct Dial {
     known: Vec<SocketAddr>,
     untried: VecDeque<SocketAddr>,
-    /// Rounds that failed since there was a connection.
+    /// Number of failed rounds since the last successful connection.
     rounds: u32,
 }
 
@@ -33,8 +34,8 @@ impl Dial {
         self.untried.pop_front().map_or(Step::Ask, Step::Connect)
     }
 
-    /// Which servers there are. `random` decides where the round begins, so that clients spread.
-    /// Without any, those known from before.
+    /// Starts a new round with `servers`, or with the previous servers if the list is empty.
+    /// `random` picks the first server, which spreads the clients.
     pub(super) fn set_servers(&mut self, servers: Vec<SocketAddr>, random: u64) {
         if !servers.is_empty() {
             self.known = servers;
@@ -48,7 +49,8 @@ impl Dial {
         self.rounds = 0;
     }
 
-    /// The connection ended: the others are tried first. How long to wait.
+    /// Handles a lost connection by moving `addr` to the end of the round. Returns the delay before
+    /// reconnecting.
     pub(super) fn lost(&mut self, addr: SocketAddr, random: u64) -> Duration {
         self.set_servers(Vec::new(), random);
         self.untried.retain(|other| *other != addr);
@@ -56,7 +58,8 @@ impl Dial {
         part(AFTER_LOSS_MAX, random)
     }
 
-    /// An attempt failed, or nobody could be asked. How long to wait.
+    /// Handles a failed connection attempt or server lookup. Returns the delay before the next
+    /// attempt.
     pub(super) fn failed(&mut self, random: u64) -> Duration {
         if !self.untried.is_empty() {
             return Duration::ZERO;

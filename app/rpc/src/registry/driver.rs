@@ -1,4 +1,5 @@
-//! The state with its clock and its connection: one task on one of the threads that hold connections.
+//! The task that drives the registry state machine with a clock and a connection. It runs on a
+//! shared network worker.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,10 +27,10 @@ use super::state::{Config, Now, Purpose, RegistId, State, Ticket};
 use super::zookeeper::ZooKeeper;
 use crate::client::Provider;
 
-/// How often a client without handles looks whether anybody still needs it.
+/// Interval at which a client with no remaining handles checks whether it is still needed.
 pub(super) const ABANDONED_CHECK: Duration = Duration::from_secs(1);
 
-/// What reaches the task.
+/// A message to the driver task.
 pub(super) enum Input {
     Register {
         id: RegistId,
@@ -41,22 +42,23 @@ pub(super) enum Input {
         tell: Option<oneshot::Sender<bool>>,
     },
     Servers(Result<Vec<SocketAddr>, String>),
-    /// A server of ZooKeeper was dialed.
+    /// Result of connecting to a ZooKeeper server.
     Dialed(SocketAddr, Result<TcpStream, String>),
-    /// Of the connection with this number.
+    /// An event of the connection with the given number.
     Connection(u64, ClientEvent),
     Pushed(u64, ReceivedData),
     PushRefused(String),
     Answered(Ticket, Result<RegisterResponse, String>),
-    /// The providers of a list with this number, and what is wrong with others.
+    /// Result of resolving a list: the service, the list's number, the valid providers, and errors
+    /// for the invalid entries.
     Read(String, u64, Vec<Provider>, Vec<String>),
     SnapshotWritten(Result<(), String>),
-    /// There is no handle any more.
+    /// The last client handle was dropped.
     Abandoned,
 }
 
 enum Link {
-    /// Nothing is done until then.
+    /// Waiting until this time before the next attempt.
     Waiting(Duration),
     Asking,
     Connecting(Client),
@@ -73,7 +75,7 @@ pub(super) struct Driver {
     link: Link,
     /// Number of the newest connection.
     connection: u64,
-    /// Who waits for the end of a registration.
+    /// Callers that are waiting for a deregistration to complete.
     ends: BTreeMap<RegistId, oneshot::Sender<bool>>,
     abandoned: bool,
 }
@@ -129,7 +131,7 @@ impl Driver {
         }
     }
 
-    /// Nobody follows a list and nothing is published.
+    /// Returns true if there are no subscribers and no publications.
     fn is_unused(&self) -> bool {
         !self.display.is_followed() && self.state.publishers() == 0
     }
@@ -176,9 +178,9 @@ impl Driver {
                     });
                 }
             }
-            // Of a connection that is over.
+            // Ignore input from an earlier connection.
             Input::Connection(..) | Input::Pushed(..) => {}
-            // Of the other kind of registry.
+            // Only the ZooKeeper driver uses this input.
             Input::Dialed(..) => {}
             Input::PushRefused(reason) => self
                 .display
@@ -192,7 +194,7 @@ impl Driver {
         }
     }
 
-    /// Carries out what follows from what came and from the time that passed.
+    /// Advances the state machine and performs its pending actions.
     fn turn(&mut self) {
         let now = self.now();
         self.state.advance(now);
@@ -241,7 +243,8 @@ impl Driver {
         }
     }
 
-    /// What an endpoint is told of who asks, as the original's client does it.
+    /// Returns the query string that identifies this client to an HTTP endpoint, as SOFARegistry's
+    /// client sends it.
     fn query(&self) -> String {
         let pairs = [
             ("zone", Some(self.options.zone.as_str())),
@@ -261,7 +264,7 @@ impl Driver {
             Vec::new()
         });
         let wait = if servers.is_empty() {
-            // Those known from before are tried again, not at once.
+            // Retry the previously known servers after a backoff.
             self.dial.failed(random())
         } else {
             Duration::ZERO
@@ -288,7 +291,7 @@ impl Driver {
             })),
             ..self.options.connection.clone()
         };
-        // This task runs on the first of the shared workers; its connections live beside it.
+        // This task runs on the first shared worker, so put its connection on the same one.
         match Workers::shared() {
             Ok(workers) => {
                 self.link = Link::Connecting(Client::connect_on(workers, 0, addr, options));
@@ -325,14 +328,14 @@ impl Driver {
                 self.display.happened(&RegistryEvent::Lost { addr, reason });
                 self.state.disconnected();
                 let wait = self.dial.lost(addr, random());
-                // The client is dropped: it would go back to the same server by itself.
+                // Drop the client, which would otherwise reconnect to the same server.
                 self.link = Link::Waiting(now.monotonic + wait);
             }
         }
     }
 }
 
-/// What may have a meaning in a query is written as its number: all but these.
+/// Characters to percent-encode in a query value: all except the unreserved ones.
 const MEANING: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')

@@ -3,132 +3,135 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// What happens to a [`RegistryClient`](super::RegistryClient). Services go by their unique names.
+/// An event of a [`RegistryClient`](super::RegistryClient). Services are identified by their unique
+/// names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RegistryEvent {
-    /// Connected to a server of the registry; everything is registered there again.
+    /// The client connected to a registry server and is sending all its registrations again.
     Connected {
-        /// The server.
+        /// Address of the registry server.
         addr: SocketAddr,
     },
-    /// The connection ended. Lists stay as they are.
+    /// The connection was lost. The current provider lists stay in effect.
     Lost {
-        /// The server.
+        /// Address of the registry server.
         addr: SocketAddr,
-        /// Why.
+        /// Reason why the connection closed.
         reason: String,
     },
-    /// ZooKeeper has forgotten this client; what it published is not listed until it is connected again.
+    /// The ZooKeeper session expired. This client's services are not listed until it reconnects.
     SessionExpired,
-    /// A server could not be connected to.
+    /// A connection attempt failed.
     ConnectFailed {
-        /// The server.
+        /// Address of the registry server.
         addr: SocketAddr,
-        /// Why.
+        /// Cause of the failure.
         reason: String,
     },
-    /// No endpoint told which servers there are.
+    /// No endpoint returned a list of registry servers.
     NoServers {
-        /// Why.
+        /// Cause of the failure.
         reason: String,
     },
-    /// The registry took a publisher or subscriber.
+    /// The registry accepted a publisher or subscriber.
     Registered {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// The registration.
+        /// ID of the registration.
         regist_id: String,
     },
-    /// The registry says that it never will take a registration. It is tried again on the next connection.
+    /// The registry permanently rejected a registration. It is retried only on the next connection.
     Refused {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// The registration.
+        /// ID of the registration.
         regist_id: String,
-        /// Why.
+        /// Reason that the registry gave.
         reason: String,
     },
-    /// A registration was not answered, or not taken for now; it is sent again.
+    /// A registration timed out or failed temporarily, and will be retried.
     NotRegistered {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// The registration.
+        /// ID of the registration.
         regist_id: String,
-        /// Why.
+        /// Cause of the failure.
         reason: String,
     },
-    /// Consumers see another list.
+    /// Consumers received a new provider list.
     ListChanged {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// How many instances.
+        /// Number of instances in the list.
         instances: usize,
     },
-    /// A list lost so much right after connecting that it is not believed yet ([`GuardRule`](super::GuardRule)).
+    /// A provider list shrank sharply right after connecting, so it is not applied yet. See
+    /// [`GuardRule`](super::GuardRule).
     ListHeldBack {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// Instances in the list that is kept.
+        /// Number of instances in the list that stays in effect.
         kept: usize,
-        /// Instances in the list that came.
+        /// Number of instances in the received list.
         came: usize,
     },
-    /// A list that was held back is believed, because nothing better came.
+    /// A held-back provider list was applied, because no larger list arrived in time.
     ListReleased {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// How many instances.
+        /// Number of instances in the list.
         instances: usize,
     },
-    /// No registry told a list in time: consumers see the one of the snapshot.
+    /// The registry sent no provider list in time, so consumers use the list from the snapshot.
     SnapshotUsed {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// How many instances.
+        /// Number of instances in the list.
         instances: usize,
     },
     /// The snapshot could not be read or written.
     SnapshotFailed {
-        /// Its file.
+        /// Path of the snapshot file.
         path: PathBuf,
-        /// Why.
+        /// Cause of the failure.
         reason: String,
     },
-    /// A push had nothing newer than what is known.
+    /// A push was ignored because it was not newer than the current list.
     PushOutdated {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// Its version.
+        /// Version of the ignored push.
         version: i64,
     },
-    /// A push could not be taken. The list stays as it is.
+    /// A push was invalid. The current list stays in effect.
     PushRefused {
-        /// Why.
+        /// Reason why the push was rejected.
         reason: String,
     },
-    /// An instance of a list cannot be called and was left out.
+    /// An invalid or unsupported instance in a provider list was skipped.
     InstanceUnreadable {
-        /// The service.
+        /// Unique name of the service.
         service: String,
-        /// Why.
+        /// Reason why the instance was skipped.
         reason: String,
     },
 }
 
-/// Is told of every [`RegistryEvent`] on a thread that carries connections: it must not block.
+/// Callback for every [`RegistryEvent`]. It runs on a network worker thread and must not block.
 pub type RegistryEvents = Arc<dyn Fn(&RegistryEvent) + Send + Sync>;
 
 macro_rules! stats {
     ($($(#[$doc:meta])* $name:ident = $event:ident,)*) => {
-        /// How often each [`RegistryEvent`] happened. Read with [`snapshot`](Self::snapshot).
+        /// Counters for each kind of [`RegistryEvent`]. Read them with
+        /// [`snapshot`](Self::snapshot).
         #[derive(Debug, Default)]
         pub struct RegistryStats {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
         impl RegistryStats {
-            /// Name and value of every counter.
+            /// Returns the name and value of every counter.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
             }
@@ -144,52 +147,56 @@ macro_rules! stats {
 }
 
 stats! {
-    /// Connections made.
+    /// Number of connections established.
     connected = Connected,
-    /// Connections ended.
+    /// Number of connections lost.
     lost = Lost,
-    /// Sessions that ZooKeeper has forgotten.
+    /// Number of expired ZooKeeper sessions.
     sessions_expired = SessionExpired,
-    /// Attempts to connect that failed.
+    /// Number of failed connection attempts.
     connect_failed = ConnectFailed,
-    /// Times that no endpoint told servers.
+    /// Number of failed lookups of the server list.
     no_servers = NoServers,
-    /// Registrations taken.
+    /// Number of accepted registrations.
     registered = Registered,
-    /// Registrations refused for good.
+    /// Number of permanently rejected registrations.
     refused = Refused,
-    /// Registrations to be sent again.
+    /// Number of registrations that had to be retried.
     not_registered = NotRegistered,
-    /// Lists changed for consumers.
+    /// Number of provider list updates delivered to consumers.
     lists_changed = ListChanged,
-    /// Lists held back.
+    /// Number of provider lists held back because they shrank sharply.
     lists_held_back = ListHeldBack,
-    /// Lists believed after all.
+    /// Number of held-back provider lists that were later applied.
     lists_released = ListReleased,
-    /// Lists taken from the snapshot.
+    /// Number of provider lists loaded from the snapshot.
     snapshots_used = SnapshotUsed,
-    /// Times that the snapshot could not be read or written.
+    /// Number of failures to read or write the snapshot.
     snapshots_failed = SnapshotFailed,
-    /// Pushes with nothing newer.
+    /// Number of pushes ignored as outdated.
     pushes_outdated = PushOutdated,
-    /// Pushes that could not be taken.
+    /// Number of pushes rejected as invalid.
     pushes_refused = PushRefused,
-    /// Instances left out because they cannot be read.
+    /// Number of instances skipped as invalid.
     instances_unreadable = InstanceUnreadable,
 }
 
 impl RegistryEvent {
     pub(super) fn log(&self) {
         match self {
-            Self::Connected { addr } => tracing::info!(%addr, "registry connected"),
-            Self::Lost { addr, reason } => tracing::warn!(%addr, reason, "registry lost"),
+            Self::Connected { addr } => tracing::info!(%addr, "connected to the registry"),
+            Self::Lost { addr, reason } => {
+                tracing::warn!(%addr, reason, "lost the connection to the registry")
+            }
             Self::SessionExpired => {
-                tracing::warn!("session expired, everything is registered anew")
+                tracing::warn!("the ZooKeeper session expired; registering everything again")
             }
             Self::ConnectFailed { addr, reason } => {
-                tracing::warn!(%addr, reason, "registry not reached");
+                tracing::warn!(%addr, reason, "failed to connect to the registry");
             }
-            Self::NoServers { reason } => tracing::warn!(reason, "no server of the registry known"),
+            Self::NoServers { reason } => {
+                tracing::warn!(reason, "failed to get the list of registry servers")
+            }
             Self::Registered { service, regist_id } => {
                 tracing::info!(service, regist_id, "registered");
             }
@@ -197,40 +204,63 @@ impl RegistryEvent {
                 service,
                 regist_id,
                 reason,
-            } => tracing::error!(service, regist_id, reason, "registration refused"),
+            } => tracing::error!(
+                service,
+                regist_id,
+                reason,
+                "the registry rejected a registration"
+            ),
             Self::NotRegistered {
                 service,
                 regist_id,
                 reason,
-            } => tracing::warn!(
-                service,
-                regist_id,
-                reason,
-                "not registered yet, trying again"
-            ),
+            } => tracing::warn!(service, regist_id, reason, "registration failed; retrying"),
             Self::ListChanged { service, instances } => {
-                tracing::info!(service, instances, "list changed");
+                tracing::info!(service, instances, "provider list changed");
             }
             Self::ListHeldBack {
                 service,
                 kept,
                 came,
-            } => tracing::warn!(service, kept, came, "list held back"),
+            } => tracing::warn!(
+                service,
+                kept,
+                came,
+                "the provider list shrank sharply after connecting; keeping the previous list for now"
+            ),
             Self::ListReleased { service, instances } => {
-                tracing::warn!(service, instances, "list that was held back is believed");
+                tracing::warn!(
+                    service,
+                    instances,
+                    "applying the provider list that was held back"
+                );
             }
             Self::SnapshotUsed { service, instances } => {
-                tracing::warn!(service, instances, "list from the snapshot");
+                tracing::warn!(
+                    service,
+                    instances,
+                    "no provider list from the registry yet; using the snapshot"
+                );
             }
             Self::SnapshotFailed { path, reason } => {
-                tracing::warn!(path = %path.display(), reason, "snapshot failed");
+                tracing::warn!(path = %path.display(), reason, "failed to read or write the registry snapshot");
             }
             Self::PushOutdated { service, version } => {
-                tracing::debug!(service, version, "push outdated");
+                tracing::debug!(
+                    service,
+                    version,
+                    "ignored an outdated push from the registry"
+                );
             }
-            Self::PushRefused { reason } => tracing::warn!(reason, "push refused"),
+            Self::PushRefused { reason } => {
+                tracing::warn!(reason, "rejected an invalid push from the registry")
+            }
             Self::InstanceUnreadable { service, reason } => {
-                tracing::warn!(service, reason, "instance left out");
+                tracing::warn!(
+                    service,
+                    reason,
+                    "skipped an invalid instance in the provider list"
+                );
             }
         }
     }

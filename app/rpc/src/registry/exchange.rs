@@ -1,4 +1,4 @@
-//! Registrations and pushes as frames of a connection.
+//! Encodes registrations and decodes pushes as Bolt frames.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 use super::driver::Input;
 use super::state::Ticket;
 
-/// An answer to a registration must come within this.
+/// Timeout of a registration request.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The dialect that the original's client writes: every server reads it.
+/// The Hessian dialect of SOFARegistry's client, which every server supports.
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
-/// Sends one registration; its answer comes back as an input.
+/// Sends one registration. The response is delivered through `inputs`.
 pub(super) fn register(
     client: &Client,
     ticket: Ticket,
@@ -44,14 +44,14 @@ fn response(answer: OwnedFrame) -> Result<RegisterResponse, String> {
     let frame = answer.frame();
     match Answer::decode(frame.class, frame.head.codec, frame.content) {
         Ok((Answer::RegisterResponse(response), _)) => Ok(response),
-        Ok((other, codec)) => Err(format!("the answer is a {}", other.class(codec))),
+        Ok((other, codec)) => Err(format!("unexpected response type {}", other.class(codec))),
         Err(error) => Err(format!("{:?}: {error}", frame.head.kind)),
     }
 }
 
-/// Takes what the registry sends of its own accord.
+/// Handler for the registry's pushes.
 pub(super) struct Pushes {
-    /// Of the connection.
+    /// Number of the connection.
     pub(super) number: u64,
     pub(super) inputs: mpsc::UnboundedSender<Input>,
 }
@@ -65,20 +65,21 @@ impl Handler for Pushes {
         } = incoming;
         let input = match Push::decode(frame.class, frame.head.codec, frame.content) {
             Ok((push, codec)) => {
-                // Acknowledged whatever is in it: the same again would be of no more use.
+                // Acknowledge regardless of the content, because resending the same push would not
+                // help.
                 let answer = Answer::Result(SyncResult {
                     success: true,
                     message: None,
                 });
                 let class = answer.class(codec).as_bytes();
-                // A frame as small as this always fits.
+                // A frame this small cannot exceed the size limit.
                 let _ = responder.send(Status::Success, class, |writer| {
                     answer.encode(codec, writer.content());
                 });
                 match push {
                     Push::ReceivedData(push) => Input::Pushed(self.number, push),
                     other => {
-                        Input::PushRefused(format!("a {} was not asked for", other.class(codec)))
+                        Input::PushRefused(format!("unexpected push type {}", other.class(codec)))
                     }
                 }
             }

@@ -1,8 +1,11 @@
-//! Services in a registry: Diwan's own or the original's servers, by SOFARegistry's protocol, or ZooKeeper.
+//! Service registration and discovery with Diwan's registry, SOFARegistry or ZooKeeper.
 //!
-//! A [`RegistryClient`] is a [`Discovery`](crate::client::Discovery) for consumers; a server publishes through it with
-//! [`ServerBuilder::register`](crate::ServerBuilder::register). What is sent when, and which list consumers see, is decided in
-//! `state/`, which knows no clock and no socket.
+//! Start with [`RegistryClient`]. Consumers use it as a [`Discovery`](crate::client::Discovery),
+//! and a server publishes through it with
+//! [`ServerBuilder::register`](crate::ServerBuilder::register).
+//!
+//! The state machine in `state/` decides which requests to send and which provider lists consumers
+//! see. It uses no clock and no socket.
 
 mod announcement;
 mod client;

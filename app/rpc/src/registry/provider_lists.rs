@@ -1,4 +1,5 @@
-//! What a client makes of its state, whatever registry it speaks to: lists for consumers, the file with the last ones, events.
+//! Output side of a registry client, common to all registry types: provider lists for consumers,
+//! the snapshot file, and events.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use super::snapshot;
 use super::state::{Instances, ServiceLists, Shown};
 use crate::client::Provider;
 
-/// What changes so soon after another change is written into the snapshot together with it.
+/// Delay before writing the snapshot, so that changes in quick succession cause only one write.
 const SNAPSHOT_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Display {
@@ -24,15 +25,15 @@ pub(super) struct Display {
     stats: Arc<RegistryStats>,
     events: Option<RegistryEvents>,
     snapshot: Option<PathBuf>,
-    /// The number of the newest list of each service that has to be looked up.
+    /// Sequence number of each service's latest list, used to discard outdated DNS results.
     reading: HashMap<String, u64>,
-    /// When the snapshot is to be written.
+    /// Time at which the next snapshot write is due.
     snapshot_at: Option<Duration>,
     writing: bool,
 }
 
 impl Display {
-    /// Reads the snapshot, too.
+    /// Creates the output side and returns it with the lists from the snapshot file.
     pub(super) fn new(
         options: &RegistryOptions,
         inputs: mpsc::UnboundedSender<Input>,
@@ -66,18 +67,19 @@ impl Display {
         }
     }
 
-    /// Somebody follows a list.
+    /// Returns true if any provider list has a subscriber.
     pub(super) fn is_followed(&self) -> bool {
         let lists = self.lists.lock();
         lists.values().any(|list| list.sender.receiver_count() > 0)
     }
 
-    /// When there is something to be written.
+    /// Returns the time of the next snapshot write, if one is pending.
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.snapshot_at.filter(|_| !self.writing)
     }
 
-    /// Makes providers of a list and shows them.
+    /// Parses a list's entries and publishes the providers. Host names are resolved on a blocking
+    /// thread.
     pub(super) fn show(&mut self, shown: Shown) {
         let Shown { service, instances } = shown;
         let number = self.reading.entry(service.clone()).or_default();
@@ -94,7 +96,7 @@ impl Display {
         });
     }
 
-    /// The providers of the list with this number have been looked up.
+    /// Publishes a resolved list, unless a newer list has arrived in the meantime.
     pub(super) fn read(
         &self,
         service: &str,
@@ -118,7 +120,7 @@ impl Display {
         }
     }
 
-    /// Writes the snapshot when it is time.
+    /// Writes the snapshot if a write is due.
     pub(super) fn save(&mut self, lists: &mut ServiceLists, now: Duration) {
         let Some(path) = self.snapshot.clone() else {
             return;

@@ -1,4 +1,4 @@
-//! Asking an endpoint of the registry over HTTP which servers there are.
+//! Fetches the list of registry servers from an HTTP endpoint.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// Asking one endpoint takes no longer.
+/// Timeout for querying one endpoint.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The newer and the older form of the question: only servers since 6.5 know the first.
+/// The current and the legacy query path. Only SOFARegistry 6.5 and later supports the first.
 /// sofastack/sofa-registry:client/impl/.../provider/DefaultServerManager.java
 const PATHS: [&str; 2] = ["/api/servers/queryWithWeight", "/api/servers/query"];
 
-/// Asks one endpoint after the other until one knows servers.
+/// Queries the endpoints in order and returns the first non-empty server list.
 pub(super) async fn ask(endpoints: &[String], query: &str) -> Result<Vec<SocketAddr>, String> {
     let mut problems = Vec::new();
     for endpoint in endpoints {
         let asked = timeout(ASK_TIMEOUT, ask_one(endpoint, query)).await;
-        match asked.unwrap_or_else(|_| Err(format!("no answer within {ASK_TIMEOUT:?}"))) {
+        match asked.unwrap_or_else(|_| Err(format!("no response within {ASK_TIMEOUT:?}"))) {
             Ok(servers) => return Ok(servers),
             Err(problem) => problems.push(format!("{endpoint}: {problem}")),
         }
@@ -47,13 +47,13 @@ async fn ask_one(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String>
             status => return Err(format!("status {}", status.as_u16())),
         }
     }
-    Err("it is no endpoint of a registry: not found".to_owned())
+    Err("not a registry endpoint: the server list was not found".to_owned())
 }
 
-/// The addresses of servers given as `host:port`; those that cannot be looked up are left out if another can.
+/// Resolves `host:port` names and skips those that fail. Returns an error if none resolves.
 pub(super) async fn resolve(names: Vec<&str>) -> Result<Vec<SocketAddr>, String> {
     let mut servers = Vec::new();
-    let mut problem = "it knows no server".to_owned();
+    let mut problem = "the server list is empty".to_owned();
     for name in names {
         match lookup_host(name).await {
             Ok(addrs) => servers.extend(addrs.take(1)),
@@ -67,7 +67,7 @@ pub(super) async fn resolve(names: Vec<&str>) -> Result<Vec<SocketAddr>, String>
     }
 }
 
-/// `ip:port?weight=100;ip:port`.
+/// Extracts the addresses from a body such as `ip:port?weight=100;ip:port`.
 fn names(body: &str) -> Vec<&str> {
     body.split(';')
         .filter_map(|one| one.trim().split('?').next())
@@ -83,7 +83,8 @@ mod tests {
 
     use super::*;
 
-    /// An endpoint that gives these answers, one on each connection, and tells what it was asked.
+    /// Starts a mock endpoint that sends one of `answers` per connection and returns the requests
+    /// that it received.
     async fn endpoint(
         answers: &'static [&'static str],
     ) -> (String, tokio::task::JoinHandle<Vec<String>>) {
@@ -129,8 +130,11 @@ mod tests {
     #[tokio::test]
     async fn odd_answers_say_what_is_wrong() {
         for (answer, problem) in [
-            ("HTTP/1.1 200 OK\r\n\r\n", "it knows no server"),
-            ("HTTP/1.1 200 OK\r\n\r\n;;?weight=1", "it knows no server"),
+            ("HTTP/1.1 200 OK\r\n\r\n", "the server list is empty"),
+            (
+                "HTTP/1.1 200 OK\r\n\r\n;;?weight=1",
+                "the server list is empty",
+            ),
             ("HTTP/1.1 503 No\r\n\r\n", "status 503"),
             ("SSH-2.0-x\r\n\r\n", "invalid HTTP"),
             ("", "connection closed"),

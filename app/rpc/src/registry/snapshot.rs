@@ -1,4 +1,4 @@
-//! The last lists on disk, for a start without any registry.
+//! On-disk cache of the latest provider lists, for starting while the registry is unreachable.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -7,19 +7,19 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// Longer files are not read.
+/// Maximum size of a snapshot file.
 const BYTES_MAX: u64 = 256 << 20;
-/// Of the file's form.
+/// Version of the file format.
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
     format: u32,
-    /// Instances by service, as their providers wrote them.
+    /// The raw registry entries of each service.
     services: BTreeMap<String, Vec<String>>,
 }
 
-/// Reads the lists; none if there is no file yet.
+/// Reads the provider lists. Returns an empty map if the file does not exist.
 pub(super) fn read(path: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
@@ -29,20 +29,22 @@ pub(super) fn read(path: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
     file.take(BYTES_MAX + 1).read_to_end(&mut text)?;
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     if text.len() as u64 > BYTES_MAX {
-        return Err(invalid(format!("longer than {BYTES_MAX} bytes")));
+        return Err(invalid(format!(
+            "the snapshot is larger than {BYTES_MAX} bytes"
+        )));
     }
     let snapshot: Snapshot =
         serde_json::from_slice(&text).map_err(|error| invalid(error.to_string()))?;
     if snapshot.format != FORMAT {
         return Err(invalid(format!(
-            "format {}: {FORMAT} is read",
+            "unsupported snapshot format {}: expected {FORMAT}",
             snapshot.format
         )));
     }
     Ok(snapshot.services)
 }
 
-/// Writes the lists, so that the file is the old one or the new one whatever happens meanwhile.
+/// Atomically replaces the snapshot file with the given lists.
 pub(super) fn write(path: &Path, services: BTreeMap<String, Vec<String>>) -> io::Result<()> {
     let snapshot = Snapshot {
         format: FORMAT,

@@ -1,4 +1,4 @@
-//! The services of a server in registries.
+//! Registers and deregisters a server's services.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,28 +14,29 @@ use crate::SetupError;
 use crate::client::{Discovery as _, Provider, on_worker};
 use crate::registry::{Announcement, Publication, RegistryClient};
 
-/// A registry has to take services off its lists within this; the server stops anyway. The original's takes some 2.5 s.
+/// Timeout for deregistration, after which the server stops anyway. SOFARegistry takes about 2.5 s.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Without a list for so long nobody knows of others.
+/// Time to wait for a provider list before assuming that there are no other providers.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Announcer {
     registries: Vec<(RegistryClient, Announcement)>,
     addr: SocketAddr,
-    /// None once the server stops: what gets ready then is not published any more.
+    /// `None` once the server is stopping, so that services which become ready later are not
+    /// published.
     published: Mutex<Option<Published>>,
 }
 
-/// A service, and the number of a registry.
+/// A service name and the index of a registry.
 type Listing = (String, usize);
 
-/// What is to be published, and what is.
+/// The desired and the actual publications.
 #[derive(Default)]
 struct Published {
     listings: Vec<Listing>,
     publications: BTreeMap<Listing, Publication>,
-    /// The server has left the lists for a while.
+    /// Whether the server has temporarily deregistered its services.
     is_away: bool,
 }
 
@@ -51,7 +52,8 @@ impl Announcer {
     /// Publishes a service that is ready.
     ///
     /// # Errors
-    /// When it cannot be found out under which address.
+    ///
+    /// Fails if the address to advertise cannot be determined.
     pub(super) fn announce(&self, service: &str) -> Result<(), SetupError> {
         let mut published = self.lock();
         if let Some(published) = &mut *published {
@@ -72,7 +74,7 @@ impl Announcer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Unless it is there.
+    /// Publishes a listing unless it is already published.
     fn publish(&self, listing: &Listing, published: &mut Published) -> Result<(), SetupError> {
         if let Entry::Vacant(entry) = published.publications.entry(listing.clone()) {
             let (registry, announcement) = &self.registries[listing.1];
@@ -81,7 +83,8 @@ impl Announcer {
         Ok(())
     }
 
-    /// Until [`Announcer::come_back`] it is on those lists only that [`Announcer::leave`] finds nobody else on.
+    /// Enters the away state. Until [`Announcer::come_back`], [`Announcer::leave`] keeps only the
+    /// services that have no other provider.
     pub(super) fn go_away(&self) {
         if let Some(published) = &mut *self.lock() {
             published.is_away = true;
@@ -95,7 +98,8 @@ impl Announcer {
             .and_then(work)
     }
 
-    /// Takes services off the lists that others are on, and puts them on those that are empty: the names of these.
+    /// Deregisters the services that have other providers and registers those that have none.
+    /// Returns the names of the latter.
     pub(super) async fn leave(self: Arc<Self>) -> Vec<String> {
         let listings = self.while_away(|published| Some(published.listings.clone()));
         let settled = listings
@@ -107,7 +111,7 @@ impl Announcer {
         names.into_iter().collect()
     }
 
-    /// The same for one list.
+    /// Applies `leave` to one listing. Returns the service name if it stays registered.
     async fn settle(self: Arc<Self>, listing: Listing) -> Option<String> {
         let own = self.while_away(|published| Some(published.publications.get(&listing)?.place()));
         let list = self.registries[listing.1].0.subscribe(&listing.0);
@@ -120,10 +124,11 @@ impl Announcer {
         Some(listing.0)
     }
 
-    /// Puts the services back on the lists.
+    /// Registers all services again.
     ///
     /// # Errors
-    /// When it cannot be found out under which address.
+    ///
+    /// Fails if the address to advertise cannot be determined.
     pub(super) fn come_back(&self) -> Result<(), SetupError> {
         let mut published = self.lock();
         let Some(published) = published.as_mut().filter(|published| published.is_away) else {
@@ -136,7 +141,7 @@ impl Announcer {
         Ok(())
     }
 
-    /// Takes everything off the lists and waits until consumers have had time to learn it.
+    /// Deregisters all services and waits until consumers have had time to notice.
     pub(super) async fn withdraw(&self) {
         let published = self.lock().take();
         let ends: Vec<_> = published
@@ -157,7 +162,8 @@ impl Announcer {
                 }
                 any
             });
-            // A registry that was not there has told nobody: there is nothing to wait for.
+            // If no registry was connected, no consumer was notified, so there is no reason to
+            // wait.
             if told.await.unwrap_or(true) {
                 sleep(notice).await;
             }
@@ -166,7 +172,7 @@ impl Announcer {
     }
 }
 
-/// Whether somebody is on a list who is not at the place `own`.
+/// Returns true if the list contains a provider at an address other than `own`.
 async fn has_others(
     mut list: watch::Receiver<Arc<[Provider]>>,
     own: Option<(String, u16)>,
@@ -177,9 +183,10 @@ async fn has_others(
             .map(|one| (one.host.clone(), one.addr.port()));
         places.filter(|place| Some(place) != own.as_ref()).min()
     };
-    // At once if a list has come before.
+    // Returns immediately if a list has already arrived.
     let _ = timeout(LIST_TIMEOUT, list.changed()).await;
-    // Servers that lose one database leave at the same moment, and each sees the others. The first of them by its address waits for their news.
+    // Servers that share a failed database leave simultaneously, and each still sees the others.
+    // The one with the lowest address waits for their removal, so that it stays registered.
     if own.is_some() && own < first_other(&list.borrow()) {
         sleep(LIST_TIMEOUT).await;
     }

@@ -3,26 +3,27 @@ use std::sync::Arc;
 use diwan_metrics::{Gauge, Named};
 use tokio::sync::Semaphore;
 
-/// Threads at work, and those that are free, under SOFALookout's names (`sofastack/sofa-rpc:metrics/metrics-lookout/.../RpcLookoutId.java`).
-/// Its third one counts who waits, and nobody does here.
+/// Gauges of busy and idle threads, with SOFALookout's names
+/// (`sofastack/sofa-rpc:metrics/metrics-lookout/.../RpcLookoutId.java`). Its queue size gauge is
+/// omitted because this pool has no queue.
 static ACTIVE: Named<Gauge> = Named::new(
     "rpc.bolt.threadpool.active.count",
-    "Threads that run blocking methods",
+    "Number of threads that are running blocking methods",
 );
 static IDLE: Named<Gauge> = Named::new(
     "rpc.bolt.threadpool.idle.count",
-    "Threads that blocking methods may still have",
+    "Number of threads available for blocking methods",
 );
 
-/// Threads for methods that block. As in the original's default there is no queue: when all are taken, the answer is
-/// busy.
+/// Thread pool for blocking methods. As with SOFARPC's defaults, there is no queue: if all threads
+/// are in use, the response is "busy".
 #[derive(Clone, Debug)]
 pub(crate) struct BlockingPool {
     free: Arc<Semaphore>,
     _size: Arc<Size>,
 }
 
-/// Threads are free as long as somebody has the pool.
+/// Counts the pool's threads in the idle gauge until the pool is dropped.
 #[derive(Debug)]
 struct Size(f64);
 
@@ -32,7 +33,7 @@ impl Drop for Size {
     }
 }
 
-/// A thread that is at work.
+/// Counts one thread as active until dropped.
 struct Busy;
 
 impl Busy {
@@ -60,7 +61,7 @@ impl BlockingPool {
         }
     }
 
-    /// Runs `work` on a thread of its own; `None` when none is free or `work` panicked.
+    /// Runs `work` on a pool thread, unless none is free.
     pub(crate) async fn run<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,

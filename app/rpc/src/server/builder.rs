@@ -24,10 +24,10 @@ use crate::registry::{Announcement, RegistryClient};
 
 /// Java's default for `sofa.rpc.server` (`sofastack/sofa-rpc:core/common/.../rpc-config-default.json`).
 const BLOCKING_THREADS_MAX: usize = 200;
-/// Wait between two rounds of health checks that did not pass.
+/// Delay before retrying health checks that have not passed.
 const HEALTH_RETRY: Duration = Duration::from_millis(200);
 
-/// Collects what a server is to be.
+/// Builder for a server.
 #[must_use = "a builder does nothing until `start`"]
 pub struct ServerBuilder {
     addr: String,
@@ -42,19 +42,21 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
-    /// Adds a service; `Published::from(service)` to say more than its type does.
+    /// Adds a service. Use `Published::from(service)` to set its version, unique ID or health
+    /// checks.
     pub fn publish(mut self, service: impl Into<Published>) -> Self {
         self.services.push(service.into());
         self
     }
 
-    /// Publishes the services in a registry, too: each one once its health checks have passed, until [`Server::stop`] begins.
+    /// Also registers the services in `registry`. Each service is registered once its health checks
+    /// pass, and deregistered when [`Server::stop`] begins.
     pub fn register(mut self, registry: &RegistryClient, announcement: Announcement) -> Self {
         self.registries.push((registry.clone(), announcement));
         self
     }
 
-    /// Adds a filter behind those added before.
+    /// Adds a filter, which runs after the filters added earlier.
     pub fn filter(mut self, filter: impl ServerFilter) -> Self {
         self.filters.push(Arc::new(filter));
         self
@@ -66,46 +68,48 @@ impl ServerBuilder {
         self
     }
 
-    /// Connection limits, threads, TLS.
+    /// Sets the connection limits, threads and TLS options.
     pub fn options(mut self, options: ServerOptions) -> Self {
         self.options = options;
         self
     }
 
-    /// Speaks TLS only.
+    /// Requires TLS on all connections.
     pub fn tls(mut self, tls: ServerTls) -> Self {
         self.options.tls = Some(tls);
         self
     }
 
-    /// Worker threads; the number of cores otherwise.
+    /// Sets the number of worker threads. Defaults to the number of cores.
     pub fn workers(mut self, count: usize) -> Self {
         self.options.workers = Some(count);
         self
     }
 
-    /// Frame size limit.
+    /// Sets the Bolt session options, such as the frame size limit.
     pub fn session(mut self, session: SessionOptions) -> Self {
         self.session = session;
         self
     }
 
-    /// Bounds of Hessian decoding.
+    /// Sets the limits for Hessian decoding.
     pub fn hessian_limits(mut self, limits: Limits) -> Self {
         self.hessian = limits;
         self
     }
 
-    /// Threads for blocking methods; when all are taken, the answer is busy.
+    /// Sets the maximum number of threads for blocking methods. If all are in use, callers get a
+    /// busy response.
     pub fn blocking_threads_max(mut self, threads: usize) -> Self {
         self.blocking_threads_max = threads;
         self
     }
 
-    /// Binds the port and serves.
+    /// Binds the port and starts serving.
     ///
     /// # Errors
-    /// When the address is malformed or taken, or two services have one name.
+    ///
+    /// Fails if the address is malformed or in use, or if two services have the same unique name.
     pub fn start(self) -> Result<Server, SetupError> {
         let addr = resolve(&self.addr)?;
         diwan_trace::requests_are_found_by(crate::trace::of_request);
@@ -183,7 +187,8 @@ impl ServerBuilder {
     }
 }
 
-/// A running server. Dropping it stops it at once; [`stop`](Self::stop) lets requests end.
+/// A running server. Dropping it stops it immediately. Use [`stop`](Self::stop) to let in-flight
+/// requests finish.
 pub struct Server {
     net: NetServer,
     services: Vec<String>,
@@ -192,7 +197,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server on `addr` (`HOST:PORT`, port 0 for any free one).
+    /// Returns a builder for a server on `addr` (`HOST:PORT`). Port 0 selects a free port.
     pub fn builder(addr: impl Into<String>) -> ServerBuilder {
         ServerBuilder {
             addr: addr.into(),
@@ -207,39 +212,43 @@ impl Server {
         }
     }
 
-    /// The address it listens on.
+    /// Returns the address that the server listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.net.local_addr()
     }
 
-    /// Unique names of its services.
+    /// Returns the unique names of the server's services.
     pub fn services(&self) -> &[String] {
         &self.services
     }
 
-    /// The counters of its connections.
+    /// Returns the server's connection counters.
     pub fn stats(&self) -> &Arc<Stats> {
         self.net.stats()
     }
 
-    /// Connections open now.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.net.connections()
     }
 
-    /// Requests whose method has not finished.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.net.in_flight()
     }
 
     /// Waits until every service has passed its health checks and is published.
     pub async fn ready(&self) {
-        // An error means that the gates are gone: they all opened.
+        // An error means that the health check task has exited, which happens after all checks have
+        // passed.
         let _ = self.ready.clone().wait_for(|ready| *ready).await;
     }
 
-    /// Takes the services off the registries' lists for a while, but for those that no other server offers, whose names are returned: a list
-    /// never becomes empty this way. Calls that come are answered as before. Asked again, it comes back to lists that others have left meanwhile.
+    /// Temporarily deregisters the services, while continuing to handle incoming calls.
+    ///
+    /// A service with no other provider stays registered, so that its list never becomes empty. The
+    /// names of those services are returned. Calling this method again re-registers services whose
+    /// other providers have since left.
     pub async fn leave_registries(&self) -> Vec<String> {
         let announcer = self.announcer.clone();
         announcer.go_away();
@@ -247,17 +256,21 @@ impl Server {
         left.unwrap_or_default()
     }
 
-    /// Puts them back there.
+    /// Registers the services again after `leave_registries`.
     ///
     /// # Errors
-    /// When it cannot be found out under which address.
+    ///
+    /// Fails if the address to advertise cannot be determined.
     pub fn return_to_registries(&self) -> Result<(), SetupError> {
         self.announcer.come_back()
     }
 
-    /// Stops: takes the services off the registries and goes on until consumers know
-    /// ([`Announcement::notice`]), refuses requests that have not begun with the status on which callers go elsewhere, lets the others
-    /// end for at most `within` (the original allows 20 s), closes all connections.
+    /// Shuts the server down gracefully.
+    ///
+    /// The server deregisters its services and keeps serving until consumers have noticed
+    /// ([`Announcement::notice`]). It then rejects new requests with a busy status, so that callers
+    /// fail over. In-flight requests get up to `within` to finish (SOFARPC allows 20 s). Finally,
+    /// all connections are closed.
     pub async fn stop(self, within: Duration) {
         self.announcer.withdraw().await;
         self.net.stop(within).await;
@@ -290,13 +303,13 @@ fn open_gates(
                 match first_problem(&gate.checks).await {
                     None => {
                         gate.ready.store(true, Relaxed);
-                        tracing::info!(service = gate.name, "published: health checks passed");
+                        tracing::info!(service = gate.name, "health checks passed; publishing the service");
                         if let Err(error) = announcer.announce(&gate.name) {
-                            tracing::error!(service = gate.name, %error, "not in the registry");
+                            tracing::error!(service = gate.name, %error, "failed to register the service");
                         }
                     }
                     Some(problem) => {
-                        tracing::warn!(service = gate.name, problem, "not published yet");
+                        tracing::warn!(service = gate.name, problem, "a health check failed; the service is not published yet");
                         still_closed.push(gate);
                     }
                 }
@@ -320,7 +333,7 @@ async fn first_problem(checks: &[Arc<dyn HealthCheck>]) -> Option<String> {
     None
 }
 
-/// `HOST:PORT` as an address.
+/// Resolves `HOST:PORT` to a socket address.
 pub(crate) fn resolve(text: &str) -> Result<SocketAddr, SetupError> {
     let problem = |problem: String| SetupError::Address {
         url: text.to_owned(),
@@ -329,5 +342,5 @@ pub(crate) fn resolve(text: &str) -> Result<SocketAddr, SetupError> {
     text.to_socket_addrs()
         .map_err(|error| problem(error.to_string()))?
         .next()
-        .ok_or_else(|| problem("no address".into()))
+        .ok_or_else(|| problem("the name resolves to no address".into()))
 }

@@ -1,21 +1,21 @@
-//! What limits and metrics know a method by, apart for each application that calls it.
+//! A method's guard resources and metrics, per calling application.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use crate::guard::Resources;
 
-/// Applications that are counted apart, of each method.
+/// Maximum number of calling applications with separate metrics, per method.
 const CALLERS_MAX: usize = 32;
-/// The name of all others.
+/// Caller name used for all applications beyond the limit.
 const OTHER: &str = "other";
 
-/// One on each worker.
+/// Per-caller resources of one method. Each worker has its own instance.
 pub(super) struct Callers {
     method: &'static str,
-    /// The first one has no name.
+    /// Resources by caller name. The first entry is for anonymous callers.
     known: RefCell<Vec<(Box<str>, Rc<Resources>)>>,
-    /// Who called last: most often it is the next one, too.
+    /// Index of the latest caller, which is usually also the next caller.
     last: Cell<usize>,
 }
 

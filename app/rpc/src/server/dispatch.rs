@@ -22,7 +22,7 @@ use crate::Context;
 use crate::guard::{message, read_arguments};
 use crate::phase_timings::PhaseTimings;
 
-/// The fixed fields of a request's frame.
+/// Size of the fixed header of a Bolt request frame.
 const REQUEST_HEAD_BYTES: usize = 22;
 
 /// A published service on one worker.
@@ -30,15 +30,15 @@ pub(super) struct Entry {
     pub(super) name: String,
     pub(super) ready: Arc<AtomicBool>,
     pub(super) methods: Vec<(MethodDescriptor, Rc<dyn MethodWorker>)>,
-    /// What limits know each method by.
+    /// Guard resources and metrics of each method.
     pub(super) callers: Vec<Callers>,
 }
 
-/// Finds the method of each request. One on each worker.
+/// Routes each request to its method. Each worker has its own dispatcher.
 pub(super) struct Dispatcher {
     /// Sorted by name.
     pub(super) services: Vec<Entry>,
-    /// The service asked for last: most often it is the next one, too.
+    /// Index of the most recently requested service, which is usually also the next one.
     pub(super) last: Cell<usize>,
     pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
     pub(super) blocking: BlockingPool,
@@ -57,7 +57,7 @@ impl Handler for Dispatcher {
         let mut decoder = Decoder::with(frame.content, None, self.limits);
         let request = match Request::read(&frame, &mut decoder) {
             Ok(request) => request,
-            // Nobody answers requests of that class.
+            // No handler exists for requests of this class.
             Err(Error::Class { found, .. }) => {
                 let message = format!("No user processor found for request: {found}");
                 return send_failure(&mut responder, Status::ServerException, &message);
@@ -105,7 +105,8 @@ impl Handler for Dispatcher {
             return finish.error(&refusal);
         }
         finish.timings.end(|details| &mut details.filters);
-        // The words and numbers of the original's messages (`sofastack/sofa-rpc:.../log-codes.properties`).
+        // The error codes and wording are SOFARPC's
+        // (`sofastack/sofa-rpc:.../log-codes.properties`).
         let Some(entry) = self.find_service(&request.service) else {
             return finish.error(&format!(
                 "RPC-020100010: RPC cannot find service: [{}] ",
@@ -120,7 +121,8 @@ impl Handler for Dispatcher {
                 let looked_at = match count.filter(|_| resources.look_at_arguments()) {
                     Some(count) => {
                         let mut reader = Decoder::with(frame.content, None, self.limits);
-                        // It was read before.
+                        // Skip to the arguments. This cannot fail, because the same bytes were
+                        // parsed above.
                         let _ = Request::read(&frame, &mut reader);
                         read_arguments(count, &mut reader)
                     }
@@ -202,8 +204,8 @@ fn no_such_method(request: &Request<'_>) -> String {
     )
 }
 
-/// By name and exact signatures, else by name and number of arguments, which is not exact: clients of other languages
-/// cannot always tell Java's type.
+/// Finds a method and returns its index and whether the signature matched exactly. Falls back to
+/// matching the name and argument count, because non-Java clients cannot always supply Java types.
 fn find_method(
     methods: &[(MethodDescriptor, Rc<dyn MethodWorker>)],
     request: &Request<'_>,
@@ -213,7 +215,7 @@ fn find_method(
         descriptors.filter(|(_, descriptor)| descriptor.name == request.method)
     };
     let Some(signatures) = &request.signatures else {
-        // Other codecs tell no signatures, so names must be unique.
+        // Other codecs carry no signatures, so method names must be unique.
         return named().next().map(|(place, _)| (place, true));
     };
     let exact = |descriptor: &MethodDescriptor| {

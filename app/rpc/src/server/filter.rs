@@ -3,40 +3,41 @@ use std::time::Duration;
 
 use crate::Context;
 
-/// What a filter sees of a request.
+/// Information about a request that is passed to server filters.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestInfo<'a> {
     /// Unique name of the service.
     pub service: &'a str,
     /// Method name.
     pub method: &'a str,
-    /// Who calls.
+    /// Address of the caller.
     pub remote: SocketAddr,
-    /// Header entries, baggage, deadline.
+    /// The request's header entries, baggage and deadline.
     pub context: &'a Context,
 }
 
-/// How a request ended.
+/// Outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The method returned.
+    /// The method returned a value.
     Value,
-    /// The method threw.
+    /// The method threw an exception.
     Exception,
-    /// The method was not carried out, or its answer could not be sent.
+    /// The method was not executed, or its response could not be sent.
     Failed,
 }
 
-/// Stands before and after every request of a server: access rules, logs, metrics.
+/// A hook that runs before and after every request, for access control, logging or metrics.
 pub trait ServerFilter: Send + Sync + 'static {
-    /// Lets the request pass, or refuses it with a message for the caller.
+    /// Runs before the method and can reject the request.
     ///
     /// # Errors
-    /// The refusal.
+    ///
+    /// An error rejects the request, and its message is sent to the caller.
     fn before(&self, _request: &RequestInfo<'_>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Is told how the request ended and how long it took.
+    /// Runs after the request, with its outcome and duration.
     fn after(&self, _request: &RequestInfo<'_>, _outcome: Outcome, _took: Duration) {}
 }

@@ -1,11 +1,11 @@
 use std::future::Future;
 use std::pin::Pin;
 
-/// Says whether a service may be published: the readiness gate of SOFABoot
-/// (`sofastack/sofa-boot:.../HealthChecker.java`). Asked again and again until it passes.
+/// A readiness check that must pass before a service is published, as in SOFABoot
+/// (`sofastack/sofa-boot:.../HealthChecker.java`). It is retried until it passes.
 pub trait HealthCheck: Send + Sync + 'static {
-    /// Name for logs.
+    /// Returns the check's name, which appears in logs.
     fn name(&self) -> &str;
-    /// Passes, or says what is missing.
+    /// Runs the check. The error describes what is not ready.
     fn check(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>>;
 }

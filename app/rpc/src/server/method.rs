@@ -28,55 +28,55 @@ use crate::guard::{self, Guarded, Resources, Shared, message};
 use crate::phase_timings::PhaseTimings;
 use crate::trace;
 
-/// The fixed fields of a response's frame.
+/// Size of the fixed header of a Bolt response frame.
 const RESPONSE_HEAD_BYTES: usize = 20;
-/// Futures of finished calls whose memory is kept for the next ones, for each method and worker.
+/// Maximum number of future allocations kept for reuse, per method and worker.
 const SPARE_SLOTS_MAX: usize = 256;
 
-/// A request on its way to its method.
+/// A request that is being dispatched to a method.
 pub struct Incoming<'r, 'a> {
-    /// The arguments.
+    /// The encoded arguments.
     pub arguments: Arguments<'r, 'a>,
-    /// What happens at the end.
+    /// Handle that sends the response.
     pub finish: Finish,
     pub(super) blocking: &'r BlockingPool,
-    /// The method was taken by its name and number of arguments alone: what to answer if it is not the one that was
-    /// meant, because the arguments do not fit.
+    /// Set if the method matched only by name and argument count. Holds the error to send if the
+    /// arguments then fail to decode.
     pub(super) unmatched: Option<String>,
 }
 
-/// The arguments of a request, not read yet.
+/// The arguments of a request, not yet decoded.
 pub enum Arguments<'r, 'a> {
-    /// A decoder at the first of them.
+    /// A Hessian decoder positioned at the first argument.
     Hessian(&'r mut Decoder<'a>),
     /// The content of a request in another codec.
     Other {
         /// Codec number.
         codec: u8,
-        /// The content.
+        /// The encoded arguments.
         content: &'a [u8],
     },
 }
 
-/// One method on one worker thread.
+/// Handler of one method on one worker thread.
 pub trait MethodWorker {
-    /// Reads the arguments, runs the method, answers.
+    /// Decodes the arguments, runs the method and sends the response.
     fn call(self: Rc<Self>, incoming: Incoming<'_, '_>);
 }
 
-/// Answers a request and tells the filters.
+/// Sends the response to a request and notifies the filters.
 pub struct Finish {
     pub(super) responder: Responder,
     pub(super) context: Option<Arc<Context>>,
     pub(super) timings: PhaseTimings,
     pub(super) watched: Option<Box<Watched>>,
-    /// The call, for limits and breakers.
+    /// The call's state in the rate limits and circuit breakers.
     pub(super) guarded: Option<Guarded<Shared<Rc<Resources>>>>,
-    /// How long the method is to wait before it begins.
+    /// Queueing delay before the method may start.
     pub(super) wait: Option<Duration>,
 }
 
-/// What filters are told at the end; made only where there are filters.
+/// Request details for the filters' `after` hooks. Allocated only if there are filters.
 pub(super) struct Watched {
     pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
     pub(super) service: String,
@@ -86,7 +86,7 @@ pub(super) struct Watched {
 }
 
 impl Finish {
-    /// Asks limits and breakers whether the method may begin.
+    /// Checks the request against the rate limits and circuit breakers.
     pub(super) fn enter(
         &mut self,
         resources: Rc<Resources>,
@@ -111,7 +111,7 @@ impl Finish {
         Ok(())
     }
 
-    /// Waits until the method may begin.
+    /// Waits while a guard rule queues the call.
     async fn until_it_may_begin(&mut self) -> Result<(), Refused> {
         while let Some(wait) = self.wait.take() {
             tokio::time::sleep(wait).await;
@@ -143,13 +143,13 @@ impl Finish {
             Err(FrameTooLarge { part, bytes, .. }) => {
                 self.fail(
                     Status::ServerSerialException,
-                    &format!("the answer's {part} of {bytes} bytes is too large"),
+                    &format!("the response's {part} of {bytes} bytes is too large"),
                 );
             }
         }
     }
 
-    /// Answers that the framework could not call the method. Not an exception: `isError` is set.
+    /// Responds with a framework error, which sets `isError` instead of carrying an exception.
     pub(super) fn error(&mut self, message: &str) {
         log_refusal(&self.responder, message);
         let codec = self.responder.head().codec;
@@ -163,7 +163,8 @@ impl Finish {
         });
     }
 
-    /// Answers with a failure of the transport and an `RpcServerException`, which is Hessian whatever was asked in.
+    /// Responds with a Bolt error status and an `RpcServerException`. The exception is always
+    /// Hessian, regardless of the request's codec.
     pub(super) fn fail(&mut self, status: Status, message: &str) {
         send_failure(&mut self.responder, status, message);
         self.report(Outcome::Failed);
@@ -196,7 +197,8 @@ impl Finish {
     }
 }
 
-/// Answers with an `RpcServerException`, which is Hessian whatever was asked in.
+/// Responds with an `RpcServerException`, which is always Hessian, regardless of the request's
+/// codec.
 pub(super) fn send_failure(responder: &mut Responder, status: Status, message: &str) {
     log_refusal(responder, message);
     responder.use_codec(code::HESSIAN2);
@@ -210,17 +212,17 @@ pub(super) fn send_failure(responder: &mut Responder, status: Status, message: &
 
 fn log_refusal(responder: &Responder, message: &str) {
     let (remote, id) = (responder.connection().remote(), responder.head().id);
-    tracing::debug!(%remote, id, message, "request refused");
+    tracing::debug!(%remote, id, message, "rejected a request");
 }
 
-/// What a method's future gives. A trait, so that an async method's result needs no future around its own, which would
-/// be one more place that arguments and values are moved to.
+/// Output of a method's future. Using a trait avoids wrapping async methods in another future,
+/// which would add a move of the arguments and the result.
 trait Ended<T, E> {
-    /// The result, or why there is none.
+    /// Returns the method's result, or the reason why there is none.
     fn result(&self) -> Result<&Result<T, E>, NoResult>;
 }
 
-/// Why a method has no result.
+/// Reason why a method produced no result.
 enum NoResult {
     Busy,
     Panicked,
@@ -242,7 +244,7 @@ impl<T, E> Ended<T, E> for Ran<Result<T, E>> {
     }
 }
 
-/// Memory for one call's future: refilled, not reallocated, by the next call.
+/// Storage for one call's future, which later calls reuse without reallocating.
 type Slot<Fut> = Pin<Box<Option<Fut>>>;
 
 struct Method<A, T, E, F, Fut> {
@@ -252,7 +254,7 @@ struct Method<A, T, E, F, Fut> {
     arguments: PhantomData<fn(A)>,
 }
 
-/// The worker part of an async method. `run` starts it.
+/// Creates the per-worker handler of an async method. `run` starts the method.
 pub fn method<A, T, E, F, Fut>(codecs: Codecs<A, T, E>, run: F) -> Rc<dyn MethodWorker>
 where
     A: 'static,
@@ -269,7 +271,7 @@ where
     })
 }
 
-/// The worker part of a method that blocks: it runs on a bounded pool of threads.
+/// Creates the per-worker handler of a blocking method, which runs on a bounded thread pool.
 pub fn blocking_method<A, T, E, F>(codecs: Codecs<A, T, E>, run: F) -> Rc<dyn MethodWorker>
 where
     A: Send + 'static,
@@ -313,10 +315,11 @@ where
             .borrow_mut()
             .pop()
             .unwrap_or_else(|| Box::pin(None));
-        // Most methods are done at once: then no task is made. The waker is of no use, because a pending future is
-        // polled again by the task that takes it over.
+        // Most methods complete on the first poll, so no task is spawned for them. A no-op waker
+        // suffices, because a pending future is polled again by the task that takes it over.
         let mut cx = TaskContext::from_waker(Waker::noop());
-        // All in one place: arguments may be large, and every closure they pass through moves them.
+        // Decode and start in one place, because every closure that the arguments pass through
+        // moves them, and they may be large.
         let mut read = Ok(());
         let may_begin = finish.wait.is_none();
         let mut first = if may_begin {
@@ -363,7 +366,7 @@ where
     }
 }
 
-/// Polls the future in a slot; one that panics has ended without output.
+/// Polls the future in a slot. A panic yields `Ready(None)`.
 fn poll<Fut: Future>(slot: &mut Slot<Fut>, cx: &mut TaskContext<'_>) -> Poll<Option<Fut::Output>> {
     let Some(future) = slot.as_mut().as_pin_mut() else {
         return Poll::Ready(None);
@@ -373,7 +376,7 @@ fn poll<Fut: Future>(slot: &mut Slot<Fut>, cx: &mut TaskContext<'_>) -> Poll<Opt
 }
 
 impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
-    /// Reads the arguments and hands them on.
+    /// Decodes the arguments and passes them to `run`.
     fn read(&self, arguments: Arguments<'_, '_>, run: impl FnOnce(A)) -> Result<(), String> {
         match arguments {
             Arguments::Hessian(decoder) => match &self.codecs.hessian {
@@ -392,7 +395,7 @@ impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
     }
 
     fn keep(&self, mut slot: Slot<Fut>) {
-        // A future that panics in its drop must not take the worker with it.
+        // A future that panics when dropped must not crash the worker.
         let emptied = catch_unwind(AssertUnwindSafe(|| slot.set(None)));
         let mut spare = self.spare.borrow_mut();
         if emptied.is_ok() && spare.len() < SPARE_SLOTS_MAX {
@@ -400,7 +403,7 @@ impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
         }
     }
 
-    /// Answers with what a method gave; nothing if it panicked.
+    /// Sends the method's result as the response. `output` is `None` if the method panicked.
     fn finish<O: Ended<T, E>>(&self, output: Option<&O>, mut finish: Finish) {
         let codec = finish.responder.head().codec;
         let entries = finish
@@ -456,7 +459,8 @@ fn unsupported(codec: u8) -> String {
     format!("codec {codec} is not supported by this method")
 }
 
-/// The words of the original (`sofastack/sofa-bolt:com/alipay/remoting/rpc/RpcCommandFactory.java`).
+/// Formats a deserialization error in SOFABolt's wording
+/// (`sofastack/sofa-bolt:com/alipay/remoting/rpc/RpcCommandFactory.java`).
 pub(super) fn deserialization_failed(problem: &str) -> String {
     format!(
         "[Server]OriginErrorMsg: com.alipay.remoting.exception.DeserializationException: {problem}. \

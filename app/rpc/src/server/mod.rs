@@ -1,4 +1,4 @@
-//! Publishing services.
+//! The server side: publishing services and dispatching requests.
 
 mod announcer;
 mod blocking;

@@ -7,32 +7,32 @@ use super::{HealthCheck, MethodWorker};
 /// Name, version and methods of a service.
 #[derive(Clone, Debug)]
 pub struct ServiceDescriptor {
-    /// Java interface.
+    /// Name of the Java interface.
     pub interface: &'static str,
-    /// Version; the original's default is 1.0.
+    /// Service version. SOFARPC's default is 1.0.
     pub version: &'static str,
-    /// Its methods in the order of [`Service::worker`].
+    /// The service's methods, in the same order as [`Service::worker`] returns them.
     pub methods: Vec<MethodDescriptor>,
 }
 
 /// One method of a service.
 #[derive(Clone, Debug)]
 pub struct MethodDescriptor {
-    /// Java name.
+    /// Java name of the method.
     pub name: &'static str,
     /// Java signature of each argument.
     pub signatures: Vec<Cow<'static, str>>,
 }
 
-/// A service that a server can publish: made by `#[diwan::service]`.
+/// A service that a server can publish. `#[diwan::service]` generates implementations.
 pub trait Service: Send + Sync + 'static {
-    /// What it is called by.
+    /// Returns the service's interface, version and methods.
     fn descriptor(&self) -> ServiceDescriptor;
-    /// Makes the part that answers on one worker thread: a method for each of the descriptor's.
+    /// Creates the handlers for one worker thread, one for each method in the descriptor.
     fn worker(&self) -> Vec<Rc<dyn MethodWorker>>;
 }
 
-/// A service with what its publication says beyond its type.
+/// A service together with its publication options.
 #[derive(Clone)]
 pub struct Published {
     pub(crate) service: Arc<dyn Service>,
@@ -42,19 +42,20 @@ pub struct Published {
 }
 
 impl Published {
-    /// Under another version than its type has.
+    /// Overrides the version from the service definition.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.version = Some(version.into());
         self
     }
 
-    /// Under `interface:version:unique_id`, so that one interface can be published several times.
+    /// Publishes the service as `interface:version:unique_id`, so that one interface can be
+    /// published several times.
     pub fn unique_id(mut self, unique_id: impl Into<String>) -> Self {
         self.unique_id = unique_id.into();
         self
     }
 
-    /// Only once this check has passed.
+    /// Delays publishing until `check` has passed.
     pub fn health(mut self, check: impl HealthCheck) -> Self {
         self.health.push(Arc::new(check));
         self

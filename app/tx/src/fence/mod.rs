@@ -1,8 +1,11 @@
-//! Steps of a branch in their order, whatever the network does.
+//! The TCC fence, which protects a branch against duplicate and out-of-order operations.
 //!
-//! A rollback may come before the try that it undoes, or without it; a commit or a rollback may come twice; a try may come after its
-//! rollback. A row for each branch, written in the same local transaction as the business' own change, tells them apart: [`enter`]
-//! says what is left to be done. [`decide`] is the whole rule.
+//! A rollback can arrive before its try or without one, a commit or rollback can arrive twice, and
+//! a try can arrive after its rollback. The fence detects these cases with one row per branch,
+//! written in the same local transaction as the business update.
+//!
+//! Call [`enter`] to find out whether the business update must run. [`decide`] contains the
+//! complete decision table.
 
 #[cfg(feature = "mysql")]
 pub mod mysql;

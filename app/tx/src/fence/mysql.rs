@@ -1,4 +1,9 @@
-//! The fence in Seata's own table `tcc_fence_log` of a MySQL or MariaDB, so that participants in Java and in Rust can share it.
+//! A fence stored in Seata's `tcc_fence_log` table in MySQL or MariaDB, so that Java and Rust
+//! participants can share it.
+//!
+//! As with Seata, prefer the READ COMMITTED isolation level. With REPEATABLE READ, a concurrent try
+//! and rollback can deadlock. The database then aborts one of them, which fails and has to be
+//! retried.
 //!
 //! ```no_run
 //! use diwan_tx_client::Branch;
@@ -15,8 +20,6 @@
 //!     Ok(local.commit().await?)
 //! }
 //! ```
-//! Like the original, it prefers transactions that read what is committed: with repeatable reads the database may take a rollback and a
-//! try of the same moment for a deadlock and end one of them, which then fails and is told again.
 
 use std::time::Duration;
 
@@ -24,8 +27,8 @@ use sqlx::{Executor, MySql, MySqlConnection, Row as _};
 
 use super::{FenceKey, FenceStatus, FenceStore};
 
-/// Makes the table if it is not there.
-/// Source: apache/incubator-seata:script/client/tcc/db/mysql.sql.
+/// SQL that creates the fence table if it does not exist. Source:
+/// apache/incubator-seata:script/client/tcc/db/mysql.sql.
 pub const CREATE_TABLE: &str = "\
 CREATE TABLE IF NOT EXISTS tcc_fence_log (
     xid          VARCHAR(128) NOT NULL COMMENT 'global id',
@@ -39,8 +42,10 @@ CREATE TABLE IF NOT EXISTS tcc_fence_log (
     KEY idx_status (status)
 ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4";
 
-/// The rows as a local transaction of the caller sees them. Times are the connection's `NOW(3)`; the original writes its own time zone's,
-/// so that whoever shares a table with it gives his connections that zone.
+/// Access to the fence rows within the caller's local transaction.
+///
+/// Timestamps come from the connection's `NOW(3)`. Seata writes them in its own time zone, so set
+/// the connection to that zone if the table is shared.
 pub struct Rows<'c>(pub &'c mut MySqlConnection);
 
 impl FenceStore for Rows<'_> {
@@ -59,7 +64,7 @@ impl FenceStore for Rows<'_> {
         let status = u8::try_from(number).ok().and_then(FenceStatus::from_number);
         let unknown = || sqlx::Error::ColumnDecode {
             index: "status".to_owned(),
-            source: format!("a fence has no status {number}").into(),
+            source: format!("invalid fence status {number}").into(),
         };
         status.map(Some).ok_or_else(unknown)
     }
@@ -77,7 +82,7 @@ impl FenceStore for Rows<'_> {
         .await;
         match inserted {
             Ok(_) => Ok(true),
-            // The statement is undone, not the transaction.
+            // A duplicate key aborts only the statement, not the transaction.
             Err(sqlx::Error::Database(error)) if error.is_unique_violation() => Ok(false),
             Err(error) => Err(error),
         }
@@ -103,20 +108,23 @@ impl FenceStore for Rows<'_> {
     }
 }
 
-/// Deletes rows of branches that ended longer ago than `age`, in portions, and of steps of sagas that are older; says how many. The age is
-/// to be longer than anything can be late: the original keeps them for a day.
+/// Deletes, in batches, the rows of finished branches and of saga steps that are older than `age`.
+/// Returns the number of deleted rows.
+///
+/// `age` must exceed the longest possible delay of an operation. Seata uses one day.
 ///
 /// # Errors
-/// When the database fails. What was deleted until then stays deleted.
+///
+/// Fails on a database error. Batches that were already deleted stay deleted.
 pub async fn clean_up<'e>(
     database: impl Executor<'e, Database = MySql> + Copy,
     age: Duration,
 ) -> Result<u64, sqlx::Error> {
-    /// As in the original, so that others are not held up.
+    /// Batch size, as in Seata. Small batches avoid blocking other transactions.
     const PORTION: u64 = 1000;
     let mut total = 0;
     loop {
-        // Steps of sagas have no branch; nobody ends them.
+        // Saga steps have branch ID 0 and never reach a final status.
         let deleted = sqlx::query(
             "DELETE FROM tcc_fence_log WHERE gmt_modified < NOW(3) - INTERVAL ? SECOND \
              AND (status IN (2, 3, 4) OR branch_id = 0) LIMIT ?",

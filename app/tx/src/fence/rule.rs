@@ -1,24 +1,26 @@
-//! The rule. Source: apache/incubator-seata:spring/src/main/java/org/apache/seata/rm/fence/SpringFenceHandler.java; the numbers:
+//! The fence's decision table. Source:
+//! apache/incubator-seata:spring/src/main/java/org/apache/seata/rm/fence/SpringFenceHandler.java.
+//! Status numbers:
 //! apache/incubator-seata:integration-tx-api/src/main/java/org/apache/seata/integration/tx/api/fence/constant/CommonFenceConstant.java.
 
 use thiserror::Error;
 
-/// What a branch's row says.
+/// Status stored in a branch's fence row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum FenceStatus {
-    /// It was tried.
+    /// The try has completed.
     Tried = 1,
-    /// It was committed.
+    /// The branch was committed.
     Committed = 2,
-    /// It was tried and rolled back.
+    /// The branch was tried and then rolled back.
     RolledBack = 3,
-    /// It was to be rolled back and had not been tried: it must not be any more.
+    /// A rollback arrived before the try. A later try must be rejected.
     Suspended = 4,
 }
 
 impl FenceStatus {
-    /// All of them.
+    /// All statuses.
     pub const ALL: [Self; 4] = [
         Self::Tried,
         Self::Committed,
@@ -26,34 +28,34 @@ impl FenceStatus {
         Self::Suspended,
     ];
 
-    /// As it stands in the row.
+    /// Returns the value stored in the `status` column.
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// What a number in a row stands for, if anything.
+    /// Converts a value of the `status` column. Returns `None` if it is invalid.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|one| one.number() == number)
     }
 }
 
-/// What is to be done with a branch.
+/// An operation on a TCC branch or saga step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// TCC's first step.
+    /// Phase one of TCC, which reserves resources.
     Try,
-    /// TCC's second.
+    /// Phase two of a TCC branch that commits.
     Commit,
-    /// TCC's second, otherwise.
+    /// Phase two of a TCC branch that rolls back.
     Rollback,
-    /// A saga's step: like a try, but once it is done the same again is no error.
+    /// A saga step. It behaves like a try, except that a duplicate is not an error.
     Act,
-    /// What undoes a saga's step.
+    /// The compensation of a saga step.
     Compensate,
 }
 
 impl Operation {
-    /// All of them.
+    /// All operations.
     pub const ALL: [Self; 5] = [
         Self::Try,
         Self::Commit,
@@ -63,37 +65,37 @@ impl Operation {
     ];
 }
 
-/// What follows for an operation from the row.
+/// The fence's decision for an operation, given the branch's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Write the row, and do it.
+    /// Write this status and run the business update.
     Do(FenceStatus),
-    /// Write the row; there is nothing to be done.
+    /// Write this status and skip the business update.
     Only(FenceStatus),
-    /// It was done before.
+    /// The operation has already been applied.
     Done,
-    /// It must not be done.
+    /// The operation must be rejected.
     Refuse(Rejection),
 }
 
-/// Why an operation must not be done.
+/// Reason why the fence rejects an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 pub enum Rejection {
-    /// A try of what was tried.
-    #[error("it was tried before")]
+    /// A duplicate try.
+    #[error("the branch was already tried")]
     TriedBefore,
-    /// A try or a step after its rollback, or a commit.
-    #[error("it was rolled back before")]
+    /// A try, saga step or commit arrived after the rollback.
+    #[error("the branch was already rolled back")]
     RolledBackBefore,
-    /// A rollback, or a second try, after the commit.
-    #[error("it was committed before")]
+    /// A rollback or a duplicate try arrived after the commit.
+    #[error("the branch was already committed")]
     CommittedBefore,
-    /// A commit of what was not tried, as far as the row says.
-    #[error("it was not tried")]
+    /// A commit arrived for a branch with no recorded try.
+    #[error("the branch was not tried")]
     NotTried,
 }
 
-/// What is to be done, by what the branch's row says; `None` if there is no row.
+/// Decides how to handle `operation`. `row` is the branch's status, or `None` if it has no row.
 pub fn decide(row: Option<FenceStatus>, operation: Operation) -> Decision {
     use FenceStatus::{Committed, RolledBack, Suspended, Tried};
     use Operation::{Act, Commit, Compensate, Rollback, Try};
@@ -163,8 +165,9 @@ mod tests {
     }
 
     proptest! {
-        /// In whatever order the steps of one branch come: each is done at most once, what is undone was done before, nothing is done
-        /// after it was undone, and it is never both committed and rolled back.
+        /// For any order of operations on a branch: each takes effect at most once, only a
+        /// completed try is undone, nothing runs after a rollback, and commit and rollback exclude
+        /// each other.
         #[test]
         fn any_order_is_harmless(steps in prop::collection::vec(prop::sample::select(&[Operation::Try, Operation::Commit, Operation::Rollback][..]), 0..12)) {
             let mut row = None;

@@ -1,4 +1,4 @@
-//! The rule over a store.
+//! Applies the fence's decision table to a store.
 
 use std::future::Future;
 
@@ -7,11 +7,11 @@ use thiserror::Error;
 use super::rule::{Decision, FenceStatus, Operation, Rejection, decide};
 use crate::Branch;
 
-/// The original's columns are so long.
+/// Column widths of Seata's fence table, in characters.
 const XID_MAX: usize = 128;
 const ACTION_MAX: usize = 64;
 
-/// Which row.
+/// Identifies a fence row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FenceKey {
     xid: String,
@@ -20,18 +20,21 @@ pub struct FenceKey {
 }
 
 impl FenceKey {
-    /// Of a TCC branch.
+    /// Creates the key of a TCC branch.
     ///
     /// # Errors
-    /// When the xid is longer than 128 characters, or the action's name than 64.
+    ///
+    /// Fails if the xid exceeds 128 characters or the action name exceeds 64.
     pub fn branch(branch: &Branch) -> Result<Self, KeyTooLong> {
         Self::new(branch.xid.clone(), branch.id, &branch.resource)
     }
 
-    /// Of a step of a saga: the saga's id, or another one that its calls have in common, and the step's name.
+    /// Creates the key of a saga step. `saga` is the saga's ID, or any other ID that its calls
+    /// share.
     ///
     /// # Errors
-    /// When both are longer than 127 characters, or the name than 64.
+    ///
+    /// Fails if `saga` and `step` together exceed 127 characters or `step` exceeds 64.
     pub fn step(saga: &str, step: &str) -> Result<Self, KeyTooLong> {
         Self::new(format!("{saga}/{step}"), 0, step)
     }
@@ -47,47 +50,50 @@ impl FenceKey {
         })
     }
 
-    /// Column `xid`; with [`branch_id`](Self::branch_id) it is the row's key.
+    /// Returns the `xid` column, which forms the primary key with [`branch_id`](Self::branch_id).
     pub fn xid(&self) -> &str {
         &self.xid
     }
 
-    /// Column `branch_id`.
+    /// Returns the `branch_id` column.
     pub fn branch_id(&self) -> i64 {
         self.branch
     }
 
-    /// Column `action_name`.
+    /// Returns the `action_name` column.
     pub fn action(&self) -> &str {
         &self.action
     }
 }
 
-/// A key that has no room in the original's table.
+/// Error returned when a key does not fit the columns of Seata's fence table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a fence's key has at most {XID_MAX} characters, and an action's name {ACTION_MAX}")]
+#[error(
+    "fence key too long: the xid is limited to {XID_MAX} characters and the action name to {ACTION_MAX}"
+)]
 pub struct KeyTooLong;
 
-/// A local transaction of a store, with the rows of its fence in it. It is the caller's, who commits it with the business' own change, or
-/// rolls it back.
+/// Access to fence rows within a local transaction. The caller owns that transaction and commits or
+/// rolls it back together with the business update.
 pub trait FenceStore: Send {
-    /// Why the store fails.
+    /// Error type of the store.
     type Error: Send;
 
-    /// What the row says; `None` if there is none. No other local transaction may change it before this one ends.
+    /// Returns the row's status, or `None` if there is no row. The row must stay locked until the
+    /// local transaction ends.
     fn row(
         &mut self,
         key: &FenceKey,
     ) -> impl Future<Output = Result<Option<FenceStatus>, Self::Error>> + Send;
 
-    /// Adds a row. False, and nothing is changed, if there is one.
+    /// Inserts a row. Returns false, and changes nothing, if the row already exists.
     fn insert(
         &mut self,
         key: &FenceKey,
         status: FenceStatus,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
-    /// Changes a row that [`row`](Self::row) has found. False if it is gone.
+    /// Updates a row that [`row`](Self::row) returned. Returns false if the row no longer exists.
     fn update(
         &mut self,
         key: &FenceKey,
@@ -96,47 +102,52 @@ pub trait FenceStore: Send {
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
-/// What is left to be done. Either way the local transaction is to be committed.
+/// Tells the caller whether to run the business update. In both cases, commit the local
+/// transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "it says whether the business' change is to be made"]
+#[must_use = "this value determines whether the business update must run"]
 pub enum Entered {
-    /// The business' own change.
+    /// Run the business update.
     Do,
-    /// Nothing: it was done before, or there is nothing to be undone.
+    /// Skip the business update: it was already applied, or there is nothing to undo.
     Nothing,
 }
 
-/// The local transaction is to be rolled back.
+/// Error of a fence operation. The caller must roll back the local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FenceError<E> {
-    /// The operation must not be done.
+    /// The fence rejected the operation.
     #[error("{0}")]
     Refused(Rejection),
-    /// Others change the same row at the same time: again, later.
-    #[error("others work on the same branch")]
+    /// Other transactions are modifying the same row. Retry later.
+    #[error("the branch's fence row is being modified concurrently; retry later")]
     Contended,
-    /// The store fails.
+    /// The store returned an error.
     #[error("{0}")]
     Store(E),
 }
 
-/// Before the business' change, in its local transaction: writes the row and says what is left to be done.
+/// Records `operation` in the fence and returns whether the business update must run. Call it
+/// before that update, in the same local transaction.
 ///
 /// # Errors
-/// When it must not be done, or the store fails.
+///
+/// Fails if the operation is rejected, the row is contended, or the store fails.
 pub async fn enter<S: FenceStore>(
     store: &mut S,
     key: &FenceKey,
     operation: Operation,
 ) -> Result<Entered, FenceError<S::Error>> {
-    // The row of a first step is expected not to be there: it is not looked for, because a database may then lock where it would be.
+    // A try normally has no row yet. Skip the lookup, because a locking read of a missing row can
+    // take a gap lock.
     let mut row = match operation {
         Operation::Try | Operation::Act => None,
         Operation::Commit | Operation::Rollback | Operation::Compensate => {
             store.row(key).await.map_err(FenceError::Store)?
         }
     };
-    // Whoever finds no row may find one when he writes it; it stays then.
+    // An insert can conflict with a concurrently created row. That row then stays, so one more
+    // round suffices.
     for _ in 0..2 {
         let (status, left) = match decide(row, operation) {
             Decision::Do(status) => (status, Entered::Do),
@@ -162,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    /// Rows, and what others do to them just before the next write.
+    /// An in-memory store. `others` simulates concurrent changes just before each write.
     #[derive(Default)]
     struct Memory {
         rows: BTreeMap<FenceKey, FenceStatus>,
@@ -256,16 +267,16 @@ mod tests {
             others: vec![Some(by)],
             ..Memory::default()
         };
-        // The rollback came between the try's look and its write.
+        // The rollback arrived just before the try's insert.
         let mut memory = overtaken(FenceStatus::Suspended);
         let tried = enter(&mut memory, &key(), Operation::Try).await;
         assert_eq!(tried, Err(FenceError::Refused(Rejection::RolledBackBefore)));
-        // The try came between the rollback's look and its write.
+        // The try arrived between the rollback's read and its insert.
         let mut memory = overtaken(FenceStatus::Tried);
         let undone = enter(&mut memory, &key(), Operation::Rollback).await;
         assert_eq!(undone, Ok(Entered::Do));
         assert_eq!(memory.rows[&key()], FenceStatus::RolledBack);
-        // Somebody deletes and writes it all the time.
+        // Another transaction keeps deleting and inserting the row.
         let mut memory = Memory {
             others: vec![None, Some(FenceStatus::Tried)],
             ..Memory::default()

@@ -1,4 +1,4 @@
-//! A TM's or an RM's connections to all its coordinators, and what goes over which.
+//! State machine for the connections of a TM or RM to its coordinators, including request routing.
 
 use std::time::Duration;
 
@@ -12,26 +12,26 @@ use super::orders::{Admission, Key, OrderId, Orders};
 use super::requests::{Failure, Requests, Stage, Ticket};
 use super::server::{Connection, Link, Pending, Server};
 
-/// After a connection has ended the next one is tried within this: all clients of a coordinator that went down would come at once
-/// otherwise.
+/// Maximum random delay before reconnecting, so that the clients of a failed coordinator do not all
+/// reconnect at once.
 const AFTER_LOSS_MAX: Duration = Duration::from_millis(100);
-/// First and longest wait after attempts in vain.
+/// Initial and maximum backoff after failed connection attempts.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// A coordinator that does not lead its raft cluster is asked again after this.
+/// Time for which a coordinator is skipped after it reports that it is not the Raft leader.
 const FOLLOWS: Duration = Duration::from_secs(1);
 
-/// What a client is to its coordinators; each part has its own connections, as the original's.
+/// The client's role. As in Seata, each role has its own connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Begins and ends transactions.
+    /// Transaction manager, which begins and ends global transactions.
     Tm,
-    /// Has branches. Connects when there is a resource.
+    /// Resource manager, which owns branches. It connects once a resource is registered.
     Rm,
 }
 
 impl Role {
-    /// As in logs.
+    /// Returns the role's name for logs.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Tm => "TM",
@@ -40,64 +40,65 @@ impl Role {
     }
 }
 
-/// Bounds and times.
+/// Limits and timeouts of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) role: Role,
     pub(crate) identify: Identify,
-    /// `host:port` each.
+    /// Coordinator addresses, as `host:port`.
     pub(crate) servers: Vec<String>,
     pub(crate) request_timeout: Duration,
-    /// For a connection, and again until the coordinator has accepted it.
+    /// Timeout for connecting, applied again to the registration.
     pub(crate) connect_timeout: Duration,
-    /// When nothing else was sent for so long.
+    /// Idle time after which a ping is sent.
     pub(crate) ping_after: Duration,
-    /// A connection over which nothing has come for so long is over.
+    /// Time without incoming data after which a connection is closed.
     pub(crate) silent_max: Duration,
-    /// Requests without an answer.
+    /// Maximum number of pending requests.
     pub(crate) requests_max: usize,
-    /// Orders that are being carried out.
+    /// Maximum number of concurrent branch commits and rollbacks.
     pub(crate) orders_max: usize,
 }
 
-/// What is to be done.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Output {
-    /// Make a connection.
+    /// Open a connection.
     Dial(Connection),
-    /// Send a frame; without a message if it is a ping or its answer.
+    /// Send a frame. Pings and pongs have no message.
     Send {
         connection: Connection,
         kind: Kind,
         id: i32,
         message: Option<Message>,
     },
-    /// End a connection; nothing more is said of it.
+    /// Close a connection. The driver must not report on it further.
     Close(Connection),
-    /// A request has ended.
+    /// Deliver the result of a request.
     Answer(Ticket, Result<Message, Failure>),
-    /// A branch is to be committed or rolled back, until [`State::carried_out`].
+    /// Commit or roll back a branch, then call [`State::carried_out`].
     Order {
         order: OrderId,
         commit: bool,
         end: BranchEnd,
     },
-    /// For the log.
+    /// Log and count an event.
     Happened(Event),
 }
 
-/// What somebody who looks after it wants to know.
+/// An event for logs and counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A coordinator has accepted a connection.
     Registered { server: String, version: String },
-    /// There is no connection.
+    /// A connection was lost or could not be established.
     NotConnected { server: String, why: String },
-    /// An answer came that nobody waits for.
+    /// A response arrived that matches no pending request.
     Late { server: String, id: i32 },
-    /// An order is being carried out already, or there are too many.
+    /// A branch commit or rollback was not started, because it is a duplicate or the limit is
+    /// reached.
     Held { server: String, end: BranchEnd },
-    /// A message that a coordinator does not say.
+    /// The coordinator sent a message of an unexpected type.
     Unexpected { server: String, message: Message },
 }
 
@@ -108,14 +109,15 @@ pub(crate) struct State {
     requests: Requests,
     orders: Orders,
     next_ticket: Ticket,
-    /// Server that the next request goes to if it is all the same.
+    /// Round-robin position for requests that have no preferred coordinator.
     next_server: usize,
     random: SplitMix64,
     outputs: Vec<Output>,
 }
 
 impl State {
-    /// `seed` spreads what many clients do at the same time.
+    /// Creates the state. `seed` randomizes the backoff and the first coordinator, which spreads
+    /// the load of many clients.
     pub(crate) fn new(config: Config, seed: u64) -> Self {
         let servers: Vec<Server> = config.servers.iter().cloned().map(Server::new).collect();
         let count = servers.len().max(1) as u64;
@@ -132,12 +134,12 @@ impl State {
         }
     }
 
-    /// What is to be done since this was last asked, in this order.
+    /// Drains the pending actions, in order.
     pub(crate) fn outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// The application asks for something. Without room the answer is ready at once.
+    /// Queues a request from the application. If too many are pending, it fails immediately.
     pub(crate) fn request(&mut self, message: Message, repeatable: bool, now: Duration) -> Ticket {
         self.next_ticket += 1;
         let ticket = self.next_ticket;
@@ -152,7 +154,7 @@ impl State {
         ticket
     }
 
-    /// There is one more resource.
+    /// Adds a resource and registers it with the connected coordinators.
     pub(crate) fn add_resource(&mut self, resource: String, now: Duration) {
         self.resources.push(resource);
         for server in 0..self.servers.len() {
@@ -163,7 +165,7 @@ impl State {
         self.advance(now);
     }
 
-    /// A connection was made.
+    /// Handles an established connection by sending the registration.
     pub(crate) fn connected(&mut self, connection: Connection, now: Duration) {
         let until = now + self.config.connect_timeout;
         let server = &mut self.servers[connection.server];
@@ -175,14 +177,14 @@ impl State {
         self.register(connection.server, now);
     }
 
-    /// A connection could not be made, or has ended.
+    /// Handles a failed or closed connection.
     pub(crate) fn ended(&mut self, connection: Connection, why: &str, now: Duration) {
         if self.servers[connection.server].is_current(connection) {
             self.lose(connection.server, why, now);
         }
     }
 
-    /// A frame came; without a message if it is a ping or its answer.
+    /// Handles a received frame. Pings and pongs have no message.
     pub(crate) fn received(
         &mut self,
         connection: Connection,
@@ -203,7 +205,7 @@ impl State {
             (_, Some(Message::BranchRollback(end))) => {
                 self.ordered(connection, id, false, end, now);
             }
-            // Of resource managers with undo logs.
+            // Only AT-mode resource managers have undo logs.
             (_, Some(Message::UndoLogDelete { .. })) => {}
             (_, Some(Message::BatchResult { messages, ids })) => {
                 for (message, id) in messages.into_iter().zip(ids) {
@@ -218,7 +220,8 @@ impl State {
         }
     }
 
-    /// An order was carried out, or was not: whoever asked is told, unless the connection is over; then the coordinator asks again.
+    /// Sends the result of a branch commit or rollback to each requester. If a requester's
+    /// connection has closed, its coordinator will retry.
     pub(crate) fn carried_out(&mut self, order: OrderId, ended: &BranchEnded, now: Duration) {
         let Some((key, asked)) = self.orders.ended(order) else {
             return;
@@ -228,7 +231,7 @@ impl State {
         }
     }
 
-    /// Carries out what time has brought.
+    /// Processes expired deadlines.
     pub(crate) fn advance(&mut self, now: Duration) {
         while let Some((ticket, request)) = self.requests.expired(now) {
             if let Stage::Sent { server, id } = request.place {
@@ -250,14 +253,18 @@ impl State {
             match server.link {
                 Link::Idle { until } if until <= now && is_wanted => self.dial(index, now),
                 Link::Dialing { until } if until <= now => {
-                    self.give_up(index, &format!("not within {connect_timeout:?}"), now);
+                    self.give_up(
+                        index,
+                        &format!("connecting timed out after {connect_timeout:?}"),
+                        now,
+                    );
                 }
                 Link::Registering { until } if until <= now => {
-                    let why = format!("not accepted within {connect_timeout:?}");
+                    let why = format!("registration timed out after {connect_timeout:?}");
                     self.give_up(index, &why, now);
                 }
                 Link::Ready if server.heard_at + self.config.silent_max <= now => {
-                    let why = format!("it was silent for {:?}", self.config.silent_max);
+                    let why = format!("no data received for {:?}", self.config.silent_max);
                     self.give_up(index, &why, now);
                 }
                 Link::Ready if server.sent_at + self.config.ping_after <= now => {
@@ -270,7 +277,7 @@ impl State {
         self.send_waiting(now);
     }
 
-    /// When there is something to do without any input.
+    /// Returns the next time at which the state machine has work to do.
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let is_wanted = self.config.role == Role::Tm || !self.resources.is_empty();
         let links = self.servers.iter().filter_map(|server| match server.link {
@@ -301,7 +308,7 @@ impl State {
         }));
     }
 
-    /// Tells a coordinator who speaks, and all resources.
+    /// Sends the client's identity and all its resources to a coordinator.
     fn register(&mut self, index: usize, now: Duration) {
         let identify = self.config.identify.clone();
         let message = match self.config.role {
@@ -345,10 +352,20 @@ impl State {
             Message::RegisterTmResult(identified) | Message::RegisterRmResult(identified) => {
                 identified
             }
-            _ => return self.give_up(connection.server, "its answer is to something else", now),
+            _ => {
+                return self.give_up(
+                    connection.server,
+                    "unexpected response to the registration",
+                    now,
+                );
+            }
         };
         if !identified.accepted {
-            return self.give_up(connection.server, "it does not accept this client", now);
+            return self.give_up(
+                connection.server,
+                "the coordinator rejected the registration",
+                now,
+            );
         }
         let server = &mut self.servers[connection.server];
         if !matches!(server.link, Link::Registering { .. }) {
@@ -363,7 +380,7 @@ impl State {
         };
         self.happened(event);
         if !is_complete {
-            // One was added meanwhile.
+            // A resource was added while the registration was in flight.
             self.register(connection.server, now);
         }
         self.send_waiting(now);
@@ -430,8 +447,9 @@ impl State {
         }
     }
 
-    /// Where a request goes: to the coordinator that its transaction is named after if there is a connection, else to any one.
-    /// Source: apache/incubator-seata:discovery/seata-discovery-core/src/main/java/org/apache/seata/discovery/loadbalance/
+    /// Selects the coordinator named in the request's xid if it is available, and otherwise the
+    /// next available one. Source:
+    /// apache/incubator-seata:discovery/seata-discovery-core/src/main/java/org/apache/seata/discovery/loadbalance/
     /// XIDLoadBalance.java.
     fn choose(&mut self, message: &Message) -> Option<usize> {
         let home = xid_of(message).and_then(|xid| xid.rsplit_once(':'));
@@ -464,7 +482,7 @@ impl State {
         });
     }
 
-    /// Ends a connection from this side.
+    /// Closes a connection from the client side.
     fn give_up(&mut self, index: usize, why: &str, now: Duration) {
         let number = self.servers[index].number;
         self.outputs.push(Output::Close(Connection {
@@ -511,7 +529,7 @@ impl State {
     }
 }
 
-/// A branch that is where it was, and why: the coordinator tells it again.
+/// Builds a retryable failure response to a branch commit or rollback.
 pub(crate) fn failed(end: &BranchEnd, commit: bool, why: String) -> BranchEnded {
     BranchEnded {
         outcome: Outcome::failure(ExceptionCode::Unknown, why),
@@ -521,7 +539,7 @@ pub(crate) fn failed(end: &BranchEnd, commit: bool, why: String) -> BranchEnded 
     }
 }
 
-/// Where a branch is that could not do yet as it was told.
+/// Returns the branch status that makes the coordinator retry a commit or rollback.
 pub(crate) fn retryable(commit: bool) -> BranchStatus {
     if commit {
         BranchStatus::PhaseTwoCommitFailedRetryable
@@ -542,8 +560,9 @@ fn xid_of(message: &Message) -> Option<&str> {
     }
 }
 
-/// Whether this is the answer of a server of the original's raft mode that does not lead; and if so, whether it is certain that it has done
-/// nothing. Sources: apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/RaftCoordinator.java,
+/// Detects the response of a Seata server in Raft mode that is not the leader. Returns `Some(true)`
+/// if the request was certainly not executed, and `Some(false)` if that is unknown. Sources:
+/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/RaftCoordinator.java,
 /// server/.../storage/raft/session/RaftSessionManager.java.
 fn refused_by_follower(message: &Message) -> Option<bool> {
     let (Message::GlobalBeginResult { outcome, .. }

@@ -1,5 +1,5 @@
-//! What a client says to its coordinators when, and what it makes of what they say: no clock, no socket, no chance. The same inputs
-//! give the same outputs.
+//! The deterministic protocol state machine of a transaction client. It uses no clock, no socket
+//! and no unseeded randomness.
 
 mod links;
 mod orders;

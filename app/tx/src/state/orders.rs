@@ -1,4 +1,4 @@
-//! Orders of the coordinator to commit or to roll back a branch.
+//! Tracks orders, which are the coordinator's requests to commit or roll back a branch.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use diwan_seata::BranchEnd;
 
 use super::Connection;
 
-/// An order that is being carried out.
+/// ID of a branch commit or rollback in progress.
 pub(crate) type OrderId = u64;
 
-/// Which branch is told what.
+/// Identifies a branch and whether it is being committed or rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     xid: String,
@@ -27,11 +27,11 @@ impl Key {
     }
 }
 
-/// Who waits for the outcome of an order.
+/// The connections and request IDs that await an order's result.
 pub(super) type Requesters = Vec<(Connection, i32)>;
 
-/// All of them. The same order that comes while the first is being carried out waits for its outcome: the coordinator repeats what
-/// took long.
+/// All orders in progress. The coordinator resends slow orders, so a duplicate waits for the result
+/// of the first.
 #[derive(Default)]
 pub(super) struct Orders {
     all: BTreeMap<OrderId, (Key, Requesters)>,
@@ -39,14 +39,14 @@ pub(super) struct Orders {
     next: OrderId,
 }
 
-/// What to do about an order that came.
+/// Decision about an incoming order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// It is to be carried out.
+    /// The order is new and must be executed.
     New(OrderId),
-    /// It is being carried out.
+    /// An identical order is already in progress.
     Again,
-    /// There are too many already.
+    /// Too many orders are in progress.
     TooMany,
 }
 
@@ -61,7 +61,8 @@ impl Orders {
         if let Some(order) = self.by_key.get(&key)
             && let Some((_, asked)) = self.all.get_mut(order)
         {
-            // Of one connection the newest id is enough: its coordinator has given the older one up.
+            // Keep only the newest request ID per connection, because the coordinator has abandoned
+            // the older one.
             asked.retain(|(other, _)| *other != connection);
             asked.push((connection, id));
             return Admission::Again;

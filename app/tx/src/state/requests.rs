@@ -1,45 +1,45 @@
-//! Requests of the application that have no answer yet.
+//! Tracks the application's pending requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use diwan_seata::Message;
 
-/// A request of the application.
+/// ID of a pending request.
 pub(crate) type Ticket = u64;
 
-/// Why a request has no answer.
+/// Reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// It waited so long for a connection; it was never sent.
+    /// No connection became available within this time. The request was never sent.
     NotConnected(Duration),
-    /// It was sent and has no answer after this.
+    /// The request was sent, but no response arrived within this time.
     TimedOut(Duration),
-    /// The connection ended after it was sent.
+    /// The connection closed after the request was sent.
     Lost(String),
-    /// So many have no answer already; it was not sent.
+    /// This many requests were already pending. The request was not sent.
     TooMany(usize),
 }
 
-/// Where a request is.
+/// Progress of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It waits for a connection.
+    /// Waiting for a connection.
     Waiting,
-    /// It was sent to this server under this id.
+    /// Sent to `server` with the frame ID `id`.
     Sent { server: usize, id: i32 },
 }
 
 pub(super) struct Request {
     pub(super) message: Message,
-    /// The same once more does no harm: it goes to another server when its connection ends.
+    /// Whether the request is idempotent, so that it can be resent if its connection closes.
     pub(super) repeatable: bool,
     pub(super) place: Stage,
     pub(super) was_sent: bool,
     deadline: Duration,
 }
 
-/// All of them.
+/// All pending requests.
 #[derive(Default)]
 pub(super) struct Requests {
     all: BTreeMap<Ticket, Request>,
@@ -80,13 +80,13 @@ impl Requests {
         Some(request)
     }
 
-    /// The request that waits longest.
+    /// Returns the oldest request that is waiting for a connection.
     pub(super) fn next_waiting(&mut self) -> Option<(Ticket, &mut Request)> {
         let ticket = *self.waiting.front()?;
         Some((ticket, self.all.get_mut(&ticket)?))
     }
 
-    /// The one that waited longest is on its way.
+    /// Marks the oldest waiting request as sent.
     pub(super) fn sent(&mut self, server: usize, id: i32) {
         if let Some(ticket) = self.waiting.pop_front()
             && let Some(request) = self.all.get_mut(&ticket)
@@ -96,7 +96,7 @@ impl Requests {
         }
     }
 
-    /// The connection of a request ended: it waits again if it may be repeated. False if it may not.
+    /// Requeues a request whose connection closed. Returns false if the request is not repeatable.
     pub(super) fn lost(&mut self, ticket: Ticket) -> bool {
         match self.all.get_mut(&ticket) {
             Some(request) if request.repeatable => {
@@ -108,7 +108,8 @@ impl Requests {
         }
     }
 
-    /// A server did not carry a request out: another one is asked. False if that is only certain of one that may be repeated.
+    /// Requeues a request that a non-leader rejected. Returns false if it may have been executed
+    /// and is not repeatable.
     pub(super) fn refused(&mut self, ticket: Ticket, is_certain: bool) -> bool {
         match self.all.get_mut(&ticket) {
             Some(request) if is_certain || request.repeatable => {
@@ -121,7 +122,7 @@ impl Requests {
         }
     }
 
-    /// Takes a request whose time is over.
+    /// Removes and returns a request whose deadline has passed.
     pub(super) fn expired(&mut self, now: Duration) -> Option<(Ticket, Request)> {
         let (deadline, ticket) = *self.deadlines.first()?;
         if deadline > now {

@@ -1,54 +1,54 @@
-//! One coordinator's address: whether there is a connection, and what waits for an answer over it.
+//! Connection state and in-flight requests of one coordinator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::requests::Ticket;
 
-/// A connection: to which of the servers, and which one of those that there were to it.
+/// Identifies a connection by its server index and its sequence number for that server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Connection {
     pub(crate) server: usize,
     pub(crate) number: u64,
 }
 
-/// How far a connection is.
+/// State of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
-    /// There is none; the next one is tried then.
+    /// Disconnected. The next attempt starts at `until`.
     Idle { until: Duration },
-    /// It is being made, and given up then.
+    /// Connecting. The attempt times out at `until`.
     Dialing { until: Duration },
-    /// It waits until the coordinator knows who speaks, and is given up then.
+    /// Waiting for the coordinator to accept the registration. The attempt times out at `until`.
     Registering { until: Duration },
-    /// Requests may go over it.
+    /// Registered and ready for requests.
     Ready,
 }
 
-/// What an answer belongs to.
+/// The in-flight message that a response belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pending {
-    /// Who speaks.
+    /// The client's registration.
     Registration,
-    /// A request.
+    /// A request from the application.
     Request(Ticket),
 }
 
 pub(super) struct Server {
-    /// `host:port`.
+    /// The coordinator's `host:port`.
     pub(super) name: String,
     pub(super) link: Link,
     /// Number of the newest connection.
     pub(super) number: u64,
-    /// Attempts in vain since there was a connection that worked.
+    /// Number of failed attempts since the last working connection.
     pub(super) failures: u32,
     pub(super) pending: BTreeMap<i32, Pending>,
     next_id: i32,
     pub(super) sent_at: Duration,
     pub(super) heard_at: Duration,
-    /// It said that it does not lead its raft cluster: nothing is asked of it before then.
+    /// Time until which this server is skipped, because it reported that it is not the Raft leader.
     pub(super) follows_until: Option<Duration>,
-    /// How many of the resources the coordinator was told over this connection.
+    /// Number of resources registered on this connection.
     pub(super) resources: usize,
 }
 
@@ -70,7 +70,7 @@ impl Server {
         }
     }
 
-    /// An id of a frame that none under way has.
+    /// Returns a frame ID that no in-flight request uses.
     pub(super) fn id(&mut self) -> i32 {
         loop {
             let id = self.next_id;
@@ -85,12 +85,12 @@ impl Server {
         self.link == Link::Ready
     }
 
-    /// Whether requests may go to it.
+    /// Returns true if requests may be sent to this server.
     pub(super) fn takes_requests(&self) -> bool {
         self.is_ready() && self.follows_until.is_none()
     }
 
-    /// Whether something that was said over this connection is of the one that there is.
+    /// Returns true if `connection` is this server's current connection.
     pub(super) fn is_current(&self, connection: Connection) -> bool {
         self.number == connection.number && !matches!(self.link, Link::Idle { .. })
     }

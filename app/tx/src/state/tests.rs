@@ -1,4 +1,4 @@
-//! A client and its coordinators in virtual time: what each is told, when, and what the application hears.
+//! Tests of the client state machine against simulated coordinators, in virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl World {
         world
     }
 
-    /// Lets time pass, as the driver does: to each deadline.
+    /// Advances time from deadline to deadline, as the driver does.
     fn wait(&mut self, time: Duration) {
         let until = self.now + time;
         loop {
@@ -67,7 +67,7 @@ impl World {
             self.take();
             match self.state.next_deadline() {
                 Some(next) if next <= until && self.now < until => {
-                    // Nothing is due in the past for ever.
+                    // Always advance a little, so that an overdue deadline cannot stall the loop.
                     self.now = next.max(self.now + MS / 1000).min(until);
                 }
                 _ if self.now < until => self.now = until,
@@ -103,7 +103,7 @@ impl World {
         ticket
     }
 
-    /// The newest connection to a server is made, and accepted.
+    /// Completes the newest connection to `server` and accepts its registration.
     fn accept(&mut self, server: usize) -> Connection {
         let connection = self.newest(server);
         self.state.connected(connection, self.now);
@@ -221,7 +221,7 @@ fn a_connection_that_is_not_made_or_not_accepted_in_time_is_given_up() {
     world.wait(S);
     let second = world.newest(0);
     assert_ne!(second, first);
-    // What comes late of the first one means nothing.
+    // Late events of the first connection are ignored.
     world.state.connected(first, world.now);
     world.lose(first);
     assert_eq!(world.sent, []);
@@ -264,7 +264,7 @@ fn an_answer_that_is_late_or_comes_twice_or_belongs_to_nothing_means_nothing() {
     let connection = world.accept(0);
     let ticket = world.request(commit("a"), true);
     let id = world.last_sent(connection).0;
-    // Only so that it is not silent.
+    // Send pongs only to prevent the idle timeout.
     for _ in 0..3 {
         world.wait(10 * S);
         world.hear(connection, Kind::Pong, 1, None);
@@ -290,7 +290,7 @@ fn what_may_be_repeated_goes_to_another_coordinator_and_what_may_not_is_told() {
     let second = world.accept(1);
     let (id, message) = world.last_sent(second);
     assert_eq!(message, commit("elsewhere:1:7"));
-    // The first one's answer would come now, over a connection that is over.
+    // A response on the closed first connection is ignored.
     world.answer(first, 2, committed());
     assert!(!world.answers.contains_key(&ended));
     world.answer(second, id, committed());
@@ -306,7 +306,7 @@ fn a_server_that_does_not_lead_its_raft_cluster_is_not_the_last_one_asked() {
     let certain = refusal(" The current TC is not a leader node, interrupt processing !");
     let mut world = World::new(Role::Tm, 3);
     let connections = [world.accept(0), world.accept(1), world.accept(2)];
-    // Also what must not be done twice.
+    // Even a non-repeatable request is resent.
     let ticket = world.request(begin(), false);
     let asked = |world: &World| world.sent.last().unwrap().0;
     let mut refused = Vec::new();
@@ -318,10 +318,10 @@ fn a_server_that_does_not_lead_its_raft_cluster_is_not_the_last_one_asked() {
     }
     let leader = asked(&world);
     assert!(!refused.contains(&leader));
-    // The next ones go there at once, whatever server their transaction is named after.
+    // Later requests go directly to the leader, regardless of the server in their xid.
     world.request(commit(&format!("tc{}:8091:5", refused[0].server)), true);
     assert_eq!(asked(&world), leader);
-    // Nobody leads for a while.
+    // There is no leader for a while.
     let id = world.last_sent(leader).0;
     world.answer(leader, id, certain.clone());
     world.answer(leader, id - 1, certain);
@@ -329,7 +329,7 @@ fn a_server_that_does_not_lead_its_raft_cluster_is_not_the_last_one_asked() {
     let count = world.sent.len();
     world.wait(S);
     assert_eq!(world.sent.len(), count + 2);
-    // What may have been done is not done again.
+    // A request that may have been executed is not resent.
     let (connection, _, id, _) = world.sent[count..]
         .iter()
         .find(|(.., message)| *message == Some(begin()))
@@ -411,7 +411,7 @@ fn ended(branch_id: i64) -> BranchEnded {
 
 fn resource_manager(servers: usize) -> World {
     let mut world = World::new(Role::Rm, servers);
-    assert_eq!(world.dialed, [], "without resources nobody is needed");
+    assert_eq!(world.dialed, [], "an RM without resources does not connect");
     world.state.add_resource("debit".into(), world.now);
     world.take();
     world
@@ -428,7 +428,7 @@ fn resources_are_told_at_the_beginning_and_when_they_are_added() {
         other => panic!("{other:?}"),
     };
     assert_eq!(told(&world), "debit");
-    // While the coordinator has not answered yet.
+    // Add a resource while the registration is in flight.
     let id = world.last_sent(connection).0;
     world.state.add_resource("credit".into(), world.now);
     world.answer(connection, id, registered(true));
@@ -464,7 +464,7 @@ fn an_order_that_comes_again_waits_for_the_first_and_both_are_answered() {
         (other, Kind::Response, 9, answer),
     ];
     assert_eq!(world.sent, sent);
-    // Later it is a new one.
+    // After completion, the same order is treated as a new one.
     order(7, &mut world, one);
     assert_eq!(world.orders.len(), 2);
 }
@@ -482,7 +482,7 @@ fn an_order_whose_connection_ended_is_carried_out_and_answered_to_nobody() {
     world.lose(first);
     world.wait(S);
     let second = world.accept(0);
-    // The coordinator tells it again while it is still being carried out.
+    // The coordinator resends the order while it is still in progress.
     world.hear(
         second,
         Kind::Request,
@@ -525,7 +525,7 @@ enum Step {
     Wait(u64),
     Connect(usize),
     Lose(usize),
-    /// The newest request of a server is answered, or the id before it.
+    /// Responds to a server's newest request, or to an earlier ID.
     Answer {
         server: usize,
         back: i32,
@@ -547,8 +547,9 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever happens: each request ends exactly once and in its time, at most so many are under way, an order is never carried out twice
-    /// at a time, and "nothing was sent" is only said of what was not sent.
+    /// For any sequence of events: each request completes exactly once and on time, the pending
+    /// limit holds, no order runs twice concurrently, and "not sent" is reported only for unsent
+    /// requests.
     #[test]
     fn every_request_ends_once_and_in_time(steps in prop::collection::vec(step(), 1..60)) {
         let mut world = resource_manager(2);
@@ -557,7 +558,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Ask { repeatable } => {
-                    // Its number is in it, so that what was sent is known by what it says.
+                    // Embed the request's number, so that sent frames can be identified.
                     let message = commit(&format!("{}", asked.len()));
                     let ticket = world.request(message.clone(), repeatable);
                     asked.push((ticket, message, world.now));

@@ -1,29 +1,30 @@
-//! What the service offers, and how it does it.
+//! The service's interface and its implementation.
 
 use diwan::Hessian;
 
-/// A greeting with what it is made of: an object of its class in Java.
+/// A greeting. Java clients see it as an object of the class `com.example.Greeting`.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.example.Greeting")]
 pub struct Greeting {
-    /// For people.
+    /// The complete greeting.
     pub text: String,
-    /// How many letters the name has.
+    /// Number of characters in the name.
     pub letters: i32,
 }
 
-/// `HelloServer` serves it, `HelloClient` calls it; so do SOFARPC's clients in other languages.
+/// The service interface. The macro generates `HelloServer` and `HelloClient`. SOFARPC clients in
+/// other languages can also call it.
 #[diwan::service(interface = "com.example.Hello", version = "1.0")]
 pub trait Hello {
-    /// Greets somebody.
+    /// Returns a greeting for `name`.
     async fn say(&self, name: String) -> String;
-    /// The same as an object.
+    /// Returns a greeting for `name` as an object.
     async fn greet(&self, name: String) -> Greeting;
 }
 
-/// Greets politely.
+/// The implementation of `Hello`.
 pub struct Polite {
-    /// What comes before the name.
+    /// The phrase that precedes the name.
     pub greeting: String,
 }
 

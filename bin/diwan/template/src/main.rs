@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use my_service::{HelloServer, Polite};
 
-/// What settings.toml says.
+/// The application's own settings from settings.toml.
 #[derive(Deserialize)]
 struct Settings {
     greeting: String,

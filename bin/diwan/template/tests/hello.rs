@@ -1,4 +1,4 @@
-//! The service over a real connection.
+//! Tests the service over a real connection.
 
 use diwan::rpc::client::block_on;
 use diwan::rpc::{ConsumerOptions, Server, ServiceClient};

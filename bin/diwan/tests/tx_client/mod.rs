@@ -344,7 +344,7 @@ async fn two_participants_do_all_or_nothing() {
     assert!(counters.to_string().contains(line), "{counters}");
     let alone = one.change("a", 1).await;
     assert!(
-        matches!(&alone, Err(WorkError::Other(why)) if why == "one is tried in no transaction")
+        matches!(&alone, Err(WorkError::Other(why)) if why == "TCC action one was called outside a transaction")
     );
     assert_eq!(one.client.xid().await.unwrap(), "");
 }

@@ -1,4 +1,5 @@
-//! All registrations and lists of a client, through all its connections.
+//! State machine for a client's registrations and provider lists, which outlive individual
+//! connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,18 +11,18 @@ use super::list::{GuardRule, Instances};
 use super::lists::{ListUpdate, ServiceLists, Shown};
 use super::registration::{Identity, Progress, Purpose, RegistId, Registration};
 
-/// Bounds and times of a client.
+/// Limits and timeouts of a registry client.
 #[derive(Clone, Debug)]
 pub(in super::super) struct Config {
     pub(in super::super) identity: Identity,
     pub(in super::super) guard: GuardRule,
-    /// If no list has come by then, the snapshot's is shown.
+    /// Time after which the snapshot's list is used if the registry has sent none.
     pub(in super::super) snapshot_after: Duration,
-    /// What was not taken is sent again after this.
+    /// Delay before retrying a failed registration.
     pub(in super::super) retry_after: Duration,
-    /// Registrations on their way.
+    /// Maximum number of registration requests in flight.
     pub(in super::super) in_flight_max: usize,
-    /// Instances of a list.
+    /// Maximum number of instances in a provider list.
     pub(in super::super) instances_max: usize,
 }
 
@@ -38,16 +39,15 @@ impl Default for Config {
     }
 }
 
-/// Both clocks.
+/// The current monotonic and wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(in super::super) struct Now {
-    /// One that never goes back.
     pub(in super::super) monotonic: Duration,
-    /// Milliseconds since 1970: only written into registrations.
+    /// Milliseconds since the Unix epoch. Used only for the timestamps in registrations.
     pub(in super::super) unix_ms: i64,
 }
 
-/// Which request an answer belongs to.
+/// Identifies the request that a response belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct Ticket {
     connection: u64,
@@ -55,14 +55,14 @@ pub(in super::super) struct Ticket {
     version: i64,
 }
 
-/// Why a push is not taken.
+/// Reason for rejecting a push.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in super::super) enum PushError {
-    #[error("a push of {data_id:?} lacks its {what}")]
+    #[error("the push for {data_id:?} is missing its {what}")]
     Missing { data_id: String, what: &'static str },
-    #[error("a push of {data_id:?} is for none of our subscribers")]
+    #[error("the push for {data_id:?} matches no subscriber of this client")]
     NoSubscriber { data_id: String },
-    #[error("a push of {data_id:?} has {instances} instances, {limit} are the most")]
+    #[error("the push for {data_id:?} has {instances} instances; the maximum is {limit}")]
     TooMany {
         data_id: String,
         instances: usize,
@@ -73,10 +73,10 @@ pub(in super::super) enum PushError {
 pub(in super::super) struct State {
     config: Config,
     registrations: BTreeMap<RegistId, Registration>,
-    /// Registrations to be sent.
+    /// Registrations that are waiting to be sent, ordered by due time.
     due: BTreeSet<(Duration, RegistId)>,
     lists: ServiceLists,
-    /// Counts connections; there is one while `connected`.
+    /// Number of the latest connection, which is open while `connected` is true.
     connection: u64,
     connected: bool,
     in_flight: usize,
@@ -100,7 +100,7 @@ impl State {
         }
     }
 
-    /// A publisher or subscriber begins. Its id is new.
+    /// Adds a publisher or subscriber. `id` must be new.
     pub(in super::super) fn register(
         &mut self,
         id: RegistId,
@@ -123,7 +123,8 @@ impl State {
         self.schedule(&id, now.monotonic);
     }
 
-    /// It ends. While there is no connection that is all: the registry drops by itself who does not come back.
+    /// Ends a registration. While disconnected, nothing is sent, because the registry expires
+    /// registrations that are not renewed.
     pub(in super::super) fn unregister(&mut self, id: &RegistId, now: Now) {
         let Some(registration) = self.registrations.get_mut(id) else {
             return self.ended.push((id.clone(), false));
@@ -140,7 +141,7 @@ impl State {
         }
     }
 
-    /// There is a connection: everything is registered on it.
+    /// Handles a new connection by scheduling all registrations to be sent again.
     pub(in super::super) fn connected(&mut self, now: Now) {
         self.connection += 1;
         self.connected = true;
@@ -155,7 +156,7 @@ impl State {
         }
     }
 
-    /// The connection ended. Lists stay.
+    /// Handles a lost connection. The provider lists are kept.
     pub(in super::super) fn disconnected(&mut self) {
         self.connected = false;
         self.in_flight = 0;
@@ -167,7 +168,7 @@ impl State {
         }
     }
 
-    /// A registration was answered, or was not.
+    /// Handles the response to a registration, or its failure.
     pub(in super::super) fn answered(
         &mut self,
         ticket: &Ticket,
@@ -183,7 +184,7 @@ impl State {
             return;
         };
         if registration.version != ticket.version || registration.progress != Progress::Sent {
-            // It has changed since, and was sent again.
+            // The response is stale: the registration has changed and was scheduled again.
             return;
         }
         let service = registration.service.clone();
@@ -216,7 +217,9 @@ impl State {
                 "version {} was acknowledged, {} was sent",
                 answer.version, ticket.version
             ),
-            Ok(answer) => answer.message.unwrap_or_else(|| "not taken".to_owned()),
+            Ok(answer) => answer
+                .message
+                .unwrap_or_else(|| "the registry did not accept the registration".to_owned()),
             Err(reason) => reason,
         };
         self.events.push(RegistryEvent::NotRegistered {
@@ -227,9 +230,11 @@ impl State {
         self.schedule(id, now.monotonic + self.config.retry_after);
     }
 
-    /// A list came.
+    /// Handles a pushed provider list.
+    ///
     /// # Errors
-    /// It is not usable; nothing changes.
+    ///
+    /// Fails, without changing any state, if the push is invalid.
     pub(in super::super) fn pushed(
         &mut self,
         push: ReceivedData,
@@ -254,7 +259,8 @@ impl State {
                 limit,
             });
         }
-        // The original's consumers call their own cell only, if they are in one; without instances there, ours call all.
+        // SOFARPC consumers in a zone call only that zone's providers. Diwan falls back to all
+        // zones if the local one has no instances.
         // sofastack/sofa-rpc:registry/registry-sofa/.../SofaRegistrySubscribeCallback.java
         let local_zone = push
             .local_zone
@@ -288,12 +294,12 @@ impl State {
         }
     }
 
-    /// Carries out what time has brought.
+    /// Processes expired deadlines.
     pub(in super::super) fn advance(&mut self, now: Now) {
         self.lists.advance(now.monotonic, &mut self.events);
     }
 
-    /// What is to be sent now.
+    /// Returns the requests that are due, and marks them as sent.
     pub(in super::super) fn requests(&mut self, now: Now) -> Vec<(Ticket, Request)> {
         let mut requests = Vec::new();
         while self.connected && self.in_flight < self.config.in_flight_max {
@@ -320,33 +326,34 @@ impl State {
         requests
     }
 
-    /// Lists that consumers are to see from now on.
+    /// Drains the provider lists that must be delivered to consumers.
     pub(in super::super) fn shown(&mut self) -> Vec<Shown> {
         self.lists.shown(&mut self.events)
     }
 
-    /// What happened since it was asked last.
+    /// Drains the pending events.
     pub(in super::super) fn events(&mut self) -> Vec<RegistryEvent> {
         std::mem::take(&mut self.events)
     }
 
-    /// Registrations that have ended, and whether the registry said so.
+    /// Drains the ended registrations, each with a flag for whether the registry confirmed the
+    /// removal.
     pub(in super::super) fn ended(&mut self) -> Vec<(RegistId, bool)> {
         std::mem::take(&mut self.ended)
     }
 
-    /// The lists that were asked for.
+    /// Returns the provider lists of the subscribed services.
     pub(in super::super) fn lists(&mut self) -> &mut ServiceLists {
         &mut self.lists
     }
 
-    /// Publishers that have not ended.
+    /// Returns the number of registered publishers.
     pub(in super::super) fn publishers(&self) -> usize {
         let publishes = |one: &&Registration| one.wanted != Purpose::Subscribe;
         self.registrations.values().filter(publishes).count()
     }
 
-    /// When there is something to do without any input.
+    /// Returns the next time at which the state machine has work to do.
     pub(in super::super) fn next_deadline(&self) -> Option<Duration> {
         let may_send = self.connected && self.in_flight < self.config.in_flight_max;
         let due = self
@@ -380,5 +387,5 @@ impl State {
     }
 }
 
-/// The cell of clients that are in none.
+/// Zone name of clients that belong to no zone.
 pub(super) const DEFAULT_ZONE: &str = "DEFAULT_ZONE";

@@ -1,24 +1,29 @@
-//! The list of one service: what the registry told, and what of it consumers see.
+//! The provider list of one service: the registry's pushes, and the list that consumers see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::super::announcement::authority;
 
-/// When a list that lost instances is not believed at once. A server of the registry that has just started knows nobody until
-/// they have come back to it: what vanishes from a list right after connecting may be alive.
+/// Protection against provider lists that shrink sharply right after connecting.
 ///
-/// The first list that stands on a connection ends the protection: what that server takes off later is gone. A list does not stand
-/// if it is empty and was not, or if it is less than half as long and at least `lost_min` instances are missing. While it is held
-/// back, consumers see the old instances and the new ones together. Where nothing is known yet, an empty list waits for a moment:
-/// the original's server 5.4.3 tells one first though there are instances.
+/// A registry server that has just restarted has no providers until they register again, so
+/// instances missing from its first lists may still be alive.
+///
+/// A list is held back if it has become empty, or if it is less than half its previous size and at
+/// least `lost_min` instances are missing. Meanwhile, consumers see both the old and the new
+/// instances. The protection ends with the first list that is accepted on a connection; later
+/// removals apply immediately.
+///
+/// If there is no previous list, an empty list is delayed briefly, because SOFARegistry 5.4.3
+/// pushes one first even if instances exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuardRule {
-    /// A list is held back for so long at most, then it is believed; zero believes everything at once.
+    /// Maximum time for which a list is held back before it is applied. Zero disables holding back.
     pub hold: Duration,
-    /// Fewer instances than this may always go, if one is left.
+    /// Minimum number of missing instances for a non-empty list to be held back.
     pub lost_min: usize,
-    /// An empty list waits for so long where nothing is known yet.
+    /// Delay before an empty list is applied if there is no previous list.
     pub first_empty: Duration,
 }
 
@@ -33,7 +38,8 @@ impl Default for GuardRule {
 }
 
 impl GuardRule {
-    /// How long a list waits to be believed; zero for not at all.
+    /// Returns how long to hold back a list that changes from `before` to `after` instances. Zero
+    /// means that it applies immediately.
     fn doubts(&self, before: Option<usize>, after: usize) -> Duration {
         let Some(before) = before else {
             return if after == 0 {
@@ -48,48 +54,49 @@ impl GuardRule {
     }
 }
 
-/// Instances as their providers wrote them, sorted, each once.
+/// Raw registry entries of providers, sorted and deduplicated.
 pub(in super::super) type Instances = Vec<String>;
 
-/// What becomes of a push.
+/// Result of handling a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PushOutcome {
     Outdated,
     Taken,
-    /// Not believed yet, the first of its kind.
+    /// The list is held back, and this is the first such push, so an event is due.
     HeldBack {
         kept: usize,
         came: usize,
     },
-    /// Not believed yet.
+    /// The list is held back, and no event is due.
     Waits,
 }
 
-/// What time brings.
+/// Effect of an expired deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Passed {
     Released(usize),
     Snapshot(usize),
-    /// There is no instance, and there was none before.
+    /// An empty list was applied, and there was no previous list.
     Empty,
 }
 
 #[derive(Debug)]
 pub(super) struct ServiceList {
-    /// What this connection's server told, by data centre.
+    /// Version and instances received on this connection, per data center.
     segments: BTreeMap<String, (i64, Instances)>,
-    /// What is believed; at first what the snapshot says.
+    /// The accepted list. Initially the list from the snapshot.
     believed: Option<Instances>,
     held: Option<(Instances, Duration)>,
-    /// A list of this connection's server stands.
+    /// Whether a list from the current connection has been accepted.
     settled: bool,
-    /// Until then the snapshot is not shown.
+    /// Time before which the snapshot's list is not delivered to consumers.
     hidden_until: Option<Duration>,
     shown: Option<Instances>,
 }
 
 impl ServiceList {
-    /// A list that is not known yet, but for a snapshot that is to be shown at `show_at` if nobody has told anything by then.
+    /// Creates an unknown list. The `snapshot` is delivered at `show_at` unless a push arrives
+    /// first.
     pub(super) fn new(snapshot: Option<Instances>, show_at: Duration) -> Self {
         Self {
             segments: BTreeMap::new(),
@@ -101,13 +108,15 @@ impl ServiceList {
         }
     }
 
-    /// Another server, or one that may have forgotten everything: its versions are not compared with those before.
+    /// Resets the versions for a new connection, because the server may be a different or restarted
+    /// one.
     pub(super) fn connected(&mut self) {
         self.segments.clear();
         self.settled = false;
     }
 
-    /// What was held back is kept beside the old, because nobody is there to say more.
+    /// Merges a held-back list into the accepted list, because no further push can arrive to settle
+    /// it.
     pub(super) fn disconnected(&mut self) {
         if self.held.is_some() {
             self.believed = self.current();
@@ -163,13 +172,13 @@ impl ServiceList {
         Some(Passed::Snapshot(self.believed.as_ref().map_or(0, Vec::len)))
     }
 
-    /// When [`advance`](Self::advance) has something to do.
+    /// Returns the next time at which [`advance`](Self::advance) has work to do.
     pub(super) fn deadline(&self) -> Option<Duration> {
         let held = self.held.as_ref().map(|(_, until)| *until);
         held.into_iter().chain(self.hidden_until).min()
     }
 
-    /// What is to be shown, if it is not what was shown last.
+    /// Returns the list to deliver, if it differs from the last one delivered.
     pub(super) fn changed(&mut self) -> Option<Instances> {
         if self.hidden_until.is_some() {
             return None;
@@ -182,18 +191,18 @@ impl ServiceList {
         current
     }
 
-    /// The list, if the registry's word stands behind it.
+    /// Returns the accepted list, if the current registry connection has confirmed it.
     pub(super) fn believed(&self) -> Option<&Instances> {
         self.believed.as_ref().filter(|_| self.settled)
     }
 
-    /// The believed instances, and those besides that are not believed to be all.
+    /// Returns the accepted instances merged with any held-back instances.
     fn current(&self) -> Option<Instances> {
         let believed = self.believed.as_ref()?;
         let Some((held, _)) = &self.held else {
             return Some(believed.clone());
         };
-        // By address: an instance that came back says something new of itself.
+        // Merge by address, because a restarted instance publishes a different entry.
         let news: BTreeSet<&str> = held.iter().map(|data| authority(data)).collect();
         let old = believed
             .iter()

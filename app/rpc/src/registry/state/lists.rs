@@ -1,4 +1,5 @@
-//! The lists of all services that a client asked for: which are believed, what of them is shown when, and what is kept on disk.
+//! The provider lists of all subscribed services. Decides which lists are accepted, when they are
+//! delivered, and what goes into the snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,34 +8,34 @@ use super::super::event::RegistryEvent;
 use super::list::{GuardRule, Instances, Passed, PushOutcome, ServiceList};
 use super::registration::RegistId;
 
-/// A list as consumers are to see it.
+/// A provider list that is ready for delivery to consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct Shown {
     pub(in super::super) service: String,
     pub(in super::super) instances: Instances,
 }
 
-/// A list as a registry tells it.
+/// A provider list received from a registry.
 pub(in super::super) struct ListUpdate {
-    /// Each is told of its own: a data centre.
+    /// The data center that the list covers. Each data center is pushed separately.
     pub(in super::super) segment: String,
-    /// Grows within a connection.
+    /// Version of the list, which increases within a connection.
     pub(in super::super) version: i64,
-    /// Sorted, each once.
+    /// The instances, sorted and deduplicated.
     pub(in super::super) instances: Instances,
 }
 
 pub(in super::super) struct ServiceLists {
     guard: GuardRule,
-    /// If no list has come by then, the snapshot's is shown.
+    /// Time after which the snapshot's list is used if the registry has sent none.
     snapshot_after: Duration,
-    /// By subscriber, with its service.
+    /// Service name and provider list of each subscriber.
     lists: BTreeMap<RegistId, (String, ServiceList)>,
-    /// When lists are to be looked at again. It may have become pointless.
+    /// Deadlines at which lists must be checked again. Entries may be stale.
     timers: BTreeSet<(Duration, RegistId)>,
-    /// Lists that may have to be shown anew.
+    /// Lists that may have changed since the last delivery.
     touched: BTreeSet<RegistId>,
-    /// By service: the last lists that a registry stood behind.
+    /// The latest registry-confirmed list of each service.
     snapshot: BTreeMap<String, Instances>,
     snapshot_changed: bool,
 }
@@ -57,7 +58,7 @@ impl ServiceLists {
     }
 
     pub(in super::super) fn add(&mut self, id: &RegistId, service: &str, now: Duration) {
-        // That there was no instance is of no use.
+        // An empty snapshot list is useless, so ignore it.
         let snapshot = self.snapshot.get(service);
         let snapshot = snapshot.filter(|list| !list.is_empty()).cloned();
         let list = ServiceList::new(snapshot, now + self.snapshot_after);
@@ -81,7 +82,7 @@ impl ServiceLists {
         }
     }
 
-    /// A list came. False if there is no such subscriber.
+    /// Handles a received list. Returns false if the subscriber does not exist.
     pub(in super::super) fn on_list(
         &mut self,
         id: &RegistId,
@@ -108,7 +109,7 @@ impl ServiceLists {
         true
     }
 
-    /// Carries out what time has brought.
+    /// Processes expired deadlines.
     pub(in super::super) fn advance(&mut self, now: Duration, events: &mut Vec<RegistryEvent>) {
         while let Some((at, _)) = self.timers.first() {
             if *at > now {
@@ -136,7 +137,7 @@ impl ServiceLists {
         }
     }
 
-    /// Lists that consumers are to see from now on.
+    /// Drains the provider lists that must be delivered to consumers.
     pub(in super::super) fn shown(&mut self, events: &mut Vec<RegistryEvent>) -> Vec<Shown> {
         let mut all = Vec::new();
         for id in std::mem::take(&mut self.touched) {
@@ -154,22 +155,22 @@ impl ServiceLists {
         all
     }
 
-    /// Whether [`changed_snapshot`](Self::changed_snapshot) has something.
+    /// Returns true if [`changed_snapshot`](Self::changed_snapshot) would return lists.
     pub(in super::super) fn has_changed_snapshot(&self) -> bool {
         self.snapshot_changed
     }
 
-    /// The lists to be kept on disk, if they changed since this was asked last.
+    /// Returns the lists to write to disk, if they have changed since the previous call.
     pub(in super::super) fn changed_snapshot(&mut self) -> Option<&BTreeMap<String, Instances>> {
         std::mem::take(&mut self.snapshot_changed).then_some(&self.snapshot)
     }
 
-    /// When [`advance`](Self::advance) has something to do.
+    /// Returns the next time at which [`advance`](Self::advance) has work to do.
     pub(in super::super) fn next_deadline(&self) -> Option<Duration> {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// A list may have changed what it shows, or when it wants to be looked at again.
+    /// Marks a list as possibly changed and schedules its next deadline.
     fn touch(&mut self, id: &RegistId) {
         self.touched.insert(id.clone());
         if let Some(at) = self.lists.get(id).and_then(|(_, list)| list.deadline()) {
@@ -177,7 +178,7 @@ impl ServiceLists {
         }
     }
 
-    /// Notes a believed list for the snapshot.
+    /// Copies an accepted list into the snapshot.
     fn keep(&mut self, id: &RegistId) {
         let Some((service, list)) = self.lists.get(id) else {
             return;

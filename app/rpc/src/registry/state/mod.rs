@@ -1,4 +1,5 @@
-//! What a registry's client sends when, and which lists it shows: no clock, no socket, the same inputs give the same outputs.
+//! The deterministic state machine of a registry client. It decides which requests to send and
+//! which provider lists to deliver, and uses no clock and no socket.
 
 mod client;
 mod list;

@@ -1,4 +1,4 @@
-//! A publisher or subscriber and how far the registry knows of it.
+//! A publisher or subscriber and the progress of its registration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use diwan_registry_wire::{
 
 use super::super::announcement::{GROUP, data_id};
 
-/// The name of a registration, which it keeps on every connection: a UUID.
+/// ID of a registration: a UUID that stays the same across connections.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) struct RegistId(pub(in super::super) String);
 
-/// Who registers.
+/// Identity of the registering application.
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct Identity {
     pub(in super::super) app: Option<String>,
@@ -21,18 +21,18 @@ pub(in super::super) struct Identity {
     pub(in super::super) instance_id: Option<String>,
 }
 
-/// What a registration is for.
+/// Whether a registration is a publisher or a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) enum Purpose {
-    /// To be listed with this data.
+    /// Publishes a provider with this registry entry.
     Publish(String),
-    /// To be told the list.
+    /// Subscribes to the provider list.
     Subscribe,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// To be sent, not before this.
+    /// Waiting to be sent at or after this time.
     Due(Duration),
     Sent,
     Done,
@@ -43,9 +43,9 @@ pub(super) enum Progress {
 pub(super) struct Registration {
     pub(super) service: String,
     pub(super) wanted: Purpose,
-    /// It is to be taken back.
+    /// Whether the registration is being removed.
     pub(super) ends: bool,
-    /// Counts its changes, as the original's client does.
+    /// Incremented on every change, as in SOFARegistry's client.
     pub(super) version: i64,
     pub(super) timestamp_ms: i64,
     pub(super) progress: Progress,

@@ -1,4 +1,4 @@
-//! What is sent when and which list is shown, in virtual time.
+//! Tests of the registry state machine's requests and provider lists, in virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl World {
         self.state.connected(self.now);
     }
 
-    /// What goes out: id, event, version of each.
+    /// Returns the ID, event type and version of each outgoing request.
     fn requests(&mut self) -> Vec<(String, EventType, i64)> {
         self.sent = self.state.requests(self.now);
         let told = |request: &Request| {
@@ -100,7 +100,7 @@ impl World {
         self.sent.iter().map(|(_, request)| told(request)).collect()
     }
 
-    /// Answers everything that was sent last.
+    /// Responds to all requests of the last batch.
     fn answer(&mut self, answer: impl Fn(i64) -> Result<RegisterResponse, String>) {
         for (ticket, request) in std::mem::take(&mut self.sent) {
             let version = base(&request).version.unwrap();
@@ -113,7 +113,7 @@ impl World {
         self.state.pushed(push, self.now).unwrap();
     }
 
-    /// What consumers see, if it changed.
+    /// Returns the list that consumers see, if it has changed.
     fn shown(&mut self) -> Option<Vec<String>> {
         let mut shown = self.state.shown();
         assert!(shown.len() <= 1);
@@ -185,7 +185,7 @@ fn everything_is_registered_again_on_every_connection() {
         ("sub".to_owned(), EventType::Register, 1),
     ];
     assert_eq!(world.requests(), both);
-    // The answers of a connection that is over say nothing.
+    // Responses from a closed connection are ignored.
     let late = std::mem::take(&mut world.sent);
     world.state.disconnected();
     world.connect();
@@ -259,7 +259,8 @@ fn a_publisher_ends_when_the_registry_says_so_or_is_not_there() {
     }
     world.connect();
     assert_eq!(world.requests().len(), 3);
-    // While the first request is on its way: the second has another version, and only its answer counts.
+    // Unregister while the first request is in flight. The second request has a new version, and
+    // only its response takes effect.
     let early = world.sent.clone();
     world.unregister("a");
     world.unregister("a");
@@ -313,7 +314,7 @@ fn a_list_is_shown_as_it_changes() {
     world.subscribe();
     world.connect();
     assert_eq!(world.shown(), None, "nothing is known");
-    // Before the answer to the registration, even.
+    // The push arrives even before the response to the registration.
     world.push(10, Vec::new());
     world.pass(999);
     assert_eq!(world.shown(), None, "it may be too early to say");
@@ -364,7 +365,8 @@ fn after_a_reconnect_lower_versions_count() {
     assert_eq!(world.shown(), None);
 }
 
-/// Before, after a reconnect, and what is shown at once.
+/// Each case is (instances before, instances after a reconnect, whether the list applies
+/// immediately).
 #[test]
 fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
     for (before, after, believed) in [
@@ -416,7 +418,7 @@ fn instances_that_come_back_end_the_protection() {
     world.state.disconnected();
     world.shown();
     world.connect();
-    // The registry was restarted: they come back one after the other, one of them as a new instance.
+    // After a registry restart, the providers register again one by one, and one has a new address.
     for count in 0..5 {
         world.push(2 + i64::from(count), instances(0..count));
         assert_eq!(world.shown(), None, "{count}");
@@ -430,7 +432,7 @@ fn instances_that_come_back_end_the_protection() {
     );
     world.push(11, instances(0..6));
     assert_eq!(world.shown(), Some(instances(0..6)));
-    // What goes now is gone.
+    // From now on, removals apply immediately.
     world.push(12, instances(0..1));
     assert_eq!(world.shown(), Some(instances(0..1)));
     world.push(13, Vec::new());
@@ -455,7 +457,7 @@ fn an_instance_that_says_something_new_of_itself_is_not_listed_twice() {
     let mut both = instances(0..3);
     both.push("127.0.0.1:3?p=1&weight=7".to_owned());
     assert_eq!(world.shown(), Some(both.clone()));
-    // The connection ends: nobody is there to say more.
+    // After the connection closes, the merged list stays in effect.
     world.state.disconnected();
     world.pass(100_000);
     assert_eq!(world.shown(), None);
@@ -506,14 +508,14 @@ fn the_snapshot_is_shown_if_nobody_tells_a_list_in_time() {
     );
     assert_eq!(world.state.next_deadline(), None);
 
-    // An empty one says nothing.
+    // An empty snapshot list is ignored.
     let empty = BTreeMap::from([(SERVICE.to_owned(), Vec::new())]);
     let mut world = World::with(Config::default(), empty);
     world.subscribe();
     world.pass(10_000);
     assert_eq!(world.shown(), None);
 
-    // In time: the registry's list counts, and is kept.
+    // The registry responds in time, so its list applies and is saved.
     let mut world = World::with(Config::default(), snapshot.clone());
     world.subscribe();
     world.connect();
@@ -523,7 +525,7 @@ fn the_snapshot_is_shown_if_nobody_tells_a_list_in_time() {
     assert_eq!(kept.unwrap()[SERVICE], instances(3..7));
     assert_eq!(world.state.lists().changed_snapshot(), None);
 
-    // In time, but of a registry that has just started and knows nobody.
+    // The registry responds in time, but it has just started and its list is empty.
     let mut world = World::with(Config::default(), snapshot);
     world.subscribe();
     world.connect();
@@ -630,14 +632,14 @@ fn a_push_that_cannot_be_used_changes_nothing() {
         assert_eq!(world.state.pushed(push, world.now), Err(problem));
         assert_eq!(world.shown(), None);
     }
-    // Nothing of it was taken for a newer version.
+    // The rejected pushes did not advance the version.
     world.push(2, instances(0..2));
     assert_eq!(world.shown(), Some(instances(0..2)));
 }
 
 proptest! {
-    /// Whatever comes in whatever order: once a connection lasts for the time of the guard, what is shown is the newest list
-    /// that it brought, and everything is registered on it.
+    /// For any sequence of events: once a connection outlasts the hold period, consumers see its
+    /// newest list and all registrations are on it.
     #[test]
     fn in_the_end_everybody_knows_everything(
         steps in proptest::collection::vec((0..6_u8, 0..12_u16, 1..50_i64), 1..60),

@@ -5,17 +5,17 @@ use diwan_zookeeper::{DecodeError, next_packet};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Longer packets are not taken: a list of some 100,000 instances.
+/// Maximum packet size, enough for a list of about 100,000 instances.
 const PACKET_BYTES_MAX: usize = 64 << 20;
-/// Room for what is read at once.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 16 << 10;
 
-/// A connection, and what has not been taken from it or sent over it.
+/// A ZooKeeper connection with its read and write buffers.
 pub(super) struct Connection {
     pub(super) addr: SocketAddr,
     stream: TcpStream,
     received: Vec<u8>,
-    /// It stays small: requests on their way are bounded.
+    /// Write buffer. It stays small because the number of requests in flight is limited.
     unsent: Vec<u8>,
 }
 
@@ -29,12 +29,12 @@ impl Connection {
         }
     }
 
-    /// Where packets to be sent are appended.
+    /// Returns the write buffer, to which outgoing packets are appended.
     pub(super) fn unsent(&mut self) -> &mut Vec<u8> {
         &mut self.unsent
     }
 
-    /// Sends until something has come. Whoever stops waiting loses nothing.
+    /// Writes pending data and waits until some data has been read. Cancel safe.
     pub(super) async fn moved(&mut self) -> io::Result<()> {
         loop {
             let interest = if self.unsent.is_empty() {
@@ -62,7 +62,7 @@ impl Connection {
         }
     }
 
-    /// Takes the packets that have come, each once.
+    /// Passes each complete received packet to `take` and removes it from the buffer.
     pub(super) fn packets(
         &mut self,
         mut take: impl FnMut(&[u8]) -> Result<(), String>,

@@ -1,4 +1,5 @@
-//! The session with its clock and its connection: one task on one of the threads that hold connections.
+//! The task that drives the ZooKeeper session with a clock and a connection. It runs on a shared
+//! network worker.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,24 +23,24 @@ use super::connection::Connection;
 use super::state::{Config, State};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Shorter sessions are not asked for.
+/// Minimum session timeout that the client requests.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// The end of a session is answered within this, or the server finds out by itself.
+/// Timeout for closing the session. After that, the server expires the session by itself.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const IN_FLIGHT_MAX: usize = 64;
 
 enum Link {
-    /// Nothing is done until then.
+    /// Waiting until this time before the next attempt.
     Waiting(Duration),
-    /// Addresses are looked up.
+    /// Resolving the server addresses.
     Asking,
     Dialing,
     Connected(Connection),
 }
 
 impl Link {
-    /// Waits until something has come over a connection.
+    /// Waits until data arrives. Never completes while there is no connection.
     async fn moved(&mut self) -> std::io::Result<()> {
         match self {
             Self::Connected(connection) => connection.moved().await,
@@ -56,7 +57,7 @@ pub(in super::super) struct Driver {
     began: Instant,
     dial: Dial,
     link: Link,
-    /// Who waits for the end of a registration.
+    /// Callers that are waiting for a deregistration to complete.
     ends: BTreeMap<RegistId, oneshot::Sender<bool>>,
     abandoned: bool,
 }
@@ -158,7 +159,7 @@ impl Driver {
             }
             Input::SnapshotWritten(result) => self.display.saved(result),
             Input::Abandoned => self.abandoned = true,
-            // Of the other kind of registry.
+            // Only the SOFARegistry driver uses these inputs.
             Input::Connection(..)
             | Input::Pushed(..)
             | Input::PushRefused(_)
@@ -166,7 +167,7 @@ impl Driver {
         }
     }
 
-    /// Carries out what follows from what came and from the time that passed.
+    /// Advances the state machine and performs its pending actions.
     fn turn(&mut self) {
         let now = self.now();
         if let Err(error) = self.state.advance(now) {
@@ -244,7 +245,7 @@ impl Driver {
         self.link = Link::Waiting(self.now() + wait);
     }
 
-    /// Something has come, or the connection has ended.
+    /// Handles received data or the loss of the connection.
     fn moved(&mut self, moved: Result<(), String>) {
         let now = self.now();
         let Link::Connected(connection) = &mut self.link else {
@@ -276,14 +277,14 @@ impl Driver {
         let (addr, was_open) = (connection.addr, self.state.is_open());
         self.state.closed();
         if !was_open {
-            return self.not_reached(addr, format!("no session: {reason}"));
+            return self.not_reached(addr, format!("failed to establish a session: {reason}"));
         }
         self.display.happened(&RegistryEvent::Lost { addr, reason });
         let wait = self.dial.lost(addr, random());
         self.link = Link::Waiting(self.now() + wait);
     }
 
-    /// Ends the session, so that nothing waits for its time to be up.
+    /// Closes the session, so that its nodes are removed without waiting for the session timeout.
     async fn leave(mut self) {
         self.state.close();
         self.turn();

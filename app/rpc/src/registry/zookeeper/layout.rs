@@ -1,7 +1,11 @@
-//! Where services lie in ZooKeeper, and what stands there, as SOFARPC writes and reads it
-//! (`sofastack/sofa-rpc:registry/registry-zk/.../ZookeeperRegistry.java`, `core/api/.../registry/utils/RegistryUtils.java`,
-//! `core/api/.../client/ProviderHelper.java`): a node for each provider, whose name says everything, below
-//! `{root}/sofa-rpc/{interface}/providers`. The version of a service is not part of it, its uniqueId is.
+//! SOFARPC's layout of services in ZooKeeper.
+//!
+//! Each provider is a node under `{root}/sofa-rpc/{interface}/providers`, and the node's name
+//! encodes all of its details. A service is identified by its interface and uniqueId, but not by
+//! its version.
+//!
+//! Sources:
+//! `sofastack/sofa-rpc:registry/registry-zk/.../ZookeeperRegistry.java`, `core/api/.../registry/utils/RegistryUtils.java`, `core/api/.../client/ProviderHelper.java`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -16,15 +20,16 @@ use crate::SetupError;
 const PORT_DEFAULT: u16 = 2181;
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 
-/// Servers of ZooKeeper. From text as `zookeeper://10.0.0.1:2181,10.0.0.2:2181/root`, where all but one host may be left out.
+/// A ZooKeeper ensemble. Parses from a string such as
+/// `zookeeper://10.0.0.1:2181,10.0.0.2:2181/root`, in which only one host is required.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZooKeeper {
-    /// `host:port` each.
+    /// Server addresses, as `host:port`.
     pub servers: Vec<String>,
-    /// The path above all services, as `/some/where`; empty for none.
+    /// Root path of all services, such as `/some/where`. Empty for no prefix.
     pub root: String,
-    /// A client that was not heard of for so long is forgotten, and its services with it. Servers have bounds for it: 2 and 20
-    /// times their `tickTime`.
+    /// Session timeout, after which ZooKeeper removes an unresponsive client's services. Servers
+    /// clamp it to between 2 and 20 times their `tickTime`.
     pub session_timeout: Duration,
 }
 
@@ -38,7 +43,7 @@ impl FromStr for ZooKeeper {
         };
         let rest = text.strip_prefix("zookeeper://").unwrap_or(text);
         if rest.contains("://") {
-            return Err(problem("only zookeeper:// is read here"));
+            return Err(problem("the scheme must be zookeeper://"));
         }
         let (hosts, root) = match rest.find('/') {
             Some(at) => rest.split_at(at),
@@ -50,7 +55,7 @@ impl FromStr for ZooKeeper {
             !matches!(name, "" | "." | "..") && !name.chars().any(|one| one.is_control())
         };
         if !root.split('/').skip(1).all(is_name) {
-            return Err(problem("the path is none that ZooKeeper takes"));
+            return Err(problem("invalid ZooKeeper path"));
         }
         let hosts = hosts.split(',').map(str::trim);
         let with_port = |host: &str| match host.rsplit_once(':') {
@@ -62,7 +67,7 @@ impl FromStr for ZooKeeper {
             .map(with_port)
             .collect();
         if servers.is_empty() {
-            return Err(problem("no server in it"));
+            return Err(problem("no server given"));
         }
         Ok(Self {
             servers,
@@ -72,26 +77,26 @@ impl FromStr for ZooKeeper {
     }
 }
 
-/// Interface and uniqueId of a service's unique name, `interface:version[:uniqueId]`.
+/// Extracts the interface and uniqueId from a unique service name, `interface:version[:uniqueId]`.
 fn interface_and_unique_id(service: &str) -> (&str, &str) {
     let mut parts = service.splitn(3, ':');
     let interface = parts.next().unwrap_or_default();
     (interface, parts.nth(1).unwrap_or_default())
 }
 
-/// The node below which a service's providers are.
+/// Returns the path of the node whose children are the service's providers.
 pub(super) fn providers(root: &str, service: &str) -> String {
     let (interface, _) = interface_and_unique_id(service);
     format!("{root}/sofa-rpc/{interface}/providers")
 }
 
-/// All nodes above a node, the topmost first.
+/// Returns the ancestors of a path, starting at the top.
 pub(super) fn above(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/').skip(1);
     slashes.map(|(at, _)| &path[..at])
 }
 
-/// What a provider says of itself.
+/// Formats the URL that describes a provider.
 pub(in super::super) fn instance(
     announcement: &Announcement,
     service: &str,
@@ -118,7 +123,7 @@ pub(in super::super) fn instance(
     let numbers = numbers
         .into_iter()
         .filter_map(|(key, number)| Some((key, number?.to_string())));
-    // The version is the same for all of the original's providers, whatever theirs is.
+    // SOFARPC providers always write version 1.0 here, regardless of the service version.
     let texts = [
         ("version", Some("1.0")),
         ("uniqueId", Some(unique_id)),
@@ -142,20 +147,23 @@ pub(in super::super) fn instance(
     format!("bolt://{host}:{port}?{}", pairs.join("&"))
 }
 
-/// All but what Java's `URLEncoder` leaves as it is; a space, which it writes as `+`, is a number, too.
+/// Characters that Java's `URLEncoder` escapes. A space is percent-encoded here, although Java
+/// writes it as `+`.
 const MEANING: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'*');
 
-/// The name of a provider's node.
+/// Encodes a provider URL as a node name.
 pub(super) fn node_name(instance: &str) -> String {
     utf8_percent_encode(instance, &MEANING).to_string()
 }
 
-/// The providers of a service among the children of its interface. Those of another uniqueId or protocol are not, as with the
-/// original. One that was killed and is back is there twice for a while: the later one is taken.
+/// Selects a service's providers from the child nodes of its interface.
+///
+/// As in SOFARPC, providers with another uniqueId or protocol are skipped. A provider that was
+/// killed and restarted has two nodes for a while, and the newer one is used.
 pub(super) fn instances(names: &[String], service: &str) -> Instances {
     let (_, wanted) = interface_and_unique_id(service);
     let mut newest: BTreeMap<String, (u64, String)> = BTreeMap::new();
@@ -216,10 +224,10 @@ mod tests {
         for (text, problem) in [
             ("", "no server"),
             ("zookeeper:///x", "no server"),
-            ("sofa://a:1", "only zookeeper://"),
-            ("a//x", "the path"),
-            ("a/../x", "the path"),
-            ("a/x\n", "the path"),
+            ("sofa://a:1", "must be zookeeper://"),
+            ("a//x", "invalid ZooKeeper path"),
+            ("a/../x", "invalid ZooKeeper path"),
+            ("a/x\n", "invalid ZooKeeper path"),
         ] {
             let error = text.parse::<ZooKeeper>().unwrap_err().to_string();
             assert!(error.contains(problem), "{text:?}: {error}");

@@ -1,5 +1,5 @@
-//! Services in ZooKeeper, where SOFARPC has them unless told otherwise. What is sent when is decided in `state.rs`, without clock
-//! and socket; which list consumers see, by the same rules as for any registry.
+//! ZooKeeper as a service registry, which is SOFARPC's default. The state machine in `state.rs`
+//! uses no clock and no socket. Provider lists follow the same rules as with other registries.
 
 mod connection;
 mod driver;

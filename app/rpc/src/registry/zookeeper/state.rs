@@ -1,8 +1,9 @@
-//! A session with ZooKeeper and everything that is registered and watched in it, through all its connections.
+//! State machine for a ZooKeeper session with its nodes and watches, across reconnects.
 //!
-//! On every connection everything is created and listed again, whether the session is a new one or goes on: what the server has
-//! already answers that the node exists, and a list that is read is a watch that is set. So no watch and no node is lost, and
-//! whoever was cut off knows what happened meanwhile.
+//! On every connection, all nodes are created and all lists are read again, whether the session is
+//! new or resumed. Creating an existing node is harmless, and reading a list sets its watch. No
+//! node or watch is therefore lost, and the client sees any changes that it missed while
+//! disconnected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,22 +19,22 @@ use super::super::state::{
 };
 use super::layout;
 
-/// Bounds and times of a client.
+/// Limits and timeouts of a ZooKeeper client.
 #[derive(Clone, Debug)]
 pub(super) struct Config {
     pub(super) root: String,
-    /// What is asked for; the server decides.
+    /// Requested session timeout. The server chooses the actual value.
     pub(super) session_timeout: Duration,
     pub(super) guard: GuardRule,
-    /// If no list has come by then, the snapshot's is shown.
+    /// Time after which the snapshot's list is used if ZooKeeper has returned none.
     pub(super) snapshot_after: Duration,
-    /// What was not taken is sent again after this.
+    /// Delay before retrying a failed request.
     pub(super) retry_after: Duration,
-    /// Registrations on their way.
+    /// Maximum number of requests in flight.
     pub(super) in_flight_max: usize,
 }
 
-/// What is to be sent.
+/// An outgoing packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Packet {
     Connect(ConnectRequest),
@@ -49,14 +50,14 @@ impl Packet {
     }
 }
 
-/// Why a connection is of no more use.
+/// Reason why a connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Broken {
     #[error("{0}")]
     Undecodable(#[from] diwan_zookeeper::DecodeError),
-    #[error("an answer to request {came} came, {awaited:?} is next")]
+    #[error("received a response to request {came}, expected {awaited:?}")]
     OutOfOrder { came: i32, awaited: Option<i32> },
-    #[error("nothing was heard for {0:?}")]
+    #[error("the server did not respond for {0:?}")]
     Silent(Duration),
     #[error("the session has expired")]
     Expired,
@@ -73,7 +74,7 @@ struct Session {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Link {
     Away,
-    /// The server has not said yet whether there is a session.
+    /// The handshake is in progress.
     Greeting,
     Open,
 }
@@ -81,50 +82,51 @@ enum Link {
 struct Registration {
     service: String,
     wanted: Purpose,
-    /// Of the provider's node, or of the one whose children are watched.
+    /// Path of the provider's node or, for a subscriber, of the node whose children are watched.
     path: String,
-    /// It is to be taken back.
+    /// Whether the registration is being removed.
     ends: bool,
-    /// When it is to be sent.
+    /// Time at which its next request is due.
     due: Option<Duration>,
 }
 
-/// What a request is for.
+/// Purpose of a request, which determines how its response is handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Aim {
-    /// What is answered changes nothing: what follows says it.
+    /// A preparatory request whose response is ignored. The following request reveals any failure.
     Prepare,
-    /// A provider's node is to be there. How often this was tried in a row.
+    /// Creates a provider's node. Holds the number of consecutive attempts.
     Publish(RegistId, u32),
-    /// There is such a node already: whose is it?
+    /// Checks which session owns an existing provider node.
     Whose(RegistId, u32),
     Withdraw(RegistId),
     List(RegistId),
-    /// The node with the children is not there: tell when it is.
+    /// Watches for the creation of the missing parent node of the providers.
     Appears(RegistId),
 }
 
-/// A node is prepared for and created so often before it counts as a failure.
+/// Maximum number of consecutive attempts to create a node before a failure is reported.
 const TRIES_MAX: u32 = 3;
 
 pub(super) struct State {
     config: Config,
     registrations: BTreeMap<RegistId, Registration>,
-    /// Registrations to be sent.
+    /// Registrations that are waiting to be sent, ordered by due time.
     due: BTreeSet<(Duration, RegistId)>,
     lists: ServiceLists,
-    /// Numbers the lists that were read.
+    /// Number of lists read so far, used as the list version.
     lists_read: i64,
     session: Option<Session>,
-    /// The newest change that a server has told of. A server that knows less would show an old list: it refuses.
+    /// Highest zxid seen. A server that is behind it rejects the connection, which prevents stale
+    /// lists.
     zxid: i64,
     link: Link,
-    /// When something was heard.
+    /// Time at which the last packet was received.
     heard: Duration,
-    /// When a connection was begun or a ping sent.
+    /// Time at which the last handshake or ping was sent.
     greeted: Duration,
     xid: i32,
-    /// What has not been answered, in the order in which it will be.
+    /// Requests in flight, in the order in which the server will respond.
     asked: VecDeque<(i32, Request, Aim)>,
     packets: Vec<Packet>,
     events: Vec<RegistryEvent>,
@@ -153,7 +155,7 @@ impl State {
         }
     }
 
-    /// A publisher or subscriber begins. Its id is new.
+    /// Adds a publisher or subscriber. `id` must be new.
     pub(super) fn register(&mut self, id: RegistId, service: &str, wanted: Purpose, now: Duration) {
         let mut path = layout::providers(&self.config.root, service);
         match &wanted {
@@ -174,7 +176,8 @@ impl State {
         self.schedule(&id, now);
     }
 
-    /// A publisher ends. Without a connection its node stays, until there is one again or the session expires.
+    /// Ends a publisher. While disconnected, its node remains until the client reconnects or the
+    /// session expires.
     pub(super) fn unregister(&mut self, id: &RegistId, now: Duration) {
         let Some(registration) = self.registrations.get_mut(id) else {
             return self.ended.push((id.clone(), false));
@@ -188,7 +191,7 @@ impl State {
         self.schedule(id, now);
     }
 
-    /// A server accepted a connection: is there a session?
+    /// Handles a new TCP connection by starting the session handshake.
     pub(super) fn opened(&mut self, now: Duration) {
         self.link = Link::Greeting;
         self.heard_or_expired(now);
@@ -208,7 +211,7 @@ impl State {
         }));
     }
 
-    /// The connection ended. Lists stay.
+    /// Handles a lost connection. The provider lists are kept.
     pub(super) fn closed(&mut self) {
         self.link = Link::Away;
         self.asked.clear();
@@ -219,10 +222,11 @@ impl State {
             .extend(self.registrations.iter().filter_map(ends));
     }
 
-    /// A packet came.
+    /// Handles a received packet.
     ///
     /// # Errors
-    /// The connection has to be given up.
+    ///
+    /// An error means that the connection must be closed.
     pub(super) fn received(&mut self, packet: &[u8], now: Duration) -> Result<(), Broken> {
         if self.link != Link::Open {
             let greeting = ConnectResponse::decode(packet)?;
@@ -262,7 +266,7 @@ impl State {
         Ok(())
     }
 
-    /// Something that was watched has changed: it is read again, which sets the watch again.
+    /// Handles a watch event by reading the list again, which also sets a new watch.
     fn changed(&mut self, event: &WatcherEvent, now: Duration) {
         let watches =
             |one: &Registration| one.wanted == Purpose::Subscribe && one.path == event.path;
@@ -312,7 +316,7 @@ impl State {
                 Err(code) => self.failed(&id, code, now),
             },
             Aim::Appears(id) => match answer {
-                // It has come in between.
+                // The node was created in the meantime.
                 Ok(_) => self.schedule(&id, now),
                 Err(ErrorCode::NO_NODE) => self.listed(&id, &[], now),
                 Err(code) => self.failed(&id, code, now),
@@ -347,7 +351,8 @@ impl State {
         }
     }
 
-    /// A node that another session left behind would go with it: it is made anew.
+    /// Recreates a node that belongs to another session, because it would be deleted when that
+    /// session expires.
     fn on_owner(
         &mut self,
         id: &RegistId,
@@ -391,7 +396,7 @@ impl State {
         self.lists.on_list(id, told, now, &mut self.events);
     }
 
-    /// It is tried again.
+    /// Reports a failed request and schedules a retry.
     fn failed(&mut self, id: &RegistId, code: ErrorCode, now: Duration) {
         if let Some(registration) = self.registrations.get(id) {
             self.events.push(RegistryEvent::NotRegistered {
@@ -403,10 +408,11 @@ impl State {
         }
     }
 
-    /// Carries out what time has brought.
+    /// Processes expired deadlines.
     ///
     /// # Errors
-    /// The connection has to be given up.
+    ///
+    /// An error means that the connection must be closed.
     pub(super) fn advance(&mut self, now: Duration) -> Result<(), Broken> {
         self.lists.advance(now, &mut self.events);
         match self.link {
@@ -451,50 +457,51 @@ impl State {
         }
     }
 
-    /// What is to be sent, in this order.
+    /// Drains the outgoing packets, in order.
     pub(super) fn packets(&mut self) -> Vec<Packet> {
         std::mem::take(&mut self.packets)
     }
 
-    /// There is a session on this connection.
+    /// Returns true if a session is established on the current connection.
     pub(super) fn is_open(&self) -> bool {
         self.link == Link::Open
     }
 
-    /// The session ends, and everything that was published in it.
+    /// Closes the session, which deletes all of its provider nodes.
     pub(super) fn close(&mut self) {
         if self.is_open() {
             self.ask(Request::Close, Aim::Prepare);
         }
     }
 
-    /// Lists that consumers are to see from now on.
+    /// Drains the provider lists that must be delivered to consumers.
     pub(super) fn shown(&mut self) -> Vec<Shown> {
         self.lists.shown(&mut self.events)
     }
 
-    /// The lists that were asked for.
+    /// Returns the provider lists of the subscribed services.
     pub(super) fn lists(&mut self) -> &mut ServiceLists {
         &mut self.lists
     }
 
-    /// What happened since it was asked last.
+    /// Drains the pending events.
     pub(super) fn events(&mut self) -> Vec<RegistryEvent> {
         std::mem::take(&mut self.events)
     }
 
-    /// Registrations that have ended, and whether a server said so.
+    /// Drains the ended registrations, each with a flag for whether the server confirmed the
+    /// removal.
     pub(super) fn ended(&mut self) -> Vec<(RegistId, bool)> {
         std::mem::take(&mut self.ended)
     }
 
-    /// Publishers that have not ended.
+    /// Returns the number of active publishers.
     pub(super) fn publishers(&self) -> usize {
         let publishes = |one: &&Registration| one.wanted != Purpose::Subscribe && !one.ends;
         self.registrations.values().filter(publishes).count()
     }
 
-    /// When there is something to do without any input.
+    /// Returns the next time at which the state machine has work to do.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let due = self.due.first().filter(|_| self.may_send());
         let link = match self.link {
@@ -511,19 +518,20 @@ impl State {
         self.link == Link::Open && self.asked.len() < self.config.in_flight_max
     }
 
-    /// The server's word for how long a session lives, or ours before it has spoken.
+    /// Returns the negotiated session timeout, or the requested one before the handshake.
     fn timeout(&self) -> Duration {
         let session = self.session.as_ref();
         session.map_or(self.config.session_timeout, |session| session.timeout)
     }
 
-    /// A server that says nothing for so long is given up while there is time for another (`ClientCnxn.readTimeout`).
+    /// Returns the read timeout. It leaves time to reach another server before the session expires
+    /// (`ClientCnxn.readTimeout`).
     fn wait_max(&self) -> Duration {
         self.timeout() * 2 / 3
     }
 
     fn silence_ends(&self) -> Duration {
-        // In a greeting the silence begins with the question.
+        // During the handshake, the timeout starts when the request is sent.
         let since = if self.link == Link::Greeting {
             self.greeted
         } else {
@@ -536,8 +544,9 @@ impl State {
         self.greeted + self.timeout() / 3
     }
 
-    /// A session that no server has heard of for its lifetime is over, though nobody says so: a server that has lost its data
-    /// refuses who has seen more than it has. With a new session nothing was seen.
+    /// Expires the session locally if no server has responded within its lifetime, and resets the
+    /// zxid. Otherwise a server that has lost its data would reject this client forever for having
+    /// seen a newer zxid.
     fn heard_or_expired(&mut self, now: Duration) {
         if self.life_ends().is_some_and(|end| end <= now) {
             self.expired();
@@ -545,8 +554,8 @@ impl State {
         }
     }
 
-    /// When what is known from before the connection was lost is of no use any more. A third later than the server would say
-    /// it, as with the original.
+    /// Returns the time at which a disconnected session is considered expired. As in ZooKeeper's
+    /// Java client, this is 4/3 of the session timeout.
     fn life_ends(&self) -> Option<Duration> {
         let any = self.session.is_some() || self.zxid != 0;
         any.then(|| self.heard + self.timeout() * 4 / 3)

@@ -1,4 +1,4 @@
-//! A session in virtual time with a server that keeps what the real one keeps.
+//! Tests of a session in virtual time, against a model of a ZooKeeper server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use crate::client::{Discovery, Provider};
 
 const SERVICE: &str = "com.x.Shop:1.0";
 const PATH: &str = "/r/sofa-rpc/com.x.Shop/providers";
-/// What the server grants.
+/// Session timeout that the server grants.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What ZooKeeper knows, and what it has promised to tell on the one connection.
+/// A model of a ZooKeeper server, with the watches of a single connection.
 #[derive(Default)]
 struct Server {
-    /// With the session that a node lives with; 0 for none.
+    /// Each node's owning session, or 0 for a persistent node.
     nodes: BTreeMap<String, i64>,
     zxid: i64,
     sessions: BTreeSet<i64>,
@@ -39,7 +39,7 @@ struct Server {
     watched_children: BTreeSet<String>,
     watched: BTreeSet<String>,
     session: i64,
-    /// To the client.
+    /// Packets sent to the client.
     sent: Vec<Vec<u8>>,
 }
 
@@ -87,7 +87,7 @@ impl Server {
         Ok(Response::Done)
     }
 
-    /// Another client's provider comes.
+    /// Registers a provider from another client.
     fn provider(&mut self, port: u16) {
         let path = format!("{PATH}/{}", node_name(&data(port)));
         let above: Vec<String> = super::layout::above(&path).map(str::to_owned).collect();
@@ -106,7 +106,7 @@ impl Server {
         }
     }
 
-    /// All data are lost.
+    /// Simulates the loss of all data.
     fn wipe(&mut self) {
         let last_session = self.last_session;
         *self = Self {
@@ -121,7 +121,7 @@ impl Server {
         self.watched_children.clear();
     }
 
-    /// False if it closes the connection.
+    /// Handles a handshake. Returns false if the server closes the connection.
     fn greet(&mut self, request: &ConnectRequest) -> bool {
         if request.last_zxid_seen > self.zxid {
             return false;
@@ -261,7 +261,7 @@ impl World {
         self.pump();
     }
 
-    /// Everything that is said and answered now, or the first packets of it.
+    /// Exchanges packets between client and server until both are idle.
     fn pump(&mut self) {
         self.pump_some(usize::MAX);
     }
@@ -304,7 +304,7 @@ impl World {
         self.ended.extend(self.state.ended());
     }
 
-    /// Time passes, with whatever is due in it; who is cut off tries again every second.
+    /// Advances time and processes deadlines. A disconnected client reconnects every second.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -345,7 +345,7 @@ fn what_is_published_is_listed() {
     world.subscribe();
     world.publish(1);
     world.connect();
-    // Nobody was there, but that is not believed at once.
+    // The first list was empty, but it was not applied immediately.
     assert_eq!(world.shown, [data(1)]);
     assert_eq!(world.owner(1), Some(world.server.session));
     assert_eq!(world.server.nodes["/r/sofa-rpc"], 0);
@@ -369,7 +369,7 @@ fn the_last_provider_may_go_and_the_first_may_come() {
     world.pass(Duration::from_secs(2));
     let emptied =
         |event: &RegistryEvent| matches!(event, RegistryEvent::ListChanged { instances: 0, .. });
-    assert_eq!(world.count(emptied), 1, "it is told that there is nobody");
+    assert_eq!(world.count(emptied), 1, "consumers receive the empty list");
     world.server.provider(1);
     world.pump();
     assert_eq!(world.shown, [data(1)]);
@@ -397,7 +397,7 @@ fn a_session_goes_on_and_what_happened_meanwhile_is_seen() {
         (world.server.session, world.owner(1)),
         (session, Some(session))
     );
-    // The watch is there again, too.
+    // The watch has also been restored.
     world.server.provider(3);
     world.pump();
     assert_eq!(world.shown.len(), 3);
@@ -452,7 +452,11 @@ fn a_server_that_lost_everything_is_believed_once_the_session_is_over() {
     );
     world.pass(TIMEOUT);
     assert_eq!(world.owner(1), Some(world.server.session));
-    assert_eq!(world.shown.len(), 8, "the others may be on their way");
+    assert_eq!(
+        world.shown.len(),
+        8,
+        "the other providers may still be registering"
+    );
     world.pass(GuardRule::default().hold);
     assert_eq!(world.shown, [data(1)]);
 }
@@ -469,7 +473,7 @@ fn pings_keep_a_session_and_silence_ends_a_connection() {
     let silence = TIMEOUT * 2 / 3;
     world.now += silence;
     assert_eq!(world.state.advance(world.now), Err(Broken::Silent(silence)));
-    // Nor is a greeting awaited for ever.
+    // The handshake also has a timeout.
     let mut world = World::new();
     world.state.opened(world.now);
     world.state.packets();
@@ -515,7 +519,7 @@ fn answers_that_belong_to_nothing_end_the_connection() {
 
 #[derive(Clone, Debug)]
 enum Happening {
-    /// In the middle of what is said, after so many packets.
+    /// Closes the connection after this many packets.
     Cut(usize),
     Expire,
     Wipe,
@@ -540,8 +544,8 @@ fn happening() -> impl Strategy<Value = Happening> {
 }
 
 proptest! {
-    /// Whatever happens: once it is quiet, everything is published in the session that lives, nothing that was taken back is, and
-    /// the list is what stands there.
+    /// After any sequence of faults has settled, the live session holds exactly the active
+    /// publications, and the provider list matches the server.
     #[test]
     fn in_the_end_all_is_there(happenings in proptest::collection::vec(happening(), 0..40)) {
         let mut world = World::new();
@@ -579,7 +583,7 @@ proptest! {
                 Happening::Passes(ms) => world.pass(Duration::from_millis(ms)),
             }
         }
-        // A session that expired is told to who comes again.
+        // The client learns of an expired session when it reconnects.
         world.cut();
         world.pass(Duration::from_secs(90));
         for port in 1..next {
@@ -606,7 +610,7 @@ proptest! {
     }
 }
 
-/// Serves one connection; `cut` ends it.
+/// Serves one connection until `cut` changes.
 async fn serve(server: &mut Server, stream: TcpStream, mut cut: watch::Receiver<u32>) {
     server.cut();
     let mut connection = Connection::new(stream.peer_addr().unwrap(), stream);
