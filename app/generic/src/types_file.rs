@@ -25,5 +25,6 @@ pub fn read_types(path: &Path) -> Result<Types, TypesFileError> {
         return Err(TypesFileError::TooLarge(path.to_owned()));
     }
     let text = std::fs::read(path).map_err(io)?;
-    serde_json::from_slice(&text).map_err(|error| TypesFileError::Invalid(path.to_owned(), error))
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+    serde_json::from_slice(text).map_err(|error| TypesFileError::Invalid(path.to_owned(), error))
 }

@@ -72,6 +72,7 @@ impl Rules {
     ///
     /// Fails if the input as a whole is not a valid rule set.
     pub fn parse_lenient(text: &str) -> Result<(Self, Vec<RuleError>), RuleError> {
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let json: Json = serde_json::from_str(text).map_err(whole)?;
         Self::from_json(&json)
     }

@@ -22,7 +22,13 @@ pub fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let top = ["README", "README.zh-CN", "ARCHITECTURE", "CONTRIBUTING", "CHANGELOG"];
+    let top = [
+        "README",
+        "README.zh-CN",
+        "ARCHITECTURE",
+        "CONTRIBUTING",
+        "CHANGELOG",
+    ];
     let mut pages = files(&root().join("docs"), "md");
     pages.extend(top.map(|name| root().join(format!("{name}.md"))));
     pages
@@ -46,10 +52,17 @@ fn links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
     for page in pages() {
         let text = parts(&page, false);
-        let links = text.split("](").skip(1).filter_map(|it| Some(it.split_once(')')?.0));
+        let links = text
+            .split("](")
+            .skip(1)
+            .filter_map(|it| Some(it.split_once(')')?.0));
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let target = if file.is_empty() {
+                page.clone()
+            } else {
+                page.with_file_name(file)
+            };
             let has_heading = || {
                 let is_wanted = |line: &str| line.starts_with('#') && anchor(line) == wanted;
                 parts(&target, false).lines().any(is_wanted)
@@ -65,7 +78,10 @@ fn links_lead_to_files_and_headings() {
 #[test]
 fn prose_lines_have_at_most_120_columns() {
     for page in pages() {
-        for line in parts(&page, false).lines().filter(|it| !it.starts_with('|')) {
+        for line in parts(&page, false)
+            .lines()
+            .filter(|it| !it.starts_with('|'))
+        {
             assert!(line.chars().count() <= 120, "{}: {line}", page.display());
         }
     }

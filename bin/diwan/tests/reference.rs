@@ -55,31 +55,57 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
     let arguments = list(&command["arguments"]);
     let mut heading = "\n| Argument | Default | Description |\n|---|---|---|\n";
     for argument in arguments.iter().filter(|it| it["hidden"] == false) {
-        if inherited.iter().any(|it| it["global"] == true && it["long"] == argument["long"]) {
+        if inherited
+            .iter()
+            .any(|it| it["global"] == true && it["long"] == argument["long"])
+        {
             continue;
         }
         let quoted = |key: &str| {
-            Vec::from_iter(list(&argument[key]).iter().map(|it| format!("`{}`", string(it)))).join(", ")
+            Vec::from_iter(
+                list(&argument[key])
+                    .iter()
+                    .map(|it| format!("`{}`", string(it))),
+            )
+            .join(", ")
         };
         let (syntax, mut help) = (string(&argument["syntax"]), cell(string(&argument["help"])));
         if !quoted("values").is_empty() {
             write!(help, ". One of {}", quoted("values")).unwrap();
         }
         let heading = std::mem::take(&mut heading);
-        writeln!(page, "{heading}| `{syntax}` | {} | {help} |", quoted("defaults")).unwrap();
+        writeln!(
+            page,
+            "{heading}| `{syntax}` | {} | {help} |",
+            quoted("defaults")
+        )
+        .unwrap();
     }
     if let Some(help) = command["after_help"].as_str() {
         write!(page, "\n```text\n{help}\n```\n").unwrap();
     }
-    for child in list(&command["commands"]).iter().filter(|it| it["hidden"] == false) {
-        describe_command(child, &format!("{path} {}", string(&child["name"])), arguments, page);
+    for child in list(&command["commands"])
+        .iter()
+        .filter(|it| it["hidden"] == false)
+    {
+        describe_command(
+            child,
+            &format!("{path} {}", string(&child["name"])),
+            arguments,
+            page,
+        );
     }
 }
 
 #[test]
 fn the_command_reference_is_current() {
     let (tree, mut page) = (output(&["command-tree"]), String::new());
-    describe_command(&serde_json::from_str(&tree).unwrap(), "diwan", &[], &mut page);
+    describe_command(
+        &serde_json::from_str(&tree).unwrap(),
+        "diwan",
+        &[],
+        &mut page,
+    );
     let introduction = "Options such as `--admin` and `--json` also apply to the subcommands of the \
                         command that lists them.\nThe spellings of earlier releases still work, \
                         but are not listed.";
@@ -89,7 +115,8 @@ fn the_command_reference_is_current() {
 #[test]
 fn the_settings_reference_is_current() {
     const HEADING: &str = "| Key | Default | Description |\n|---|---|---|\n";
-    let (mut page, mut prefix, mut help) = (format!("\n## General\n\n{HEADING}"), String::new(), "");
+    let (mut page, mut prefix, mut help) =
+        (format!("\n## General\n\n{HEADING}"), String::new(), "");
     let printed = output(&["server", "--print-config"]);
     for line in printed.lines() {
         if let Some(text) = line.strip_prefix("# ") {
@@ -97,8 +124,14 @@ fn the_settings_reference_is_current() {
         } else if let Some((table, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             write!(page, "\n## {table}\n\n{HEADING}").unwrap();
             prefix = format!("{table}.");
-        } else if let Some((key, default)) = line.strip_prefix('#').and_then(|it| it.split_once(" = ")) {
-            let default = if default.is_empty() { "none".to_owned() } else { format!("`{default}`") };
+        } else if let Some((key, default)) =
+            line.strip_prefix('#').and_then(|it| it.split_once(" = "))
+        {
+            let default = if default.is_empty() {
+                "none".to_owned()
+            } else {
+                format!("`{default}`")
+            };
             writeln!(page, "| `{prefix}{key}` | {default} | {} |", cell(help)).unwrap();
         }
     }
@@ -115,16 +148,21 @@ fn the_route_reference_is_current() {
     let mut areas = BTreeMap::<(bool, &str), String>::new();
     for (route, methods) in document["paths"].as_object().unwrap() {
         let role = route.split_once("/v1/").map(|(role, _)| &role[1..]);
-        let rows = areas.entry((role.is_some(), role.unwrap_or("node"))).or_default();
+        let rows = areas
+            .entry((role.is_some(), role.unwrap_or("node")))
+            .or_default();
         for (method, operation) in methods.as_object().unwrap() {
-            let parameters = list(&operation["parameters"]).iter().filter_map(|parameter| {
-                let name = string(&parameter["name"]);
-                let values = Vec::from_iter(list(&parameter["schema"]["enum"]).iter().map(string));
-                match &values[..] {
-                    [] => (parameter["in"] == "query").then(|| format!("`{name}`")),
-                    values => Some(format!("`{name}` ({})", values.join(", "))),
-                }
-            });
+            let parameters = list(&operation["parameters"])
+                .iter()
+                .filter_map(|parameter| {
+                    let name = string(&parameter["name"]);
+                    let values =
+                        Vec::from_iter(list(&parameter["schema"]["enum"]).iter().map(string));
+                    match &values[..] {
+                        [] => (parameter["in"] == "query").then(|| format!("`{name}`")),
+                        values => Some(format!("`{name}` ({})", values.join(", "))),
+                    }
+                });
             let (method, summary) = (method.to_uppercase(), cell(string(&operation["summary"])));
             let parameters = Vec::from_iter(parameters).join(", ");
             writeln!(rows, "| `{method} {route}` | {summary} | {parameters} |").unwrap();
@@ -135,7 +173,12 @@ fn the_route_reference_is_current() {
     });
     let introduction = "[The admin API](../admin-api.md) explains errors and paging.\n\
                         [openapi.json](../openapi.json) has the schemas of all requests and responses.";
-    check("admin-api.md", "Routes of the admin API", introduction, &String::from_iter(sections));
+    check(
+        "admin-api.md",
+        "Routes of the admin API",
+        introduction,
+        &String::from_iter(sections),
+    );
 }
 
 /// Returns the product's Rust source, with each continued string literal on one line.
@@ -163,11 +206,13 @@ fn the_metrics_reference_is_current() {
     let data = tempfile::tempdir().unwrap();
     let node = Server::start(data.path(), &free_host(), &[]);
     node.until_ready();
-    let (metrics, mut help) = (node.metrics(), "");
+    let (metrics, mut help) = (node.until("GET /metrics", ""), "");
     for line in metrics.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", _, text] => help = text,
-            ["#", "TYPE", name, kind] => drop(rows.insert(name.to_owned(), (kind.to_owned(), cell(help)))),
+            ["#", "TYPE", name, kind] => {
+                drop(rows.insert(name.to_owned(), (kind.to_owned(), cell(help))))
+            }
             _ => {}
         }
     }

@@ -3,8 +3,7 @@ use super::tree::{DEPTH_MAX, Entry, Malformed, Node, Value};
 /// Reads a JSON file and keeps the line of every value.
 pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
     let mut reader = Reader {
-        // Accept a byte order mark. Go rejects it, but some editors write one.
-        text: text.strip_prefix('\u{feff}').unwrap_or(text),
+        text,
         at: 0,
         line: 1,
         depth: 0,
@@ -37,17 +36,21 @@ impl Reader<'_> {
     }
 
     fn error<T>(&self, problem: impl Into<String>) -> Result<T, Malformed> {
-        Err(Malformed {
-            line: self.line,
-            problem: problem.into(),
-        })
+        Err(self.malformed(&problem.into()))
     }
 
     fn unexpected(&self, _: u8, expected: &str) -> Malformed {
         let found = self.text[self.at..].chars().next().unwrap_or_default();
+        self.malformed(&format!("expected {expected}, found {found:?}"))
+    }
+
+    fn malformed(&self, problem: &str) -> Malformed {
+        let before = &self.text[..self.text.floor_char_boundary(self.at)];
+        let line_start = before.rfind('\n').map_or(0, |at| at + 1);
+        let column = before[line_start..].chars().count() + 1;
         Malformed {
             line: self.line,
-            problem: format!("expected {expected}, found {found:?}"),
+            problem: format!("invalid JSON at column {column}: {problem}"),
         }
     }
 

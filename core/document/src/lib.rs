@@ -13,6 +13,8 @@ pub use tree::{Entry, Malformed, Node, TAG, Value};
 ///
 /// Fails if the text is malformed.
 pub fn parse(text: &str, is_yaml: bool) -> Result<Node, Malformed> {
+    // Some editors start a file with a byte order mark.
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if is_yaml {
         yaml::parse(text)
     } else {

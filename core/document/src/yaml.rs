@@ -15,7 +15,11 @@ pub(crate) fn parse(text: &str) -> Result<Node, Malformed> {
     if let Err(error) = parser.load(&mut builder, false) {
         return Err(Malformed {
             line: error.marker().line() as u32,
-            problem: error.info().to_owned(),
+            problem: format!(
+                "invalid YAML at column {}: {}",
+                error.marker().col() + 1,
+                error.info()
+            ),
         });
     }
     if let Some(problem) = builder.problem {

@@ -208,13 +208,14 @@ fn certified_key(pem: &Pem) -> Result<Arc<CertifiedKey>, TlsError> {
         .key
         .as_deref()
         .ok_or_else(|| config("there is no private key"))?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(config)?;
+    let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config)?;
     let key = CertifiedKey::from_der(certificates_of(chain)?, key, &default_provider());
     key.map(Arc::new).map_err(config)
 }
 
 fn certificates_of(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(without_bom(pem)).collect();
     match certificates {
         Ok(certificates) if certificates.is_empty() => Err(config("no certificate in the PEM")),
         other => other.map_err(config),
@@ -336,7 +337,7 @@ impl ClientTls {
         };
         let mut config = match (&pem.chain, &pem.key) {
             (Some(chain), Some(key)) => {
-                let key = PrivateKeyDer::from_pem_slice(key).map_err(config)?;
+                let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config)?;
                 builder
                     .with_client_auth_cert(certificates_of(chain)?, key)
                     .map_err(config)?
@@ -439,8 +440,8 @@ fn file(path: &Path, problem: impl fmt::Display) -> TlsError {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(|error| file(path, error))?
+    let pem = read_pem(path).map_err(|error| file(path, error))?;
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&pem)
         .collect::<Result<_, _>>()
         .map_err(|error| file(path, error))?;
     if certificates.is_empty() {
@@ -450,7 +451,22 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| file(path, error))
+    let pem = read_pem(path).map_err(|error| file(path, error))?;
+    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| file(path, error))
+}
+
+/// Removes a byte order mark, after which a PEM parser would not recognise the first line.
+fn without_bom(pem: &[u8]) -> &[u8] {
+    pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem)
+}
+
+/// Reads a PEM file and removes its byte order mark, if it has one.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read.
+pub fn read_pem(path: &Path) -> std::io::Result<Vec<u8>> {
+    Ok(without_bom(&std::fs::read(path)?).to_vec())
 }
 
 fn roots(path: &Path) -> Result<RootCertStore, TlsError> {

@@ -92,7 +92,8 @@ impl Reader {
             let name = path
                 .file_name()
                 .and_then(|name| name.to_str())
-                .unwrap_or_default();
+                .unwrap_or_default()
+                .to_ascii_lowercase();
             let is_database = name.starts_with("database-") || name.starts_with("config-");
             name.ends_with(".yaml")
                 && (is_database || name == "global.yaml" || name == "server.yaml")
@@ -118,12 +119,11 @@ impl Reader {
             }
             _ => fs::read_to_string(file).map_err(|error| error.to_string()),
         };
-        let root = text.and_then(|text| {
-            parse(&text, true)
-                .map_err(|malformed| format!("line {}: {}", malformed.line, malformed.problem))
-        });
-        let root = match root {
-            Ok(root) => root,
+        let root = match text.map(|text| parse(&text, true)) {
+            Ok(Ok(root)) => root,
+            Ok(Err(malformed)) => {
+                return self.problem(file, malformed.line, malformed.problem, true);
+            }
             Err(why) => return self.problem(file, 1, why, true),
         };
         let Value::Map(entries) = &root.value else {

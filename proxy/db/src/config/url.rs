@@ -68,7 +68,8 @@ pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
 pub(super) fn server_key_of(url: &str) -> Result<ServerKey, String> {
     match option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
-            let pem = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+            let pem =
+                diwan_net::read_pem(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
             let key = PublicKey::read(&pem).map_err(|error| format!("{path}: {error}"))?;
             Ok(ServerKey::Known(key))
         }

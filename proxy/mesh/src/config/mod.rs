@@ -120,7 +120,8 @@ pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
         Ok(Err(error)) => return fail(1, format!("the file is not valid UTF-8: {error}")),
         Err(error) => return fail(1, error.to_string()),
     };
-    let is_yaml = file.ends_with(".yaml") || file.ends_with(".yml");
+    let name = file.to_ascii_lowercase();
+    let is_yaml = name.ends_with(".yaml") || name.ends_with(".yml");
     match parse(&text, is_yaml) {
         Ok(tree) => Some(tree),
         Err(malformed) => fail(malformed.line, malformed.problem),
@@ -146,8 +147,8 @@ pub(crate) fn files(folder: &str) -> std::io::Result<Vec<String>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
-        let known = path.extension().and_then(|extension| extension.to_str());
-        if matches!(known, Some("json" | "yaml" | "yml")) {
+        let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+        if matches!(extension.to_str(), Some("json" | "yaml" | "yml")) {
             files.push(path.display().to_string());
         }
     }

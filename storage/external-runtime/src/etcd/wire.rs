@@ -264,5 +264,6 @@ fn tls(files: &TlsFiles) -> Result<ClientTlsConfig, Failure> {
 }
 
 fn read(path: &std::path::Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|error| Failure::Denied(format!("{}: {error}", path.display())))
+    diwan_net::read_pem(path)
+        .map_err(|error| Failure::Denied(format!("{}: {error}", path.display())))
 }

@@ -25,6 +25,10 @@ use crate::address::{PostgresAddress, SslCheck};
 #[derive(Clone)]
 pub(super) struct Tls(Arc<ClientConfig>);
 
+fn read(path: &std::path::Path) -> Result<Vec<u8>, String> {
+    diwan_net::read_pem(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
 impl Tls {
     pub(super) fn new(address: &PostgresAddress) -> Result<Self, String> {
         let files = &address.tls;
@@ -37,9 +41,7 @@ impl Tls {
             (check, Some(ca)) => {
                 let shown = ca.display();
                 let mut roots = RootCertStore::empty();
-                let certificates = CertificateDer::pem_file_iter(ca)
-                    .map_err(|error| format!("{shown}: {error}"))?;
-                for certificate in certificates {
+                for certificate in CertificateDer::pem_slice_iter(&read(ca)?) {
                     let certificate = certificate.map_err(|error| format!("{shown}: {error}"))?;
                     roots
                         .add(certificate)
@@ -67,10 +69,10 @@ impl Tls {
         let config = match &files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = CertificateDer::pem_file_iter(certificate)
-                    .and_then(Iterator::collect)
+                let chain = CertificateDer::pem_slice_iter(&read(certificate)?)
+                    .collect::<Result<_, _>>()
                     .map_err(|error| format!("{}: {error}", certificate.display()))?;
-                let key = PrivateKeyDer::from_pem_file(key)
+                let key = PrivateKeyDer::from_pem_slice(&read(key)?)
                     .map_err(|error| format!("{}: {error}", key.display()))?;
                 config
                     .with_client_auth_cert(chain, key)

@@ -1,0 +1,311 @@
+//! The conventions that all commands share, and the commands that must not surprise an operator.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use diwan_rocketmq::codes::request;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::mq_groups::{send, with_orders};
+use crate::support::{diwan, http, said};
+use crate::whole_node::{Server, free_host};
+
+fn start() -> (TempDir, Server) {
+    let root = tempfile::tempdir().unwrap();
+    let node = Server::start(root.path(), &free_host(), &[]);
+    node.until_ready();
+    (root, node)
+}
+
+fn write(root: &TempDir, name: &str, content: impl AsRef<[u8]>) -> String {
+    let path = root.path().join(name);
+    fs::write(&path, content).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[test]
+fn status_lists_the_roles_and_its_check_fails_outside_a_cluster() {
+    let (root, node) = start();
+    node.until_json("/status", |status| status["problems"] == json!([]));
+    for admin in [format!("http://{}/", node.admin()), node.host.clone()] {
+        let (_, out, err) = said(
+            diwan()
+                .args(["status", "--admin", &admin])
+                .output()
+                .unwrap(),
+        );
+        let row = out
+            .lines()
+            .find(|line| line.starts_with("tx "))
+            .expect(&err);
+        assert!(row.contains("running") && row.contains(":8091"), "{out}");
+    }
+    let joining = Server::start(root.path(), &free_host(), &["--join"]);
+    joining.until("GET /livez", "");
+    for command in ["status", "cluster status"] {
+        assert_eq!(joining.diwan(&words(command)).0, 0);
+        assert_eq!(joining.diwan(&words(&format!("{command} --check"))).0, 1);
+    }
+}
+
+#[test]
+fn cluster_add_waits_for_a_node_that_is_starting() {
+    let (root, node) = start();
+    let host = free_host();
+    let mut late = Command::new("sh");
+    late.args([
+        "-c",
+        "sleep 2; exec \"$@\"",
+        "-",
+        env!("CARGO_BIN_EXE_diwan"),
+    ]);
+    let _late = Server::start_by(late, &root.path().join("late"), &host, &["--join"]);
+    let out = node.done(&["cluster", "add", &host]);
+    assert!(
+        out.lines().skip(1).all(|row| row.ends_with(" changed")),
+        "{out}"
+    );
+}
+
+#[test]
+fn writes_name_their_object_and_lists_report_truncation() {
+    let (root, node) = start();
+    let file = write(&root, "value", "a: 1");
+    let put = |name: &str| node.diwan(&["config", "put", name, &file, "--namespace", "prod"]);
+    let (_, out, err) = put("a.YAML");
+    assert_eq!(out, "Published prod/DEFAULT_GROUP/a.YAML: release 1.\n");
+    assert!(
+        err.contains("first configuration in namespace prod"),
+        "{err}"
+    );
+    assert_eq!(put("shop/b").2, "");
+    assert_eq!(put("test/shop/b").0, 1);
+    node.done(&["config", "put", "preprod/prod/c", &file]);
+
+    let (_, out, err) = node.diwan(&words("config list --namespace prod --limit 1"));
+    assert!(out.lines().count() == 2 && out.contains(" yaml "), "{out}");
+    assert!(err.contains("truncated (2 entries in total)"), "{err}");
+    let (_, out, err) = node.diwan(&words("config list --namespace prod --filter shop --json"));
+    let list: Value = serde_json::from_str(&out).unwrap();
+    assert_eq!((&list["total"], &*err), (&json!(1), ""));
+
+    assert!(
+        node.done(&words("mq topic put t --queues 2"))
+            .starts_with("Created topic t: queues 2")
+    );
+    assert!(
+        node.done(&words("mq topic create t --queues 3"))
+            .contains("Before: queues 2")
+    );
+    node.done(&words("mq send t body --queue 2 --key k"));
+    assert_eq!(node.diwan(&words("mq send t body --queue 3")).0, 1);
+    assert!(
+        node.done(&words("mq tail t --key k --once"))
+            .contains(" t/2:0 ")
+    );
+    assert_eq!(node.diwan(&words("mq dlq resend unknown")).0, 1);
+
+    for page in [":8848/nacos/", ":8080/xxl-job-admin/", ":7091/", ":16686/"] {
+        let (port, path) = page.split_at(page.find('/').unwrap());
+        let address = format!("{}{port}", node.host);
+        let response = http(
+            &address,
+            &format!("GET {path}"),
+            &format!("Host: {address}\r\n"),
+            "",
+        );
+        assert_eq!(response.unwrap().0, 307, "{page}");
+    }
+}
+
+#[test]
+fn changing_a_job_names_or_keeps_its_other_fields() {
+    let (_root, node) = start();
+    let add = "job add report --app absent --handler report";
+    node.done(&words(&format!(
+        "{add} --every 2h --params east --retries 1 --timeout 1500"
+    )));
+    let out = node.done(&words("job set report --delay 1d --route round"));
+    assert!(out.contains("changed delay_ms: none -> 86400000"), "{out}");
+    let job = node.get("/job/v1/jobs/report");
+    let fields = ["schedule", "params", "retries", "timeout_ms", "route"].map(|key| &job[key]);
+    assert_eq!(
+        json!(fields),
+        json!([{ "delay_ms": 86_400_000 }, "east", 1, 1_500, "ROUND"])
+    );
+    let out = node.done(&words(&format!("{add} --retries 1")));
+    for field in ["delay_ms", "params", "route", "timeout_ms"] {
+        assert!(out.contains(&format!("reset {field}: ")), "{out}");
+    }
+    assert!(!out.contains("retries"), "{out}");
+    assert_eq!(node.diwan(&words("job set unknown --retries 1")).0, 1);
+
+    // The application has no executor, so both attempts fail.
+    let (code, out, _) = node.diwan(&words("job trigger report --wait 1m --json"));
+    let run: Value = serde_json::from_str(&out).unwrap();
+    assert_eq!(
+        (code, &run["state"], &run["attempt"]),
+        (1, &json!("FAILED"), &json!(2))
+    );
+    let (code, _, err) = node.diwan(&words("job trigger report --wait 1ms"));
+    assert!(code == 1 && err.contains("has not finished"), "{err}");
+}
+
+#[test]
+fn the_admin_port_accepts_what_the_services_accept() {
+    let (root, node) = start();
+    let rule =
+        |number| json!({ "resource": format!("com.shop.Orders#method{number}"), "count": 1 });
+    let rules = json!({ "flow": Vec::from_iter((0..2_000).map(rule)) });
+    let rules = write(&root, "RULES.JSON", format!("\u{feff}{rules}"));
+    node.until("GET /quota/v1/rules", "");
+    node.done(&["guard", "rules", "put", "shop", &rules]);
+    let script = write(&root, "job.sh", "echo hello\n".repeat(20_000));
+    node.done(&words(&format!(
+        "job add big --app a --script {script} --script-type GLUE_SHELL"
+    )));
+    let body = write(&root, "body", "\"".repeat(4 << 20));
+    node.done(&["mq", "send", "orders", "--file", &body]);
+    let (code, error) = node.ask("PUT /meta/key", &"x".repeat(70_000)).unwrap();
+    assert!(code == 413 && error.contains("65536"), "{error}");
+}
+
+#[test]
+fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
+    let root = tempfile::tempdir().unwrap();
+    let saga = r#"{"Name": "m", "StartState": "E", "States": {"E": {"Type": "Succeed"}}}"#;
+    let database = "databaseName: d\r\ndataSources:\r\n  ds: {url: 'jdbc:mysql://127.0.0.1/d', \
+                    username: u}\r\nauthority: {users: [{user: a@%, password: p}]}\r\n";
+    for (command, name, valid, invalid) in [
+        ("guard rules check", "R.JSON", r#"{"flow": []}"#, "{\n  ]"),
+        ("saga check", "S.JSON", saga, "{\n  ]"),
+        ("mesh check", "M.JSON", r#"{"servers": [{}]}"#, "{\n  ]"),
+        (
+            "mesh check",
+            "M.YAML",
+            "servers:\r\n- processor: 1\r\n",
+            "a: [\n  }",
+        ),
+        ("db check", "D.YAML", database, "a: [\n  }"),
+        (
+            "server --check-config --config",
+            "N.TOML",
+            "join = true\r\n",
+            "\na b",
+        ),
+    ] {
+        let run = |content: &str| {
+            let file = write(&root, name, content);
+            said(diwan().args(words(command)).arg(file).output().unwrap())
+        };
+        assert_eq!(run(&format!("\u{feff}{valid}")), run(valid), "{command}");
+        let (code, out, err) = run(invalid);
+        let text = out + &err;
+        assert!(code != 0 && text.matches(name).count() == 1, "{text}");
+        let locations = [
+            ":2:3:",
+            "line 2, column 3",
+            ":2: invalid JSON at column 3",
+            ":2: invalid YAML at column 3",
+        ];
+        assert!(locations.iter().any(|it| text.contains(it)), "{text}");
+    }
+}
+
+#[test]
+fn certificates_may_have_a_byte_order_mark() {
+    let root = tempfile::tempdir().unwrap();
+    let run = |arguments: &str| {
+        said(
+            diwan()
+                .current_dir(&root)
+                .args(words(arguments))
+                .output()
+                .unwrap(),
+        )
+    };
+    let (_, settings, _) = run("cert dev 127.0.0.1 --validity 2d");
+    for name in ["ca.pem", "127.0.0.1.pem", "127.0.0.1.key"] {
+        let pem = fs::read_to_string(root.path().join(name)).unwrap();
+        write(&root, name, format!("\u{feff}{pem}"));
+    }
+    write(&root, "node.toml", settings);
+    let (code, _, err) = run("server --check-config --config node.toml");
+    assert_eq!(code, 0, "{err}");
+}
+
+/// Starts a queue in which the group `billing` has consumed one of three messages.
+fn with_backlog() -> (TempDir, crate::mq::Queue) {
+    let (root, queue, mut client) = with_orders();
+    (0..3).for_each(|_| drop(send(&mut client, &[("e", "0")], b"order")));
+    let commit = [
+        ("consumerGroup", "billing"),
+        ("topic", "orders"),
+        ("queueId", "0"),
+        ("commitOffset", "1"),
+    ];
+    assert_eq!(
+        client
+            .ask(request::UPDATE_CONSUMER_OFFSET, &commit, b"")
+            .0
+            .code,
+        0
+    );
+    let has_lag = |(code, body): &(u16, String)| *code == 200 && body.contains("\"lag\":2");
+    queue.node.until("GET /mq/v1/groups/billing", has_lag);
+    (root, queue)
+}
+
+#[test]
+fn a_reset_shows_the_old_and_new_offsets_and_a_dry_run_changes_nothing() {
+    let (_root, queue) = with_backlog();
+    for verb in ["Would reset", "Would reset", "Reset"] {
+        let dry_run = (verb != "Reset").then_some("--dry-run");
+        let out = queue.mq(&Vec::from_iter(
+            words("reset billing orders").into_iter().chain(dry_run),
+        ));
+        let first = Vec::from_iter(out.lines().nth(1).unwrap().split_whitespace());
+        assert_eq!(first[1..], ["0", "1", "3"], "{out}");
+        assert!(
+            out.contains(&format!(
+                "{verb} group billing in topic orders: 2 messages skipped"
+            )),
+            "{out}"
+        );
+    }
+    let out = queue.mq(&words("reset billing orders --from 1h"));
+    assert!(
+        out.ends_with("0 messages skipped, 3 messages to consume again.\n"),
+        "{out}"
+    );
+}
+
+/// `script` provides the terminal.
+#[test]
+#[ignore = "needs script(1)"]
+fn a_reset_asks_on_a_terminal_before_it_skips_messages() {
+    let (_root, queue) = with_backlog();
+    let (program, admin) = (env!("CARGO_BIN_EXE_diwan"), &queue.node.admin);
+    let typed = format!("{program} mq reset billing orders --admin {admin}");
+    for (reply, expected) in [("\n", 1), ("y\n", 0)] {
+        let mut terminal = Command::new("script");
+        terminal
+            .args(["-qec", &typed, "/dev/null"])
+            .stdin(Stdio::piped());
+        let mut child = terminal.stdout(Stdio::piped()).spawn().unwrap();
+        let mut input = child.stdin.take().unwrap();
+        input.write_all(reply.as_bytes()).unwrap();
+        let (code, out, _) = said(child.wait_with_output().unwrap());
+        assert!(
+            code == expected
+                && out.contains("2 messages skipped, 0 messages to consume again. Continue?"),
+            "{out}"
+        );
+    }
+}
