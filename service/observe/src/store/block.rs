@@ -422,7 +422,7 @@ pub fn write_entries(entries: Vec<Entry>) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns an error if `bytes` is not a valid block.
-pub fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, Entry)>, String> {
+pub(crate) fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, Entry)>, String> {
     Ok(Columns::read(bytes)?.entries(|_| true))
 }
 

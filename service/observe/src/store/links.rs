@@ -118,7 +118,7 @@ impl Links {
     /// # Errors
     ///
     /// Returns an error if `bytes` is truncated or malformed.
-    pub fn read(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, String> {
         let bytes = super::block::decompressed(bytes)?;
         let damaged = || "truncated dependency data".to_owned();
         let mut rest = &bytes[..];
