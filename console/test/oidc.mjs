@@ -161,7 +161,7 @@ try {
   for (const [broken, logged] of [
     [(_, response) => response.end(" ".repeat(1 << 20)), "response too large"],
     [() => {}, "no response within"],
-    [(_, response) => response.end('{"issuer":"https://other.test","authorization_endpoint":"","token_endpoint":"","jwks_uri":""}'), "names the issuer"],
+    [(_, response) => response.end('{"issuer":"https://other.test","authorization_endpoint":"","token_endpoint":"","jwks_uri":""}'), "reports a different issuer"],
   ]) {
     handler = broken;
     await expectFailure(`${publicUrl}/login/oidc`, "", 502, /unavailable/);

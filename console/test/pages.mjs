@@ -136,7 +136,7 @@ try {
   assert.equal((await (await ask("GET", "/job/v1/jobs/interest")).json()).paused, true);
   await page.keyboard.press("g");
   await page.keyboard.press("c");
-  await page.getByRole("heading", { name: /no node may fail/ }).waitFor();
+  await page.getByRole("heading", { name: /Healthy: single node/ }).waitFor();
   await page.keyboard.press("?");
   await page.getByRole("dialog", { name: "Keys" }).waitFor();
   console.log("ok keys, filter, an action");

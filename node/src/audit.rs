@@ -1,5 +1,8 @@
-//! Who changed what, over the administration or a role's own port: a line of JSON for each change in the node's data directory. Of what clients
-//! do at their ports only that is one which changes definitions, rules, users, topics or settings, not the calls that they are there for.
+//! The audit log: one JSON line per change, stored in the node's data directory.
+//!
+//! It records changes made through the admin API and through the client ports of roles. On client
+//! ports, only requests that change definitions, rules, users, topics or settings are recorded.
+//! Ordinary client traffic is not.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;
@@ -23,15 +26,15 @@ use jiff::Timestamp;
 
 use super::local_user::user_at;
 
-/// A file that is longer becomes the old one, and the old one goes.
+/// Size at which the audit file is rotated. Rotation overwrites the previously rotated file.
 const BYTES_MAX: u64 = 16 << 20;
-/// Of a path that somebody made up.
+/// Maximum length of a recorded path, in characters. Longer paths are truncated.
 const PATH_CHARS_MAX: usize = 1_000;
-/// What clients send at most: configurations and rules.
+/// Maximum size of an audited form body, which may contain configurations or rules.
 const BODY_BYTES_MAX: usize = 32 << 20;
-/// The outcome of a change whose client has not waited for it, as nginx says it.
+/// Status recorded when the client disconnects before the response. nginx uses the same code.
 const CLIENT_LEFT: u16 = 499;
-/// Parameters that say what is changed, and not what it becomes.
+/// Request parameters that identify the changed object. Only these are recorded.
 const NAMES: [&str; 16] = [
     "namespaceId",
     "tenant",
@@ -51,23 +54,23 @@ const NAMES: [&str; 16] = [
     "pk",
 ];
 
-/// The log of changes, as a port knows it. Cheap to clone.
+/// Handle to the audit log for one listening port. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Audit {
     listener: SocketAddr,
     clock: NodeClock,
     directory: Arc<PathBuf>,
     file: Arc<Mutex<Written>>,
-    /// So many lines are on the disk.
+    /// Number of lines that have been synced to disk.
     synced: Arc<Mutex<u64>>,
 }
 
-/// What stands in the files.
+/// Write state of the audit files.
 #[derive(Default)]
 struct Written {
-    /// The newest one, and its bytes.
+    /// The current file and its size in bytes.
     file: Option<(Arc<File>, u64)>,
-    /// Lines since the node has started.
+    /// Number of lines written since the node started.
     lines: u64,
 }
 
@@ -76,7 +79,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Audit {
-    /// For the administration, which listens at `listener`.
+    /// Creates a handle for the admin API, which listens on `listener`.
     pub(crate) fn new(data: &std::path::Path, listener: SocketAddr, clock: NodeClock) -> Self {
         Self {
             listener,
@@ -87,7 +90,7 @@ impl Audit {
         }
     }
 
-    /// The same log, for who listens elsewhere.
+    /// Returns a handle to the same log for another listening port.
     pub(crate) fn at(&self, listener: SocketAddr) -> Self {
         Self {
             listener,
@@ -95,7 +98,10 @@ impl Audit {
         }
     }
 
-    /// It is on the disk when this returns if it `syncs`; otherwise it outlives the process, and is there when the system writes it.
+    /// Appends an entry.
+    ///
+    /// If `syncs` is true, the entry is on disk when this returns. Otherwise it survives a process
+    /// crash, but reaches the disk only when the OS flushes it.
     fn write(&self, entry: &AuditEntry, syncs: bool) -> io::Result<()> {
         let line = self.append(&(serde_json::to_string(entry)? + "\n"))?;
         if !syncs {
@@ -103,7 +109,8 @@ impl Audit {
         }
         let mut synced = lock(&self.synced);
         if *synced < line {
-            // Whoever waits for the disk takes along what others have written meanwhile.
+            // Group commit: one sync also covers the lines that other threads have appended
+            // meanwhile.
             let (file, lines) = {
                 let written = lock(&self.file);
                 let file = written.file.as_ref().map(|(file, _)| file.clone());
@@ -115,7 +122,7 @@ impl Audit {
         Ok(())
     }
 
-    /// Which line it has become.
+    /// Appends a line, rotating the file if it is full. Returns the line's sequence number.
     fn append(&self, line: &str) -> io::Result<u64> {
         let mut written = lock(&self.file);
         let path = self.directory.join("changes.jsonl");
@@ -166,11 +173,14 @@ impl Audit {
     }
 }
 
-/// Marks an answer that says 200, and in its body that the change is not done.
+/// Marks a response that has status 200 but whose body reports that the change failed.
 #[derive(Clone)]
 pub(crate) struct NotDone;
 
-/// A change that is under way. If its client leaves it is dropped, and may be carried out all the same.
+/// Guard for a change in progress.
+///
+/// If the client disconnects, the handler is dropped but the change may still be applied, so the
+/// guard records it on drop.
 struct Unanswered(Option<(Audit, AuditEntry)>);
 
 impl Drop for Unanswered {
@@ -182,7 +192,7 @@ impl Drop for Unanswered {
     }
 }
 
-/// Writes down each request that changes something, and what came of it.
+/// Middleware that records each modifying request and its outcome.
 pub(crate) async fn audited(
     State(audit): State<Audit>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
@@ -195,7 +205,8 @@ pub(crate) async fn audited(
 }
 
 impl Audit {
-    /// Writes down a request to the administration if it changes something, or takes all secrets away.
+    /// Records an admin API request if it modifies something or downloads a backup, which contains
+    /// all secrets.
     pub(crate) async fn of_operator<F: Future<Output = Response>>(
         &self,
         from: SocketAddr,
@@ -211,7 +222,7 @@ impl Audit {
         self.follow(from, request, what, true, answer).await
     }
 
-    /// The same for what clients ask for at a role's own port.
+    /// Records a client request on a role's port if the role considers it a change.
     pub(crate) async fn of_client<F: Future<Output = Response>>(
         &self,
         request: Request,
@@ -235,7 +246,9 @@ impl Audit {
         self.follow(from, request, what, false, answer).await
     }
 
-    /// Writes down what a client has changed over a protocol that is not HTTP, whose outcome is said in HTTP's words all the same.
+    /// Returns a callback that records changes made over a protocol other than HTTP.
+    ///
+    /// The outcome is recorded as HTTP status 200 or 400.
     pub(crate) fn changed(
         &self,
         protocol: &'static str,
@@ -249,7 +262,7 @@ impl Audit {
             } else {
                 StatusCode::BAD_REQUEST
             };
-            // Nobody's thread waits for the disk.
+            // Write on a blocking thread, so that the caller does not wait for the disk.
             tokio::task::spawn_blocking(move || {
                 let who = who.or_else(|| user_at(from, audit.listener));
                 audit.note(&audit.entry(who, from, protocol, &what, outcome), false);
@@ -257,11 +270,11 @@ impl Audit {
         }
     }
 
-    /// Writes a change down; that it cannot be is no reason to refuse it.
+    /// Records a change. A write failure is logged and does not fail the change.
     fn note(&self, entry: &AuditEntry, syncs: bool) {
         if let Err(error) = self.write(entry, syncs) {
             let what = &entry.what;
-            tracing::error!(%error, %what, "a change is not in the audit log");
+            tracing::error!(%error, %what, "failed to write a change to the audit log");
         }
     }
 
@@ -283,7 +296,8 @@ impl Audit {
             .then(|| user_at(from, self.listener))
             .flatten();
         let who = known.clone().or(at_machine.clone());
-        // Whether a stranger would have been let in is not known.
+        // A disconnect is recorded only for a known user, because an anonymous request might have
+        // been rejected.
         let begun = who.map(|who| {
             (
                 self.clone(),
@@ -293,11 +307,12 @@ impl Audit {
         let mut unanswered = Unanswered(begun);
         let response = answer(request).await;
         unanswered.0.take();
-        // A role's own port says who it was when it has answered.
+        // A role's port identifies the user only in the response.
         let known = known.or_else(|| user(response.extensions()));
         let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
         if known.is_none() && refused.contains(&response.status()) {
-            // Whoever is let in nowhere must not push out what others did.
+            // Rejected anonymous requests are not recorded, so that they cannot push real entries
+            // out of the log.
             return response;
         }
         let who = known.or(at_machine);
@@ -309,7 +324,7 @@ impl Audit {
         let audit = self.clone();
         let written = tokio::task::spawn_blocking(move || audit.note(&entry, syncs)).await;
         if let Err(error) = written {
-            tracing::error!(%error, what, "a change is not in the audit log");
+            tracing::error!(%error, what, "failed to write a change to the audit log");
         }
         response
     }
@@ -335,7 +350,8 @@ impl Audit {
     }
 }
 
-/// A path with the parameters that name something: others hold tokens, passwords and contents.
+/// Returns the path with only the parameters that identify an object. Other parameters may contain
+/// tokens, passwords or content.
 fn without_values(uri: &Uri, form: &[u8]) -> String {
     let mut what = uri.path().to_owned();
     let form = Parameters::new(uri.query(), form);
@@ -357,7 +373,7 @@ fn is_form(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Whether a request at a role's own port changes what others rely on.
+/// Returns whether any role audits this request to a client port.
 fn is_change(method: &Method, path: &str) -> bool {
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     crate::ROLES

@@ -1,4 +1,4 @@
-//! `GET /backup`: a backup of this node as one stream. `diwan backup` asks for it.
+//! `GET /backup`, which streams a backup of this node. `diwan backup` calls this route.
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -20,25 +20,27 @@ use tokio::sync::mpsc;
 use super::admin::stopped;
 use diwan_admin::ApiError;
 
-/// Pieces that wait for a slow reader, of a megabyte each.
+/// Maximum number of 1 MiB chunks buffered for a slow reader.
 const WAITING_MAX: usize = 4;
-/// How often it is looked whether clients want something meanwhile, and by how many entries of the logs that is known.
+/// Interval between checks for client load. The node counts as busy if its logs applied at least
+/// `BUSY_ENTRIES` entries since the previous check.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const BUSY_ENTRIES: u64 = 10;
-/// What a backup reads then in a second, so that they do not notice it: the disk and the processors are theirs.
+/// Read rate of a backup while the node is busy, in bytes per second. The limit leaves disk and CPU
+/// capacity for clients.
 const BUSY_BYTES_PER_S: f64 = 32e6;
 
 /// The archives of a node's roles, by log.
 pub(crate) type Archives = Arc<Mutex<Vec<(String, Archive)>>>;
 
-/// What a backup of this node is made of.
+/// Data sources for a backup of this node.
 #[derive(Clone)]
 pub(crate) struct Backups {
     pub(crate) node: NodeHandle,
     pub(crate) name: String,
     pub(crate) data: PathBuf,
     pub(crate) archives: Archives,
-    /// The engine that has the logs, if it is not this node.
+    /// Name of the external log store, if the node uses one.
     pub(crate) engine: Option<String>,
     pub(crate) version: &'static str,
     pub(crate) is_running: Arc<AtomicBool>,
@@ -48,7 +50,8 @@ impl Backups {
     pub(crate) async fn stream(self, with_traces: bool) -> Response {
         if let Some(engine) = &self.engine {
             let why = format!(
-                "the logs are in {engine}: back that up, as of one moment (docs/log.md names the commands)"
+                "the logs are in {engine}; take a point-in-time backup of that store instead \
+                 (see docs/log.md)"
             );
             return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
@@ -57,7 +60,7 @@ impl Backups {
             return stopped().into_response();
         };
         if self.is_running.swap(true, Relaxed) {
-            let why = "another backup of this node is under way";
+            let why = "another backup of this node is in progress";
             return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
         let is_running = Running(self.is_running.clone());
@@ -93,9 +96,9 @@ impl Backups {
                 diwan_backup::write(&source, out)
             });
             match written {
-                Ok(total) => tracing::info!(bytes = total.bytes, "backup made"),
+                Ok(total) => tracing::info!(bytes = total.bytes, "backup completed"),
                 Err(error) => {
-                    tracing::warn!(%error, "a backup was broken off");
+                    tracing::warn!(%error, "backup aborted");
                     let _ = tell.blocking_send(Err(error));
                 }
             }
@@ -112,13 +115,16 @@ impl Backups {
             Some(Err(why)) => {
                 ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, why).into_response()
             }
-            None => ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, "the backup ended")
-                .into_response(),
+            None => ApiError::with_status(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the backup stopped before producing any data",
+            )
+            .into_response(),
         }
     }
 }
 
-/// Until it is dropped there is no other backup.
+/// Guard that prevents another backup from starting until it is dropped.
 struct Running(Arc<AtomicBool>);
 
 impl Drop for Running {
@@ -127,7 +133,7 @@ impl Drop for Running {
     }
 }
 
-/// The files that hold traces.
+/// Returns the name in the backup and the path of each trace file.
 fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
     let directory = data.join("observe");
     if !directory.is_dir() {
@@ -144,7 +150,7 @@ fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
     Ok(files)
 }
 
-/// Gives way to clients.
+/// Throttles a backup while the node is serving clients.
 struct Pace {
     node: NodeHandle,
     looked: Instant,
@@ -162,7 +168,7 @@ impl Pace {
         }
     }
 
-    /// Rests after so many bytes, if clients are at work.
+    /// Sleeps in proportion to `bytes` if the node is busy.
     fn keep(&mut self, bytes: usize) {
         if self.looked.elapsed() >= LOOK_EVERY {
             let (tell, told) = std::sync::mpsc::channel();
@@ -181,7 +187,7 @@ impl Pace {
     }
 }
 
-/// Hands pieces over to who sends them.
+/// Writer that passes chunks to the HTTP response body.
 struct Pieces {
     out: mpsc::Sender<io::Result<Bytes>>,
     pace: Pace,
@@ -191,7 +197,12 @@ impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.pace.keep(bytes.len());
         let sent = self.out.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "who asked for it is gone");
+        let gone = |_| {
+            io::Error::new(
+                io::ErrorKind::BrokenPipe,
+                "the client that requested the backup disconnected",
+            )
+        };
         sent.map(|()| bytes.len()).map_err(gone)
     }
 

@@ -1,4 +1,4 @@
-//! The end of a certificate, and certificate files that change while the node runs.
+//! Certificate expiry warnings, and reloading of certificate files while the node runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,14 +10,16 @@ use super::security::node_tls;
 use super::settings::Tls;
 use crate::ConfigError;
 
-/// So often files are looked at.
+/// Interval between checks of the certificate files for changes.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// So long before its end a certificate is spoken of, once a day.
+/// Number of days before a certificate expires at which daily warnings start.
 const SOON_DAYS: f64 = 14.0;
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// When the certificate ends that a node uses, in seconds since 1970. Its file may hold another one by now. Cheap to clone.
+/// Expiry time of the certificate in use, in seconds since the Unix epoch.
+///
+/// The file may already contain a different certificate. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct End(Arc<Mutex<Option<i64>>>);
 
@@ -32,7 +34,7 @@ impl End {
     }
 }
 
-/// Renews the certificate of a node.
+/// Reloads the node's certificate whenever its files change.
 pub(crate) async fn keep(tls: Tls, used: NodeTls, end: End) {
     let (Some(chain), Some(key), Some(ca)) = (&tls.certificate, &tls.key, &tls.ca) else {
         return;
@@ -40,7 +42,7 @@ pub(crate) async fn keep(tls: Tls, used: NodeTls, end: End) {
     end.set(chain);
     let load = || {
         let new = node_tls(&tls)?;
-        // Nothing else would notice it before connections break.
+        // Check the issuer now. Otherwise a wrong CA would only be noticed when connections fail.
         let issued = diwan_net::check_issuer(chain, ca);
         issued.map_err(|error| ConfigError(format!("tls.certificate: {error}")))?;
         new.iter().for_each(|new| used.replace(new));
@@ -50,7 +52,9 @@ pub(crate) async fn keep(tls: Tls, used: NodeTls, end: End) {
     renew(vec![chain.clone(), key.clone(), ca.clone()], load).await;
 }
 
-/// Loads certificates again as soon as their files have changed and fit together; until then the old ones count. Says which end soon.
+/// Calls `load` whenever the files change, and warns about certificates that expire soon.
+///
+/// The old certificates stay in use until the new files load successfully.
 pub(crate) async fn renew(files: Vec<PathBuf>, load: impl Fn() -> Result<(), ConfigError>) {
     let mut seen = changed(&files);
     warn_of_ends(&files);
@@ -71,7 +75,7 @@ pub(crate) async fn renew(files: Vec<PathBuf>, load: impl Fn() -> Result<(), Con
                 warn_of_ends(&files);
                 tracing::info!("reloaded the certificate, new connections use it");
             }
-            // One file may be written before the others: it is tried again.
+            // One file may be written before the others, so the next iteration retries.
             Err(error) => {
                 tracing::warn!(%error, "keeping the old certificate: the new files are invalid or do not match")
             }
@@ -84,17 +88,17 @@ fn warn_of_ends(files: &[PathBuf]) {
         let certificate = path.display();
         match end_of(path).map(days_until) {
             Some(days) if days < 0.0 => {
-                tracing::warn!(%certificate, "this certificate has ended: nobody trusts it");
+                tracing::warn!(%certificate, "certificate has expired; peers will reject it");
             }
             Some(days) if days < SOON_DAYS => {
-                tracing::warn!(%certificate, days = days as u64, "this certificate ends soon");
+                tracing::warn!(%certificate, days = days as u64, "certificate expires soon");
             }
             _ => {}
         }
     }
 }
 
-/// When each file was changed last.
+/// Returns the modification time of each file.
 fn changed(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     let files = files.iter();
     files
@@ -102,19 +106,20 @@ fn changed(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
         .collect()
 }
 
-/// Negative if it has passed.
+/// Returns the number of days until `end`, which is negative if `end` is in the past.
 fn days_until(end: i64) -> f64 {
     (end - jiff::Timestamp::now().as_second()) as f64 / 86_400.0
 }
 
-/// When the first certificate in a PEM file ends, in seconds since 1970. None if there is none.
+/// Returns the expiry time of the first certificate in a PEM file, in seconds since the Unix epoch.
+/// Returns `None` if the file has no certificate.
 pub(crate) fn end_of(path: &Path) -> Option<i64> {
     let blocks = pem::parse_many(std::fs::read(path).ok()?).ok()?;
     let certificate = blocks.iter().find(|block| block.tag() == "CERTIFICATE")?;
     not_after(certificate.contents())
 }
 
-/// Returns the end of a certificate's validity in seconds since 1970 (RFC 5280, 4.1).
+/// Returns a certificate's `notAfter` time in seconds since the Unix epoch (RFC 5280, 4.1).
 fn not_after(der: &[u8]) -> Option<i64> {
     let elements = |der: &[u8]| {
         yasna::parse_der(der, |sequence| {

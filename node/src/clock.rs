@@ -1,4 +1,4 @@
-//! The node's wall clock in the admin API: its status and metrics, `confirm` and `repair`.
+//! Admin API routes and metrics for the node's wall clock: status, `confirm` and `repair`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use super::admin::{Admin, stopped};
 use super::audit::NotDone;
 use super::settings::Clock;
 
-/// The class of a request to repair the log that the content names. The response is a JSON
-/// `Result<(), String>`.
+/// RPC class name of a clock repair request. The request body is the name of the log, and the
+/// response is a JSON `Result<(), String>`.
 const REPAIR_CLASS: &str = "diwan.RepairClock";
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -65,8 +65,8 @@ pub(crate) fn status(node: &Node) -> ClockStatus {
     let future_logs: Vec<String> = logs.map(|log| log.log).collect();
     let future_problem = (!future_logs.is_empty()).then(|| {
         format!(
-            "These logs hold a future time and ignore the clock: {}. If the clock is right, \
-                 run `diwan clock repair`.",
+            "These logs contain a future timestamp and ignore the clock: {}. If the clock is \
+             correct, run `diwan clock repair`.",
             future_logs.join(", ")
         )
     });
@@ -99,12 +99,12 @@ pub(crate) fn read_metrics(status: &ClockStatus, readings: &Readings) {
         ),
         (
             "diwan_clock_error_seconds",
-            "How far this node's clock is ahead of the time that the node uses",
+            "Offset of this node's clock from the time that the node uses; positive if the clock is ahead",
             status.ahead_ms as f64 / 1e3,
         ),
         (
             "diwan_clock_future_logs",
-            "Logs that hold a future time and need a repair",
+            "Number of logs that contain a future timestamp and need `diwan clock repair`",
             status.future_logs.len() as f64,
         ),
     ] {
@@ -112,7 +112,8 @@ pub(crate) fn read_metrics(status: &ClockStatus, readings: &Readings) {
     }
 }
 
-/// Lets other nodes repair the logs that this node leads.
+/// Registers the handler through which other nodes request a clock repair of the logs that this
+/// node leads.
 pub(crate) fn serve(node: &NodeHandle) {
     let own = node.clone();
     let handler = move |log: Bytes, reply: ServiceReply| {

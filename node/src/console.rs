@@ -1,4 +1,4 @@
-//! The console: pages for people, and what they show, told as soon as it changes.
+//! Serves the web console, and the event stream (`/watch`) that keeps its pages up to date.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -25,18 +25,19 @@ use tower::ServiceExt as _;
 
 use diwan_admin::ApiError;
 
-/// How often what somebody looks at is asked for.
+/// Interval at which a watched path is polled.
 const LOOK: Duration = Duration::from_millis(500);
-/// How often a page hears that the node is there.
+/// Interval between heartbeat events on a stream.
 const BEAT: Duration = Duration::from_secs(3);
-/// A stream ends after so many of those if it needs a login, which is looked at again when the browser asks anew.
+/// Number of heartbeats after which a logged-in user's stream is closed. The browser then
+/// reconnects, and its login is checked again.
 const BEATS_OF_LOGIN: usize = 20;
-/// Pages at a time, and questions of one.
+/// Maximum number of concurrent streams. Each open console page has one.
 const PAGES_MAX: usize = 100;
 const PATHS_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
-/// Scripts and styles come from here only, and nobody shows these pages inside others.
+/// Content security policy. It allows only same-origin scripts and styles, and forbids framing.
 pub(crate) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
 
@@ -59,7 +60,7 @@ pub(crate) fn style() -> Response {
     )
 }
 
-/// The page, if a browser asks.
+/// Returns the console's HTML page if the request accepts `text/html`.
 pub(crate) fn page(headers: &HeaderMap) -> Option<Response> {
     let accepted = headers.get(header::ACCEPT)?.to_str().ok()?;
     accepted.contains("text/html").then(|| {
@@ -70,7 +71,7 @@ pub(crate) fn page(headers: &HeaderMap) -> Option<Response> {
     })
 }
 
-/// What becomes of pages.
+/// Counters of open and rejected console streams.
 #[derive(Default)]
 pub(crate) struct PageCounts {
     open: AtomicUsize,
@@ -81,10 +82,10 @@ impl PageCounts {
     pub(crate) fn read(&self, readings: &Readings) {
         let (open, refused) = (self.open.load(Relaxed), self.refused.load(Relaxed));
         let figures = [
-            ("pages", "Pages of the console that are open", open as u64),
+            ("pages", "Open console pages (event streams)", open as u64),
             (
                 "refused_total",
-                "Pages that were refused what they asked for",
+                "Console event streams that were rejected",
                 refused,
             ),
         ];
@@ -92,7 +93,7 @@ impl PageCounts {
     }
 }
 
-/// Pages that are open, and what they look at. Cheap to clone.
+/// The open console streams and the paths that they watch. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Console(Arc<Shared>);
 
@@ -100,7 +101,7 @@ pub(crate) struct Console(Arc<Shared>);
 type Watched = (String, Principal);
 
 struct Shared {
-    /// What answers the questions.
+    /// The admin API router, which serves the watched paths.
     administration: Router,
     answers: Mutex<HashMap<Watched, watch::Sender<Bytes>>>,
     pages: Arc<PageCounts>,
@@ -127,7 +128,7 @@ impl Console {
             .with_state(self)
     }
 
-    /// The answer to a question, as an event of a page's stream.
+    /// Requests `path` from the admin API and formats the response as a server-sent event.
     async fn ask(&self, caller: &Principal, path: &str) -> Bytes {
         let request = Request::get(path)
             .extension(caller.clone())
@@ -148,7 +149,8 @@ impl Console {
         format!("data: {event}\n\n").into()
     }
 
-    /// Polls a path. The pages of one user share the polling.
+    /// Returns a receiver of the responses for `path`, and starts polling it if necessary. All
+    /// pages of one user share the polling task.
     fn follow(&self, caller: &Principal, path: &str) -> watch::Receiver<Bytes> {
         let watched = (path.to_owned(), caller.clone());
         let mut answers = self.lock();
@@ -186,7 +188,7 @@ impl Console {
 
     fn refuse(&self, code: StatusCode, why: &str) -> Response {
         self.0.pages.refused.fetch_add(1, Relaxed);
-        // Thousands who are refused must not keep their connections.
+        // Close the connection, so that rejected clients cannot exhaust the connection pool.
         (
             [(header::CONNECTION, "close")],
             ApiError::with_status(code, why).into_response(),
@@ -208,7 +210,7 @@ async fn read(response: Response) -> (u16, Value) {
     )
 }
 
-/// A page that is open.
+/// Guard that counts a stream as open until it is dropped.
 struct Page(Console);
 
 impl Drop for Page {
@@ -217,7 +219,8 @@ impl Drop for Page {
     }
 }
 
-/// `GET /watch?path=/cluster&path=..`: server-sent events, each the new answer to one of these.
+/// Handles `GET /watch?path=/cluster&path=..`. Sends a server-sent event whenever the response of
+/// one of the paths changes.
 async fn watch_answers(
     State(console): State<Console>,
     Extension(caller): Extension<Principal>,
@@ -226,21 +229,24 @@ async fn watch_answers(
     let paths = asked.into_iter().filter(|(key, _)| key == "path");
     let paths: Vec<String> = paths.map(|(_, path)| path).collect();
     if paths.is_empty() || paths.len() > PATHS_MAX {
-        return console.refuse(StatusCode::BAD_REQUEST, "?path=: 1 to 32 of them");
+        return console.refuse(
+            StatusCode::BAD_REQUEST,
+            "expected 1 to 32 `path` parameters",
+        );
     }
-    // Others end, and are short.
+    // A backup is a long stream. All other responses are short enough to poll.
     let is_short = |path: &String| path.starts_with('/') && !path.starts_with("/backup");
     if !paths.iter().all(is_short) {
         return console.refuse(
             StatusCode::BAD_REQUEST,
-            "?path=: paths, but not of a backup",
+            "each `path` must start with / and must not be /backup",
         );
     }
     let page = Page(console.clone());
     if console.0.pages.open.fetch_add(1, Relaxed) >= PAGES_MAX {
         return console.refuse(
             StatusCode::SERVICE_UNAVAILABLE,
-            "100 pages are open here: close some",
+            "too many console pages are open on this node (limit 100); close some",
         );
     }
     let (events, receiver) = mpsc::channel(PATHS_MAX);
@@ -251,7 +257,7 @@ async fn watch_answers(
             answer.mark_changed();
             while answer.changed().await.is_ok() {
                 let new = answer.borrow_and_update().clone();
-                // The first answer is on its way.
+                // An empty value means that the first poll has not completed yet.
                 if !new.is_empty() && events.send(new).await.is_err() {
                     return;
                 }
@@ -262,7 +268,7 @@ async fn watch_answers(
         let _ending_with_it = (page, followers);
         let beat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
         for _ in 0..caller.name().map_or(usize::MAX, |_| BEATS_OF_LOGIN) {
-            // A page that has not read the last one needs none.
+            // Skip the heartbeat if the channel is full.
             let _ = events.try_send(beat.clone());
             if timeout(BEAT, events.closed()).await.is_ok() {
                 return;
@@ -313,7 +319,7 @@ mod tests {
         }
         assert_eq!(console.lock().len(), PAGES_MAX);
         assert_eq!(console.0.pages.refused.load(Relaxed), 9_900);
-        // Each has its answer, which never changes.
+        // After this sleep, every path has been polled. The responses never change.
         sleep(LOOK).await;
         drop(pages);
         let forgotten = async {

@@ -1,4 +1,4 @@
-//! Sends a browser that opens the web UI of a replaced product to Diwan's console.
+//! Redirects browsers from the web UI address of a replaced product to Diwan's console.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! The console and the administration for people of other machines: encrypted, and for those who log in.
+//! The `console.listen` port, which serves the console and the admin API to remote users. It
+//! requires TLS and a login.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -30,15 +31,15 @@ use diwan_auth::reject_foreign_pages;
 use diwan_http::server::{serve_connection, with_body_rules};
 
 const COOKIE: &str = "diwan-session";
-/// Time allowed for a TLS handshake while other connections wait for theirs.
+/// Time allowed for the oldest TLS handshake when `HANDSHAKES_MAX` handshakes are in progress.
 const CROWDED_WITHIN: Duration = Duration::from_secs(1);
 const LOGIN_BYTES_MAX: usize = 4096;
-/// Connections that are encrypted and wait to be served.
+/// Maximum number of connections that have completed the TLS handshake and wait to be served.
 const READY_MAX: usize = 16;
-/// Connections that begin at a time.
+/// Maximum number of concurrent TLS handshakes.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Where to listen, and with which certificate.
+/// Validated settings of the console port: address, certificate and single sign-on.
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) at: SocketAddr,
@@ -50,7 +51,7 @@ pub(crate) struct Port {
 fn load([chain, key]: &[PathBuf; 2]) -> Result<ServerTls, ConfigError> {
     static END: Named<Gauge> = Named::new(
         "diwan_console_certificate_end_seconds",
-        "When the console's certificate ends, in seconds since 1970",
+        "Expiry time of the console's certificate, in seconds since the Unix epoch",
     );
     let tls = ServerTls::from_files(chain, key, None);
     let wrong = |error| ConfigError(format!("console.certificate, console.key: {error}"));
@@ -76,7 +77,11 @@ impl Port {
             (certificate, key) => certificate.clone().zip(key.clone()),
         };
         let (chain, key) = files.ok_or_else(|| {
-            wrong("passwords come here: name console.certificate and console.key; `diwan cert dev` makes some")
+            wrong(
+                "TLS is required because users send passwords to this port; set \
+                 console.certificate and console.key (`diwan cert dev` creates development \
+                 certificates)",
+            )
         })?;
         let files = [chain, key];
         let tls = load(&files)?;
@@ -113,7 +118,7 @@ impl Port {
 async fn encrypt(listener: Listener, ready: mpsc::Sender<(ClientStream, SocketAddr)>) {
     static DROPPED: Named<Counter> = Named::new(
         "diwan_console_handshakes_dropped",
-        "Connections to console.listen that did not begin TLS while others waited",
+        "Connections to console.listen that were dropped because their TLS handshake was too slow under load",
     );
     let mut beginning = VecDeque::<(Instant, JoinHandle<()>)>::new();
     loop {
@@ -145,9 +150,9 @@ pub(crate) struct Encrypted {
     oidc: Option<Oidc>,
 }
 
-/// Serves until the process ends.
+/// Serves the console port until the process exits.
 pub(crate) async fn serve(mut listener: Encrypted, admin: Admin) {
-    tracing::info!(listen = %listener.local, "console for other machines");
+    tracing::info!(listen = %listener.local, "console is listening for remote users");
     let oidc = listener.oidc.take().map(Arc::new);
     if oidc.is_none() {
         tokio::spawn(warn_without_users(admin.users.clone()));
@@ -200,14 +205,14 @@ async fn logged_in(
 ) -> Response {
     static WRONG_TOKENS: Named<Counter> = Named::new(
         "diwan_console_tokens_refused",
-        "Requests at console.listen with a token that is forged or has ended",
+        "Requests to console.listen with an invalid or expired token",
     );
     let users = &admin.users;
     let token = token(request.headers()).unwrap_or_default();
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/login") => {
             let is_wrong = request.uri().query() == Some("wrong");
-            let alert = is_wrong.then_some("Name or password is wrong, or this user has no role.");
+            let alert = is_wrong.then_some("Wrong username or password, or this user has no role.");
             return page(alert, oidc.as_deref());
         }
         (&Method::GET, "/login/oidc") => return start_oidc(oidc.as_deref(), remote).await,
@@ -282,12 +287,12 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
     };
     match users.log_in(name, of("password")).await {
         Ok(token) if has_role(&token) => {
-            tracing::info!(name, %remote, "logged in at the console");
+            tracing::info!(name, %remote, "console login succeeded");
             with_cookie(&token, TOKEN_SECONDS, "/")
         }
         Err(why @ AuthError::Unavailable) => unavailable(why),
         _ => {
-            tracing::warn!(name, %remote, "failed login at the console");
+            tracing::warn!(name, %remote, "console login failed");
             Redirect::to("/login?wrong").into_response()
         }
     }
@@ -337,7 +342,7 @@ fn cookie(token: &str, seconds: u64) -> String {
     format!("{COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict")
 }
 
-/// Sends a browser on, which from then on shows this token, and to nobody else.
+/// Returns a redirect to `to` that sets the session cookie.
 fn with_cookie(token: &str, seconds: u64, to: &str) -> Response {
     (
         [(header::SET_COOKIE, cookie(token, seconds))],

@@ -1,4 +1,4 @@
-//! Creates certificates for trials and closed networks.
+//! Creates certificates for development and private networks.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -12,18 +12,20 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-/// A certificate cannot be created.
+/// Error from creating a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    #[error("{0:?} is neither an address nor a host name")]
+    #[error("{0:?} is not a valid IP address or host name")]
     Name(String),
     #[error("{0}: {1}")]
     Io(PathBuf, std::io::Error),
     #[error("{0}: {1}")]
     Key(PathBuf, rcgen::Error),
-    #[error("{0} is there, but not its certificate")]
+    #[error("the CA key {0} exists, but its certificate is missing")]
     CertificateMissing(PathBuf),
-    #[error("{0} is there, but not {1}: bring that back, or make a new authority in another --dir")]
+    #[error(
+        "{0} exists, but its key {1} is missing; restore the key, or create a new CA in another --dir"
+    )]
     KeyMissing(PathBuf, PathBuf),
     #[error(transparent)]
     Signing(#[from] rcgen::Error),
@@ -109,7 +111,7 @@ fn authority(dir: &Path, days: u16) -> Done<Issuer<'static, KeyPair>> {
 }
 
 fn lasts(params: &mut CertificateParams, days: u16) {
-    // Clocks differ.
+    // Validity starts one day early to tolerate clock skew.
     let today = TimeZone::UTC.to_datetime(Timestamp::now()).date();
     let date = |days: i32| {
         let date = today.saturating_add(days.days());

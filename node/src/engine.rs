@@ -1,4 +1,4 @@
-//! Logs that an engine keeps, in place of this node's own groups.
+//! Starts the logs in an external log store, which replaces the node's own Raft groups.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use diwan_runtime::{GroupOptions, NodeHandle};
 use super::ServeError;
 use super::settings::Engine;
 
-/// Takes part in the logs of `groups`.
+/// Connects to the external log store and starts a log for each of `groups`.
 pub(crate) async fn start(
     node: &NodeHandle,
     name: &PeerId,

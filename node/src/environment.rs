@@ -14,8 +14,10 @@ pub(crate) fn variable_of(table: &str, key: &str) -> String {
 }
 
 /// Returns the file's text with the variables applied, or `None` if no variable sets a key.
+///
 /// # Errors
-/// A variable names an unknown key, or the file is malformed.
+///
+/// Returns an error if a variable names an unknown key or the file is malformed.
 pub(crate) fn merge(
     text: &str,
     variables: impl Iterator<Item = (String, String)>,
@@ -25,10 +27,7 @@ pub(crate) fn merge(
         let name = variable.key();
         let (table, key) = name.rsplit_once('.').unwrap_or(("", &name));
         if !keys().any(|known| known == (table, key)) {
-            return Err(ConfigError(format!(
-                "{}: there is no such key",
-                variable.name
-            )));
+            return Err(ConfigError(format!("{}: unknown setting", variable.name)));
         }
         let all = match &mut merged {
             Some(all) => all,
@@ -41,7 +40,7 @@ pub(crate) fn merge(
         let default = whole.or_else(|| defaults(table)?.remove(key));
         let path = table.split_terminator('.').chain([key]);
         diwan_environment::set(all, path, variable.value_like(default.as_ref()))
-            .map_err(|_| ConfigError(format!("{table}: this is no table")))?;
+            .map_err(|_| ConfigError(format!("{table}: expected a TOML table")))?;
     }
     let text = merged.map(|all| toml::to_string(&all)).transpose();
     text.map_err(|error| ConfigError(error.to_string()))
@@ -85,6 +84,6 @@ mod tests {
         assert_eq!(all["data"].as_str(), Some("2026"));
         assert_eq!(all["probe"]["allow"][1].as_str(), Some("::1"));
         let wrong = merged("", &[("DIWAN__TX__LISTN", "1")]).unwrap_err();
-        assert_eq!(wrong.0, "DIWAN__TX__LISTN: there is no such key");
+        assert_eq!(wrong.0, "DIWAN__TX__LISTN: unknown setting");
     }
 }

@@ -1,4 +1,4 @@
-//! The node's limits on connections and requests: their sizes, and their metrics.
+//! Limits on the node's connections and request memory, and their metrics.
 
 use axum::http::request::Parts;
 use diwan_metrics::Readings;
@@ -64,7 +64,8 @@ pub(crate) fn admin_body_rules(head: &Parts) -> (usize, Syntax) {
     }
 }
 
-/// Returns the body limit of a request to a role's port. Roles can share a port, so the path decides.
+/// Returns the body limit of a request to a role's port. The limit depends on the path, because
+/// roles can share a port.
 pub(crate) fn client_body_rules(head: &Parts) -> (usize, Syntax) {
     ROLES
         .iter()
@@ -109,7 +110,8 @@ pub(crate) fn read_metrics(readings: &Readings) {
         for (reason, count) in budget.rejected() {
             readings.add(
                 "diwan_requests_rejected_total",
-                "Requests rejected for their size, their speed or a lack of memory",
+                "Requests rejected because they were too large or too slow, or the memory \
+                 budget was exhausted",
                 &[label, ("reason", reason)],
                 count as f64,
             );

@@ -1,4 +1,4 @@
-//! Whose a connection from this machine is: the system knows the owner of each socket.
+//! Identifies the OS user behind a local TCP connection, using Linux's `sock_diag` netlink API.
 
 use std::fs;
 use std::io;
@@ -8,15 +8,16 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketType, netlink::SOCK_DIAG, recv, send, socket,
 };
 
-/// Source: torvalds/linux:include/uapi/linux/sock_diag.h
+/// `SOCK_DIAG_BY_FAMILY`. Source: torvalds/linux:include/uapi/linux/sock_diag.h
 const BY_FAMILY: u16 = 20;
-/// Source: torvalds/linux:include/uapi/linux/netlink.h
+/// `NLM_F_REQUEST`. Source: torvalds/linux:include/uapi/linux/netlink.h
 const REQUEST: u16 = 1;
 const TCP: u8 = 6;
-/// Where an answer names the user: behind two headers, of which the second one says which socket it is.
+/// Offset of the user ID in a response: after the 16-byte netlink header and 64 bytes of
+/// `inet_diag_msg`.
 const UID_AT: usize = 16 + 64;
 
-/// The user of this machine who is connected from an address to a listener of this process.
+/// Returns the name of the local user who owns the connection from `from` to `listener`.
 pub(crate) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> {
     let uid = owner(from, listener).ok()??.to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -28,10 +29,12 @@ pub(crate) fn user_at(from: SocketAddr, listener: SocketAddr) -> Option<String> 
     Some(name.unwrap_or_else(|| format!("uid {uid}")))
 }
 
-/// Asks for one socket; the table in `/proc/net/tcp` would have to be written out whole, and may be long.
+/// Returns the user ID that owns a socket.
+///
+/// Querying one socket is cheaper than reading `/proc/net/tcp`, which lists all sockets.
 fn owner(from: SocketAddr, listener: SocketAddr) -> io::Result<Option<u32>> {
     let ip = from.ip().to_canonical();
-    // Who asks a machine from itself does so from the address that is asked, unless told otherwise.
+    // By default, a local connection has the same source and destination IP address.
     let to = match listener.ip() {
         any if any.is_unspecified() => ip,
         one => one.to_canonical(),
@@ -50,7 +53,7 @@ fn owner(from: SocketAddr, listener: SocketAddr) -> io::Result<Option<u32>> {
         .map(|uid| u32::from_ne_bytes(*uid)))
 }
 
-/// Source: torvalds/linux:include/uapi/linux/inet_diag.h, `inet_diag_req_v2`
+/// Builds an `inet_diag_req_v2` request. Source: torvalds/linux:include/uapi/linux/inet_diag.h
 fn request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
     let address = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => [&ip.octets()[..], &[0; 12]].concat(),

@@ -6,7 +6,7 @@ use diwan_external::{AddressError, Client, Copied, CopyError, Failure};
 use diwan_raft::PeerId;
 use diwan_runtime::{StartError, Stopped};
 
-/// The logs cannot be copied.
+/// Error from copying logs.
 #[derive(Debug, thiserror::Error)]
 pub enum LogCopyError {
     #[error(transparent)]
@@ -19,15 +19,20 @@ pub enum LogCopyError {
     Copy(#[from] CopyError),
     #[error("log {0}: {1}")]
     Log(String, CopyError),
-    #[error("there are logs of other names than Diwan's own: name all that are to be copied")]
+    #[error(
+        "the data directory contains logs with non-standard names; list all logs to copy explicitly"
+    )]
     UnknownLogs,
-    #[error("a data directory needs the name of its node: add --as IP:PORT")]
+    #[error("copying to a data directory requires the node's name; add --as IP:PORT")]
     NodeMissing,
-    #[error("neither is an engine: to replicate a data directory, use `diwan raft add-peer`")]
+    #[error(
+        "source and destination are both data directories; to replicate a data directory, use \
+         `diwan raft add-peer`"
+    )]
     BothLocal,
 }
 
-/// The logs that a node may have, unless its configuration names the first one otherwise.
+/// Returns the standard log names. The first, `system`, can be renamed with `raft.group`.
 fn known() -> impl Iterator<Item = &'static str> {
     std::iter::once("system").chain(crate::external_logs())
 }
@@ -46,7 +51,7 @@ pub async fn copy(
         Ok(Client::connect(&url.parse()?, timeout).await?)
     };
     let of = |log: &String, error: CopyError| LogCopyError::Log(log.clone(), error);
-    // Those that are named, or all of the known ones that there are.
+    // Returns the requested logs, or all known logs that exist in the store if none was requested.
     let in_engine = async |client: &Client| -> Result<Vec<String>, LogCopyError> {
         let mut there = Vec::new();
         for log in known().filter(|_| logs.is_empty()) {

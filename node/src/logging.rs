@@ -1,4 +1,4 @@
-//! Log lines go to standard error.
+//! Logging setup. Log lines are written to standard error.
 
 use std::sync::OnceLock;
 
@@ -6,23 +6,25 @@ use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
-/// Puts another filter in the place of the first one.
+/// Callback that replaces the active log filter.
 static REPLACE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
-/// How a log line looks.
+/// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Starts logging. `DIWAN_LOG` in the environment counts more than `level`.
+/// Initialises logging. The `DIWAN_LOG` environment variable takes precedence over `level`.
+///
 /// # Errors
-/// `level` is not a filter.
+///
+/// Returns an error if `level` is not a valid filter.
 pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
     let filter = match EnvFilter::try_from_env("DIWAN_LOG") {
         Ok(filter) => filter,
@@ -31,14 +33,16 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // It would be said on standard error, too, with a panic: whoever read it is gone.
+        // Internal errors are also printed to standard error, which would panic if it has been
+        // closed.
         .log_internal_errors(false)
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
     match format {
         Format::Text => {
             let lines = lines.with_filter_reloading();
             let handle = lines.reload_handle();
-            // The first one counts, as with the lines themselves. The handle only fails when the process ends.
+            // Only the first call takes effect, as with the subscriber. Reloading fails only during
+            // process exit.
             let _ = REPLACE.set(Box::new(move |filter| drop(handle.reload(filter))));
             lines.init();
         }
@@ -47,7 +51,7 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
     Ok(())
 }
 
-/// Logs text lines of that level from now on, whatever `DIWAN_LOG` said.
+/// Changes the log level, overriding `DIWAN_LOG`. Has no effect on the JSON format.
 pub fn change(level: &str) {
     if let Some(replace) = REPLACE.get() {
         replace(EnvFilter::new(level));

@@ -1,4 +1,4 @@
-//! Decides from the settings whether a node has logins, and reports their metrics.
+//! Determines from the settings whether a node requires logins, and reports login metrics.
 
 use diwan_metrics::Readings;
 use diwan_role::RoleDescriptor;
@@ -6,7 +6,7 @@ use diwan_role::RoleDescriptor;
 use super::settings::Settings;
 use super::transport::is_set;
 
-/// Returns true if the settings give one of a role's `keys` a value that turns it on.
+/// Returns whether the settings enable any of a role's `keys`.
 fn has_any(settings: &Settings, role: &RoleDescriptor, keys: &[&str]) -> bool {
     keys.iter()
         .any(|key| is_set(&settings.table, &format!("{}.{key}", role.name)))
@@ -23,8 +23,9 @@ pub(crate) fn is_configured(settings: &Settings) -> bool {
     needs_users(settings) || any_set(settings, |role| role.own_logins)
 }
 
-/// Returns true if the settings contain a login or a shared secret for any port. Roles that are off
-/// count, because other members of the cluster may run them.
+/// Returns whether the settings contain a login or a shared secret for any port.
+///
+/// Disabled roles are included, because other members of the cluster may run them.
 pub(crate) fn has_credentials(settings: &Settings) -> bool {
     let has_key = |role: &&RoleDescriptor| {
         let lists = [role.shared_logins, role.own_logins, role.secrets];

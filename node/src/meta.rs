@@ -1,5 +1,7 @@
-//! The node's own store: a few small registers that every member holds. It shows that the group commits and answers, and
-//! later roles stand beside it. Clients' data does not belong here.
+//! The node's own small key-value store, replicated to every member.
+//!
+//! It shows that the `system` group commits writes and serves reads, independently of any role. It
+//! is not meant for client data.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -8,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{BufMut, Bytes, BytesMut};
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 
-/// Limits of the store; a put beyond them is refused.
+/// Maximum number of keys. A put that exceeds this or the size limits below is rejected.
 pub(crate) const ENTRIES_MAX: usize = 1_000;
 pub(crate) const KEY_BYTES_MAX: usize = 200;
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The registers, shared with those who read behind a barrier.
+/// The store's contents, shared with readers. Readers pass a read barrier first.
 #[derive(Clone, Default)]
 pub(crate) struct Registers(Arc<Mutex<BTreeMap<Bytes, Bytes>>>);
 
@@ -27,18 +29,20 @@ impl Registers {
     }
 }
 
-/// The command that sets a register: `u8 1, u16 key length, key, value`.
+/// Encodes the command that sets a key: `u8 1, u16 key length, key, value`.
+///
 /// # Errors
-/// Key or value is too long.
+///
+/// Returns an error if the key or the value is too long.
 pub(crate) fn put(key: &str, value: &[u8]) -> Result<Bytes, String> {
     let key_bytes = u16::try_from(key.len())
         .ok()
         .filter(|_| key.len() <= KEY_BYTES_MAX);
     let Some(key_bytes) = key_bytes else {
-        return Err(format!("a key has at most {KEY_BYTES_MAX} bytes"));
+        return Err(format!("key exceeds {KEY_BYTES_MAX} bytes"));
     };
     if value.len() > VALUE_BYTES_MAX {
-        return Err(format!("a value has at most {VALUE_BYTES_MAX} bytes"));
+        return Err(format!("value exceeds {VALUE_BYTES_MAX} bytes"));
     }
     let mut command = BytesMut::with_capacity(3 + key.len() + value.len());
     command.put_u8(PUT);
@@ -60,7 +64,7 @@ fn parse(command: &Bytes) -> Option<(Bytes, Bytes)> {
 /// A replica of the store.
 pub(crate) struct Meta(pub(crate) Registers);
 
-/// What a command answers: nothing, or why it was refused.
+/// Result of a command that cannot be parsed. A successful command returns an empty result.
 const MALFORMED: Bytes = Bytes::from_static(b"not a command of this version");
 const FULL: Bytes = Bytes::from_static(b"the store is full");
 
@@ -73,7 +77,7 @@ impl StateMachine for Meta {
         if map.len() >= ENTRIES_MAX && !map.contains_key(&key) {
             return FULL;
         }
-        // Copies, so that a small value does not keep the memory of a whole message.
+        // Copy the bytes, so that a small value does not keep a whole message buffer alive.
         map.insert(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
         Bytes::new()
     }
@@ -109,7 +113,7 @@ impl StateMachine for Meta {
         if !rest.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "not a snapshot of the node's store",
+                "invalid snapshot of the node's key-value store",
             ));
         }
         *self.0.map() = map;

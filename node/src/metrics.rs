@@ -1,4 +1,4 @@
-//! The metrics of a node's groups, disks and port.
+//! Metrics of a node's Raft groups, write-ahead logs and node port.
 
 pub(crate) mod archive;
 pub(crate) mod engine;
@@ -7,19 +7,19 @@ use diwan_metrics::Readings;
 use diwan_raft::Role;
 use diwan_runtime::{DiskMetrics, GroupMetrics, NodeMetrics};
 
-/// A family with one sample for each group: name, help, value.
+/// A metric family with one sample per group: name, help text and value function.
 type PerGroup = (&'static str, &'static str, fn(&GroupMetrics) -> u64);
 
 const PER_GROUP: &[PerGroup] = &[
-    ("diwan_raft_term", "Newest term seen", |g| g.status.term),
+    ("diwan_raft_term", "Highest term seen", |g| g.status.term),
     (
         "diwan_raft_leading",
-        "1 if it leads and has applied everything proposed before",
+        "1 if this node is the leader and has applied all entries from earlier terms",
         |g| g.leading.into(),
     ),
     (
         "diwan_raft_commit_index",
-        "Last committed index known",
+        "Highest log index known to be committed",
         |g| g.status.committed,
     ),
     ("diwan_raft_applied_index", "Last applied index", |g| {
@@ -30,7 +30,7 @@ const PER_GROUP: &[PerGroup] = &[
     }),
     (
         "diwan_raft_durable_index",
-        "Last index of the log that is durable",
+        "Last log index that is synced to disk",
         |g| g.status.stable,
     ),
     (
@@ -55,7 +55,7 @@ const PER_GROUP: &[PerGroup] = &[
     ),
     (
         "diwan_raft_snapshots_taken_total",
-        "Snapshots written here",
+        "Snapshots written by this node",
         |g| g.snapshots_taken,
     ),
     (
@@ -65,116 +65,116 @@ const PER_GROUP: &[PerGroup] = &[
     ),
     (
         "diwan_raft_snapshots_installed_total",
-        "Snapshots installed here",
+        "Snapshots installed on this node",
         |g| g.status.counters.snapshots_installed,
     ),
     (
         "diwan_raft_silent",
-        "1 while the group is idle and its members send each other nothing",
+        "1 while the group is quiescent: idle, with heartbeats suspended",
         |g| g.status.quiesced.into(),
     ),
-    ("diwan_raft_version", "Version of the log's commands", |g| {
-        g.versions.log.into()
-    }),
+    (
+        "diwan_raft_version",
+        "Command format version that the log uses",
+        |g| g.versions.log.into(),
+    ),
     (
         "diwan_raft_program_version",
-        "Newest version of them that this program carries out",
+        "Highest command format version that this binary supports",
         |g| g.versions.program.into(),
     ),
     ("diwan_log_sessions", "Open sessions", |g| g.sessions),
-    (
-        "diwan_raft_proposals_open",
-        "Proposals without an outcome yet",
-        |g| g.proposals_open,
-    ),
+    ("diwan_raft_proposals_open", "Proposals in flight", |g| {
+        g.proposals_open
+    }),
     (
         "diwan_raft_cache_bytes",
-        "Bytes of entries in memory",
+        "Bytes of log entries cached in memory",
         |g| g.status.cache_bytes as u64,
     ),
     (
         "diwan_raft_elections_total",
-        "Elections this member stood for",
+        "Elections started by this member",
         |g| g.status.counters.elections,
     ),
     (
         "diwan_raft_pre_votes_total",
-        "Pre-votes this member asked for",
+        "Pre-vote rounds started by this member",
         |g| g.status.counters.pre_votes,
     ),
     (
         "diwan_raft_step_downs_total",
-        "Leaderships given up for want of a majority",
+        "Times this member stepped down as leader because it lost contact with the majority",
         |g| g.status.counters.step_downs_without_majority,
     ),
     (
         "diwan_raft_changes_total",
-        "Membership changes begun",
+        "Membership changes started",
         |g| g.status.counters.changes,
     ),
     (
         "diwan_raft_transfers_total",
-        "Transfers of leadership begun",
+        "Leadership transfers started",
         |g| g.status.counters.transfers,
     ),
     (
         "diwan_raft_commit_messages_total",
-        "Empty messages sent to tell of a commit",
+        "Empty AppendEntries requests sent only to advance a follower's commit index",
         |g| g.status.counters.commit_messages,
     ),
     (
         "diwan_raft_appends_rejected_total",
-        "Requests for entries that did not fit this log",
+        "AppendEntries requests rejected because they did not match this member's log",
         |g| g.status.counters.rejected_appends,
     ),
     (
         "diwan_raft_stale_terms_total",
-        "Messages of an older term",
+        "Messages received with a stale term",
         |g| g.status.counters.stale_terms,
     ),
     (
         "diwan_raft_answers_without_request_total",
-        "Answers nobody waited for",
+        "Responses that matched no pending request",
         |g| g.status.counters.answers_without_request,
     ),
     (
         "diwan_raft_strangers_total",
-        "Requests of candidates and readers that are no members",
+        "Vote and read requests from nodes that are not members",
         |g| g.status.counters.not_members,
     ),
     (
         "diwan_raft_malformed_total",
-        "Requests with gaps or absurd numbers",
+        "Requests with gaps between entries or out-of-range numbers",
         |g| g.status.counters.malformed,
     ),
     (
         "diwan_raft_two_leaders_total",
-        "Requests of a second leader in one term",
+        "Requests received from a second leader in the same term",
         |g| g.status.counters.two_leaders,
     ),
     (
         "diwan_raft_committed_conflicts_total",
-        "Entries that contradicted a committed one",
+        "Received entries that conflicted with a committed entry",
         |g| g.status.counters.committed_conflicts,
     ),
     (
         "diwan_raft_other_groups_total",
-        "Requests of a leader of another group to a node with a log of its own",
+        "Requests from the leader of a different group, received while this node has its own log",
         |g| g.status.counters.other_groups,
     ),
     (
         "diwan_raft_cluster_conflict",
-        "1 while a member of the group belongs to another cluster, or until that conflict is resolved",
+        "1 while a conflict with another cluster is unresolved",
         |g| (g.status.displaced_by.is_some() || !g.status.foreign_members.is_empty()).into(),
     ),
     (
         "diwan_raft_abstentions_total",
-        "Votes that a member without a log did not give to one with a log",
+        "Votes withheld because this member has an empty log and the candidate does not",
         |g| g.status.counters.abstentions,
     ),
     (
         "diwan_raft_followers_lost_log_total",
-        "Followers that lost what they had acknowledged",
+        "Times a follower was found to have lost entries that it had acknowledged",
         |g| g.status.counters.followers_lost_log,
     ),
 ];
@@ -186,7 +186,7 @@ const ROLES: [(Role, &str); 4] = [
     (Role::Leader, "leader"),
 ];
 
-/// A role in one word.
+/// Returns the name of a Raft role.
 pub(crate) fn role_name(role: Role) -> &'static str {
     ROLES
         .iter()
@@ -194,7 +194,7 @@ pub(crate) fn role_name(role: Role) -> &'static str {
         .map_or("?", |(_, name)| name)
 }
 
-/// The connections of the node's port: open now, and the counters by name.
+/// Statistics of the node port: the number of open connections, and counters by name.
 pub(crate) type Connections = (u64, Vec<(&'static str, u64)>);
 
 pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, readings: &Readings) {
@@ -209,62 +209,62 @@ pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, reading
     let figures = [
         (
             "batches_sent_total",
-            "Frames with messages of many groups, to nodes of ours",
+            "Frames sent to other Diwan nodes that batch messages of several groups",
             batches,
         ),
         (
             "batched_messages_total",
-            "Messages in those frames",
+            "Messages sent in batch frames",
             messages,
         ),
         (
             "malformed_total",
-            "Messages that could not be read",
+            "Messages that could not be decoded",
             node.malformed,
         ),
         (
             "damaged_entries_total",
-            "Requests refused because an entry in them does not have its checksum",
+            "Requests rejected because an entry had a checksum mismatch",
             node.damaged_entries,
         ),
         (
             "cache_bytes",
-            "Bytes of memory that entries of all groups take",
+            "Bytes of log entries cached in memory, across all groups",
             node.held.cache_bytes as u64,
         ),
         (
             "cache_trims_total",
-            "How often entries left memory because all groups together held too many",
+            "Times cached entries were evicted because the node's cache limit was exceeded",
             node.cache_trims,
         ),
         (
             "uncommitted_bytes",
-            "Bytes of entries proposed here and not committed, of all groups",
+            "Bytes of uncommitted entries proposed on this node, across all groups",
             node.held.uncommitted_bytes as u64,
         ),
         (
             "snapshots_damaged_total",
-            "Snapshots that were fetched and do not have their checksum",
+            "Fetched snapshots with a checksum mismatch",
             node.snapshots_damaged,
         ),
         (
             "snapshot_pieces_delayed_total",
-            "Pieces of snapshots for which another member was told to come again",
+            "Snapshot chunk requests that were throttled and had to be retried",
             node.pieces_delayed,
         ),
         (
             "unknown_groups_total",
-            "Requests for groups or members that are not here",
+            "Requests for a group or member that does not exist on this node",
             node.unknown_groups,
         ),
         (
             "refused_steps_total",
-            "Requests of members that a group refused",
+            "Requests from members that a Raft group rejected",
             node.refused_steps,
         ),
         (
             "untokened_total",
-            "Requests refused because their connection had not proved that it knows the cluster token",
+            "Requests rejected because the connection was not authenticated with the cluster token",
             node.untokened,
         ),
         (
@@ -274,18 +274,18 @@ pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, reading
         ),
         (
             "hellos_refused_total",
-            "Connections of others that tried to prove it and failed",
+            "Inbound connections that failed the cluster token handshake",
             node.hellos_refused,
         ),
         (
             "hellos_failed_total",
-            "Connections to others that did not prove it, or refused this node's proof",
+            "Outbound connections that failed the cluster token handshake",
             node.hellos_failed,
         ),
     ];
     readings.add_all("diwan_node_", figures);
     if let Some((open, counters)) = connections {
-        let help = "Connections open on the node's port";
+        let help = "Open connections on the node port";
         readings.add("diwan_net_connections", help, &[], open as f64);
         for (name, value) in counters {
             let help = format!("{} (diwan_net::Stats)", name.replace('_', " "));
@@ -300,7 +300,7 @@ fn group(group: &GroupMetrics, readings: &Readings) {
         readings.add(name, help, &[label], value(group) as f64);
     }
     for (role, name) in ROLES {
-        let help = "1 for what the member is doing";
+        let help = "1 for the member's current Raft role, otherwise 0";
         let value = f64::from(status.role == role);
         readings.add("diwan_raft_role", help, &[label, ("role", name)], value);
     }
@@ -308,14 +308,14 @@ fn group(group: &GroupMetrics, readings: &Readings) {
     for (reason, value) in [("not_leader", not_leader), ("busy", busy)] {
         readings.add(
             "diwan_raft_proposals_refused_total",
-            "Proposals that were not taken",
+            "Rejected proposals, by reason",
             &[label, ("reason", reason)],
             value as f64,
         );
     }
     readings.add(
         "diwan_log_clock_ahead_seconds",
-        "Of a leader: how far its wall clock is ahead of the log's time",
+        "How far the leader's wall clock is ahead of the log's time; leader only",
         &[label],
         group.clock_ahead_us as f64 / 1e6,
     );
@@ -324,17 +324,17 @@ fn group(group: &GroupMetrics, readings: &Readings) {
         for (name, help, value) in [
             (
                 "diwan_raft_peer_lag_entries",
-                "Of a leader: entries a member is not known to hold",
+                "Entries that a member has not acknowledged yet; leader only",
                 status.last.index.saturating_sub(peer.matched) as f64,
             ),
             (
                 "diwan_raft_peer_silent_seconds",
-                "Of a leader: time since a member's last answer",
+                "Time since a member's last response; leader only",
                 peer.silent.as_secs_f64(),
             ),
             (
                 "diwan_raft_peer_inflight",
-                "Of a leader: requests for entries on their way to a member",
+                "AppendEntries requests in flight to a member; leader only",
                 peer.inflight as f64,
             ),
         ] {
@@ -343,14 +343,19 @@ fn group(group: &GroupMetrics, readings: &Readings) {
     }
 }
 
-/// A write-ahead log: that of the node, or that of the groups that keep their entries.
+/// Adds the metrics of a write-ahead log: the node's main one, or the one for groups that retain
+/// their entries.
 fn disk(log: &str, disk: &DiskMetrics, readings: &Readings) {
     let prefix = format!("diwan_{log}_");
     for (name, help, state) in [
-        ("sync_seconds", "Time of an fdatasync", &disk.sync_seconds),
+        (
+            "sync_seconds",
+            "Duration of an fdatasync",
+            &disk.sync_seconds,
+        ),
         (
             "batch_writes",
-            "Writes of groups made durable by one fdatasync",
+            "Writes made durable by one fdatasync",
             &disk.batch_writes,
         ),
         (
@@ -364,39 +369,51 @@ fn disk(log: &str, disk: &DiskMetrics, readings: &Readings) {
     }
     let wal = &disk.wal;
     let figures = [
-        ("live_bytes", "Records that count", wal.live_bytes),
-        ("disk_bytes", "All files of the log", wal.disk_bytes),
+        (
+            "live_bytes",
+            "Bytes of records that are still needed",
+            wal.live_bytes,
+        ),
+        (
+            "disk_bytes",
+            "Total size of the log's files",
+            wal.disk_bytes,
+        ),
         ("segments", "Segments in use", wal.segments),
-        ("spares", "Files ready to be the next segment", wal.spares),
+        ("spares", "Preallocated spare segment files", wal.spares),
         (
             "full",
-            "1 while the disk has no room for a further file",
+            "1 while the disk has no space for another segment",
             wal.full.into(),
         ),
         (
             "batches_total",
-            "Batches written, rewriting ones included",
+            "Batches written, including compaction batches",
             wal.batches,
         ),
         (
             "written_bytes_total",
-            "Bytes written, padding included",
+            "Bytes written, including padding",
             wal.written_bytes,
         ),
         ("syncs_total", "Completed syncs", wal.syncs),
-        ("rewrites_total", "Records rewritten forward", wal.rewrites),
+        (
+            "rewrites_total",
+            "Live records rewritten by compaction",
+            wal.rewrites,
+        ),
         (
             "rewritten_bytes_total",
-            "Bytes rewritten forward",
+            "Bytes rewritten by compaction",
             wal.rewritten_bytes,
         ),
+        ("segments_freed_total", "Segments freed", wal.segments_freed),
+        ("files_made_total", "Segment files created", wal.files_made),
         (
-            "segments_freed_total",
-            "Segments that left the log",
-            wal.segments_freed,
+            "files_removed_total",
+            "Segment files deleted",
+            wal.files_removed,
         ),
-        ("files_made_total", "Files made", wal.files_made),
-        ("files_removed_total", "Files given back", wal.files_removed),
         (
             "stalls_total",
             "Writes that waited for the next segment",
@@ -404,17 +421,17 @@ fn disk(log: &str, disk: &DiskMetrics, readings: &Readings) {
         ),
         (
             "refused_full_total",
-            "Batches refused because the disk was full",
+            "Batches rejected because the disk was full",
             wal.refused_full,
         ),
         (
             "torn_batches_total",
-            "Unsynced batches cut at the start",
+            "Incomplete batches discarded at startup",
             wal.torn_batches,
         ),
         (
             "torn_bytes_total",
-            "Bytes of unsynced batches cut at the start",
+            "Bytes of incomplete batches discarded at startup",
             wal.torn_bytes,
         ),
     ];

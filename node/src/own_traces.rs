@@ -21,7 +21,7 @@ impl OwnTraces for GlobalTracer {
             address.set_ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
         }
         if let Err(error) = Tracer::global().connect(Options::new(address.to_string(), "diwan")) {
-            tracing::warn!(%error, "the node's own calls are not traced");
+            tracing::warn!(%error, "failed to start tracing of the node's own calls");
         }
     }
 

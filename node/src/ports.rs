@@ -1,4 +1,4 @@
-//! Default ports that another program has, most often the original that a role stands in for.
+//! Handling of default ports that are already in use, usually by the product that a role replaces.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -9,10 +9,10 @@ use super::ServeError;
 use super::settings::Settings;
 use crate::settings::help::meaning;
 
-/// Where to look for a free port behind the administration's default one.
+/// Number of following ports to try if the admin API's default port is in use.
 const NEXT_PORTS: u16 = 20;
 
-/// Where the roles that are on want to listen: each port with its key, and who connects there.
+/// Returns the settings key, address and description of each port of the enabled roles.
 pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static str)> {
     let mut all = Vec::new();
     let on = settings.roles.iter().filter(|(_, config)| config.is_some());
@@ -20,7 +20,7 @@ pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static
         let defaults = (role.keys.defaults)();
         let set = settings.table.get(role.name).and_then(Value::as_table);
         let value = |key: &str| set.and_then(|set| set.get(key)).or(defaults.get(key));
-        // An address to which clients are sent is none where this node listens.
+        // `advertise` is an address for clients to connect to, not one that the node binds.
         let ports = role.keys.names.iter().filter(|key| **key != "advertise");
         for key in ports {
             let addr = value(key).and_then(Value::as_str).map(str::parse);
@@ -33,7 +33,9 @@ pub(crate) fn of_roles(settings: &Settings) -> Vec<(String, SocketAddr, &'static
     all
 }
 
-/// A slip of the pen in `--host` is found before a new data directory belongs to that name.
+/// Checks that the node's IP address belongs to this host.
+///
+/// This catches a typo in `--host` before a new data directory records the wrong node name.
 pub(crate) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
     let host = settings.node.host().trim_matches(['[', ']']);
     let ip = host.parse::<IpAddr>().ok();
@@ -42,14 +44,14 @@ pub(crate) fn check_own_address(settings: &Settings) -> Result<(), ServeError> {
         .map(|ip| TcpListener::bind((ip, 0)))
     {
         Some(Err(error)) if error.kind() == ErrorKind::AddrNotAvailable => {
-            let what = format!("{host} is no address of this machine (--host, --node)");
+            let what = format!("{host} is not an address of this host (--host, --node)");
             Err(super::io(what)(error))
         }
         _ => Ok(()),
     }
 }
 
-/// Listens for the administration: if another program has its default port, at the next free one.
+/// Binds the admin API's port. If the default port is in use, binds the next free port.
 pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, ServeError> {
     let wanted = settings.admin;
     let more = if settings.given.contains("admin") {
@@ -69,20 +71,21 @@ pub(crate) fn administration(settings: &mut Settings) -> Result<TcpListener, Ser
         settings.admin.set_port(port);
         bound = TcpListener::bind(settings.admin);
     }
-    let listener = bound.map_err(super::io(format!("administration at {wanted}")))?;
+    let listener = bound.map_err(super::io(format!("admin API at {wanted}")))?;
     listener
         .set_nonblocking(true)
-        .map_err(super::io("administration"))?;
+        .map_err(super::io("admin API"))?;
     if settings.admin != wanted {
         let at = settings.admin;
-        tracing::warn!(%wanted, %at, key = "admin", "administration and console are at the next free port, for the default one is taken");
+        tracing::warn!(%wanted, %at, key = "admin", "the default admin port is in use; the admin API and console use the next free port");
     }
     Ok(listener)
 }
 
-/// Turns off each role whose default port is in use, so that a node can start next to the product
-/// that it replaces. Returns the keys of those ports. An explicit address that is in use fails the
-/// start instead.
+/// Disables each role whose default port is in use, and returns the keys of those ports.
+///
+/// This lets a node start next to the product that it replaces. If an explicitly configured address
+/// is in use, startup fails instead.
 pub(crate) fn yield_taken(settings: &mut Settings) -> Vec<&'static str> {
     let mut keys = Vec::new();
     let Settings { given, roles, .. } = settings;
@@ -93,7 +96,8 @@ pub(crate) fn yield_taken(settings: &mut Settings) -> Vec<&'static str> {
             TcpListener::bind(addr).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
         });
         if let Some((key, addr)) = taken {
-            tracing::warn!(%addr, key, "this node is not {}, for its default port is taken; set another address, or stop who has it", role.title);
+            tracing::warn!(%addr, key, "{} disabled: its default port is in use; set another address, or stop the \
+                 process that uses the port", role.title);
             *config = None;
             keys.push(key);
         }

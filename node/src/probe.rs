@@ -1,4 +1,5 @@
-//! Health and metrics for other machines: GET `/livez`, `/readyz`, `/startupz` and `/metrics`, and nothing else.
+//! The probe port, which serves only `GET /livez`, `/readyz`, `/startupz` and `/metrics` to other
+//! hosts.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,17 +19,17 @@ use super::settings::Probe;
 use crate::ConfigError;
 use diwan_role::secrets::secret;
 
-/// No token is longer.
+/// Maximum size of the metrics token file.
 const TOKEN_BYTES_MAX: u64 = 4096;
-/// A token that is shorter could be found by trying.
+/// Minimum token length. A shorter token could be guessed by brute force.
 const TOKEN_BYTES_MIN: usize = 16;
 
-/// Who may ask.
+/// Access rules of the probe port.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// Everybody if there is none.
+    /// Networks that may connect. An empty list allows all.
     networks: AllowList,
-    /// Needed for metrics.
+    /// Bearer token that `/metrics` requires, if configured.
     token: Option<Arc<[u8]>>,
 }
 
@@ -61,19 +62,20 @@ fn token(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
     let token = token.trim_ascii();
     match token.len() {
         bytes if bytes < TOKEN_BYTES_MIN => Err(ConfigError(format!(
-            "{name} = {path:?}: a token has at least {TOKEN_BYTES_MIN} bytes, this one has {bytes}; make one with `openssl rand -hex 32`"
+            "{name} = {path:?}: the token must be at least {TOKEN_BYTES_MIN} bytes long, but \
+             has {bytes}; generate one with `openssl rand -hex 32`"
         ))),
         _ => Ok(token.into()),
     }
 }
 
-/// Serves until the process ends.
+/// Serves the probe port until the process exits.
 pub(crate) async fn serve(listener: Listener, admin: Admin, access: Access) {
     let guarded = access.clone();
     let router = Router::new()
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
-        // Whoever is answered has its data: before, nobody takes connections here.
+        // Always succeeds, because this port is served only after the node has loaded its data.
         .route("/startupz", get(async || "started\n"))
         .route(
             "/metrics",

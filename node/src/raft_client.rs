@@ -1,5 +1,6 @@
-//! Operates a Raft group over JRaft's command-line protocol, so that it also works with JRaft's
-//! nodes. Without a list of members, it starts from the admin API of a local node.
+//! Client that operates a Raft group over JRaft's CLI protocol, so it also works with JRaft nodes.
+//!
+//! If no members are given, it discovers them through the admin API of a local node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,19 +26,20 @@ pub enum RaftClientError {
     Member(#[from] CliError),
     #[error("{0}")]
     NoLeader(CliError),
-    #[error("{0}; or name some members with --peers")]
+    #[error("{0}; alternatively, specify members with --peers")]
     Admin(String),
-    #[error("{0} does not name its members")]
+    #[error("{0} did not return a member list")]
     NoMembers(PeerId),
-    #[error("{0} is no learner of {1}; learners: {2}")]
+    #[error("{0} is not a learner of {1}; learners: {2}")]
     NotALearner(PeerId, String, String),
     #[error(
-        "{1}\n{0} is neither voter nor learner now: `diwan raft add-peer {0}` or `learners add {0}`"
+        "{1}\n{0} is now neither a voter nor a learner; run `diwan raft add-peer {0}` or \
+         `diwan raft learners add {0}`"
     )]
     HalfPromoted(PeerId, Box<RaftClientError>),
-    #[error("{0} leads, not {1}")]
+    #[error("the new leader is {0}, not {1}")]
     OtherLeader(PeerId, PeerId),
-    #[error("{0} leads still: the other did not take over")]
+    #[error("leadership was not transferred: {0} is still the leader")]
     NotTransferred(PeerId),
 }
 
@@ -55,7 +57,7 @@ pub struct RaftClient {
     client: CliClient,
     group: String,
     members: Vec<PeerId>,
-    /// The admin APIs of local nodes. It is empty if the operator has named members.
+    /// Admin API addresses of local nodes. Empty if the operator specified members.
     admins: Vec<Address>,
     timeout: Duration,
 }
@@ -141,7 +143,8 @@ impl RaftClient {
         Ok(MemberResponse::of(response).ok_or(CliError::NoAnswer { peer, what })?)
     }
 
-    /// Lets the local node forward a change that a node port without a token does not accept.
+    /// Sends a change through the local node's admin API, for a node port that rejects clients
+    /// without the token.
     async fn through_admin(
         &self,
         admin: &Address,
@@ -262,6 +265,8 @@ fn rejection(body: &[u8]) -> RaftError {
         })
 }
 
+/// Returns whether an operation that was rejected with `code` can be retried.
+///
 /// A former leader rejects an operation, and a new leader is busy until its first entry is
 /// committed. Neither has started the operation. A query is always safe to repeat, and a JRaft node
 /// that was just removed rejects it with -1.
@@ -280,9 +285,13 @@ fn explain(error: &CliError) -> String {
             code: ACCESS_DENIED,
             what,
             ..
-        } if !what.contains("admin port") => format!("{error}; --config FILE names the token"),
+        } if !what.contains("admin port") => {
+            format!("{error}; pass --config FILE to supply the cluster token")
+        }
         CliError::NoAnswer { .. } => {
-            format!("{error}; whether it was done is not known: look with `diwan raft peers`")
+            format!(
+                "{error}; the operation may or may not have been applied, check with `diwan raft peers`"
+            )
         }
         other => other.to_string(),
     }

@@ -1,4 +1,5 @@
-//! What an operator may ask of a group, once for the command line and for HTTP: to a message of JRaft's, and back from its answer.
+//! Operations on a Raft group, shared by the CLI and the admin API, and their conversion to and
+//! from JRaft messages.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use diwan_jraft as jraft;
 use diwan_jraft::Message;
 use diwan_raft::PeerId;
 
-/// What an operator asks of a group.
+/// An operator's request to a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     Peers { alive: bool },
@@ -22,7 +23,7 @@ pub enum Operation {
     ResetLearners(Vec<PeerId>),
 }
 
-/// Operations as HTTP names them; each changes something.
+/// Names of the modifying operations in the admin API.
 pub const NAMES: [&str; 10] = [
     "add-peer",
     "remove-peer",
@@ -37,7 +38,7 @@ pub const NAMES: [&str; 10] = [
 ];
 
 impl Operation {
-    /// The operation with this name and these parameters.
+    /// Parses an operation from its name and query parameters.
     pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
         let allowed: &[&str] = match name {
             "add-peer" | "remove-peer" | "transfer-leader" | "promote" => &["peer"],
@@ -50,7 +51,7 @@ impl Operation {
             .find(|key| !allowed.contains(&key.as_str()))
         {
             return Err(format!(
-                "{name} has no parameter `{unknown}`; it has {allowed:?}"
+                "unknown parameter `{unknown}` for {name}; expected {allowed:?}"
             ));
         }
         let peer = || match parameters.get("peer") {
@@ -64,7 +65,7 @@ impl Operation {
             None => Err(format!("{name} needs ?peers=IP:PORT,..")),
         };
         Ok(match name {
-            // A learner that is added as a voter is no learner any more.
+            // Adding a learner as a voter also removes it from the learners.
             "add-peer" | "promote" => Self::AddPeer(peer()?),
             "remove-peer" => Self::RemovePeer(peer()?),
             "change-peers" => Self::ChangePeers(peers()?),
@@ -75,7 +76,9 @@ impl Operation {
             {
                 Self::ResetPeers(peers()?)
             }
-            "reset-peers" => return Err(format!("{RESET_WARNING} Say accept_loss=yes.")),
+            "reset-peers" => {
+                return Err(format!("{RESET_WARNING} Add accept_loss=yes to confirm."));
+            }
             "transfer-leader" if !parameters.contains_key("peer") => Self::TransferLeader(None),
             "transfer-leader" => Self::TransferLeader(Some(peer()?)),
             "snapshot" => Self::Snapshot,
@@ -84,14 +87,15 @@ impl Operation {
             "reset-learners" => Self::ResetLearners(peers()?),
             other => {
                 return Err(format!(
-                    "there is no operation {other}; there are {}",
+                    "unknown operation {other}; expected one of {}",
                     NAMES.join(", ")
                 ));
             }
         })
     }
 
-    /// Returns the name and the parameters that [`Operation::parse`] reads, unless this only reads.
+    /// Returns the name and the parameters that [`Operation::parse`] accepts, or `None` for a
+    /// read-only operation.
     pub fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
         let one = |peer: &PeerId| vec![("peer", peer.to_string())];
         let many = |peers: &[PeerId]| vec![("peers", names(peers).join(","))];
@@ -115,7 +119,9 @@ impl Operation {
         Some((name, parameters.collect()))
     }
 
-    /// The message that asks for it. `member` is asked: the leader, or for a reset and a snapshot any member.
+    /// Builds the JRaft request for this operation.
+    ///
+    /// `member` is the recipient. It must be the leader, except for a reset or a snapshot.
     pub fn message(&self, group: &str, member: &PeerId) -> Message {
         let (group_id, leader_id) = (group.to_owned(), member.to_string());
         match self {
@@ -179,11 +185,11 @@ impl Operation {
     }
 }
 
-/// What resetting peers may cost.
-pub const RESET_WARNING: &str = "Resetting peers is for a group whose majority is lost for good: what only the lost \
-members held is lost, and if they come back the group may split.";
+/// Warning about the risks of resetting a group's peers.
+pub const RESET_WARNING: &str = "Reset peers only if a majority of the group is permanently lost. Data that only the lost \
+     members had is discarded, and the group may split if they return.";
 
-/// Names separated by commas.
+/// Parses a comma-separated list of peers.
 pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
     text.split(',')
         .filter(|peer| !peer.is_empty())
@@ -198,7 +204,7 @@ fn names(peers: &[PeerId]) -> Vec<String> {
     peers.iter().map(PeerId::to_string).collect()
 }
 
-/// What a member answers.
+/// A member's response to an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberResponse {
     Done,
@@ -214,7 +220,9 @@ pub enum MemberResponse {
 }
 
 impl MemberResponse {
-    /// None for a message that answers no operation. An error is not seen here.
+    /// Converts a JRaft response, or returns `None` if it is not a response to an operation.
+    ///
+    /// The caller must handle errors first: any `ErrorResponse` is treated as success.
     pub fn of(message: Message) -> Option<Self> {
         Some(match message {
             Message::ErrorResponse(_) => Self::Done,
@@ -238,7 +246,7 @@ impl MemberResponse {
         })
     }
 
-    /// Converts the result of an operation that changes something.
+    /// Converts the admin API's result of a modifying operation.
     pub fn of_change(result: RaftResult) -> Self {
         let (what, after) = match result.peers {
             Some(peers) => ("peers", Some(peers)),
@@ -304,17 +312,17 @@ mod tests {
         );
         for (name, parameters, says) in [
             ("add-peer", &[][..], "needs ?peer="),
-            ("add-peer", &[("per", "h:1")], "no parameter `per`"),
+            ("add-peer", &[("per", "h:1")], "unknown parameter `per`"),
             ("add-peer", &[("peer", "h")], "invalid peer ID `h`"),
             ("reset-peers", &[("peers", "h:1")], "accept_loss=yes"),
-            ("explode", &[], "there is no operation explode"),
+            ("explode", &[], "unknown operation explode"),
         ] {
             let error = parse(name, parameters).unwrap_err();
             assert!(error.contains(says), "{error}");
         }
         for name in NAMES {
             let error = parse(name, &[]).err().unwrap_or_default();
-            assert!(!error.contains("no operation"), "{name}");
+            assert!(!error.contains("unknown operation"), "{name}");
         }
     }
 }

@@ -1,5 +1,7 @@
-//! The HTTP ports of a node's roles. Roles may have the same one: the beginning of a path says whose a request is, be it a page or a
-//! gRPC service.
+//! The HTTP ports of a node's roles.
+//!
+//! Several roles can share a port. The path prefix determines which role handles a request, for
+//! both plain HTTP and gRPC.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
@@ -25,13 +27,13 @@ use super::settings::Settings;
 use super::transport::Transport;
 use diwan_http::server::{serve_in, with_body_rules};
 
-/// What is served at one port, each beginning of a path by one role.
+/// The path prefixes served on one port, each with the router of its role.
 type Sites = Arc<RwLock<Vec<(&'static str, Router)>>>;
 
 /// A bound port.
 struct SharedPort {
     sites: Sites,
-    /// Lists the port under the settings of the roles that did not bind it themselves.
+    /// Registrations that list the port under the settings of the other roles that share it.
     bindings: Vec<Binding>,
 }
 
@@ -41,16 +43,17 @@ pub(crate) struct RolePorts {
     transport: Transport,
     audit: Audit,
     console: ConsoleLink,
-    /// The keys that the settings contain.
+    /// Keys that are set explicitly in the settings.
     given: BTreeSet<String>,
     /// The keys of default ports that another process is using.
     taken: std::sync::Mutex<BTreeSet<&'static str>>,
-    /// Keys whose port is that of all addresses, whether they are served already or not.
+    /// Keys and addresses of the ports configured with a wildcard address, including those not
+    /// bound yet.
     everywhere: Vec<(String, SocketAddr)>,
 }
 
 impl RolePorts {
-    /// Those of a node. What clients change there is written down.
+    /// Creates the ports of a node. Changes that clients make through them are recorded in `audit`.
     pub(crate) fn new(settings: &Settings, audit: Audit) -> Self {
         let all = of_roles(settings).into_iter();
         let everywhere = all.filter(|(_, addr, _)| addr.ip().is_unspecified() && addr.port() > 0);
@@ -82,7 +85,7 @@ impl RolePorts {
         if let Some(SharedPort { sites, bindings }) = ports.get_mut(&addr) {
             let mut sites = sites.write().unwrap_or_else(PoisonError::into_inner);
             if let Some((path, _)) = sites.iter().find(|(path, _)| paths.contains(path)) {
-                let why = format!("another role of this node serves {path} there");
+                let why = format!("another role of this node already serves {path} on this port");
                 return Err(io::Error::new(ErrorKind::AddrInUse, why));
             }
             sites.extend(paths.iter().map(|path| (*path, router.clone())));
@@ -95,7 +98,8 @@ impl RolePorts {
             wide != addr && wide.port() == addr.port() && wide.is_ipv4() == addr.is_ipv4()
         };
         if let Some((key, wide)) = self.everywhere.iter().find(|(_, wide)| covers(*wide)) {
-            let why = format!("{key} of this node has it: set both to {wide} to share it");
+            let why =
+                format!("{key} of this node uses the same port; set both to {wide} to share it");
             return Err(io::Error::new(ErrorKind::AddrInUse, why));
         }
         let listener = Listener::bind(addr, policy)?;
@@ -143,7 +147,8 @@ impl Listeners for RolePorts {
     ) -> Result<(), RoleError> {
         match result {
             Err(error) if error.kind() == ErrorKind::AddrInUse && !self.given.contains(key) => {
-                tracing::warn!(%addr, key, %error, "its clients are not served, for its default port is taken; set another address, or stop who has it");
+                tracing::warn!(%addr, key, %error, "port not served: the default port is in use; set another address, or stop \
+                     the process that uses the port");
                 self.taken().insert(key);
                 Ok(())
             }
@@ -227,7 +232,7 @@ mod tests {
             .await;
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
         assert!(ask("/x/").await.is_none());
-        // Whoever wants a whole port shares it with nobody who does, too.
+        // Only one role can claim the root path of a port.
         ports
             .serve_under(KEY, addr, &["/"], says("4"))
             .await

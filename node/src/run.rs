@@ -24,13 +24,13 @@ use crate::{
     service_manager, summary,
 };
 
-/// After this time, the node reports that it runs although some roles are still waiting.
+/// Maximum time to wait for all roles before the node reports that it is running.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The node's own last spans are kept within this, or lost.
+/// Maximum time to flush the node's own spans during shutdown.
 const TRACES_WITHIN: Duration = Duration::from_millis(200);
 
-/// Why a node ended.
+/// Error that prevented a node from starting or made it stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error("{0}")]
@@ -85,7 +85,7 @@ impl ServeError {
 pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeError> {
     let settings = Settings::read(arguments).map_err(ServeError::Config)?;
     let has_reader = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
-    // The summary says what the lines would.
+    // On a terminal, the start banner replaces the info-level log lines.
     let level = if has_reader && !settings.given.contains("log.level") {
         "warn"
     } else {
@@ -100,11 +100,11 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
         logs.push(&settings.raft.group);
         diwan_runtime::rename(&settings.data, &settings.node, logs.into_iter())?;
     }
-    // The node has threads of its own: this one only administers.
+    // Replication runs on its own threads, so a single-threaded runtime is enough here.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(io("the runtime"))?;
+        .map_err(io("starting the async runtime"))?;
     let summary = summary::Summary::new(&settings, std::io::stdout().is_terminal());
     runtime.block_on(serve(settings, arguments.lifeline, version, summary))
 }
@@ -122,7 +122,7 @@ async fn serve(
 ) -> Result<(), ServeError> {
     let mut signals = Signals::new(lifeline).map_err(io("signals"))?;
     let listener = ports::administration(&mut settings)?;
-    let listener = TcpListener::from_std(listener).map_err(io("administration"))?;
+    let listener = TcpListener::from_std(listener).map_err(io("admin API"))?;
     let admin_at = settings.admin;
     let transport = settings.transport.clone();
     transport.start();
@@ -137,7 +137,7 @@ async fn serve(
         Some((at, access)) => {
             let listener = transport.listen("probe.listen", at);
             Some((
-                listener.map_err(io(format!("probes at {at} (probe.listen)")))?,
+                listener.map_err(io(format!("probe port at {at} (probe.listen)")))?,
                 access,
             ))
         }
@@ -147,8 +147,7 @@ async fn serve(
         Some(port) => Some(port.bind().await?),
     };
     if cluster::has_twin(&settings).await {
-        let why =
-            "another node answers under this name; give each one its own, by --node or --host";
+        let why = "another running node already has this name; give each node a unique name with --node or --host";
         return Err(io(&settings.node)(std::io::Error::other(why)));
     }
     let taken = ports::yield_taken(&mut settings);
@@ -156,14 +155,14 @@ async fn serve(
     for role in &settings.off_by_engine {
         tracing::info!(
             role,
-            "off: its log keeps its entries, which an engine does not"
+            "role disabled: it retains log entries, which an external log store does not support"
         );
     }
     for (key, needs) in &settings.kept_local {
         tracing::info!(
             key,
             needs,
-            "stays on loopback, for nobody has to log in there"
+            "port stays on loopback because it has no authentication"
         );
     }
     let registers = Registers::default();
@@ -281,7 +280,8 @@ async fn serve(
         if let Some(logs) = &logs {
             logs.until_read().await;
         }
-        // One that waits for its log holds up no other.
+        // Start the roles concurrently, so that one that waits for its log does not block the
+        // others.
         let mut starting: JoinSet<Result<(), ServeError>> = JoinSet::new();
         for (place, start) in starts {
             let (roles, node) = (roles.clone(), own.clone());
@@ -292,12 +292,12 @@ async fn serve(
         }
         let all_started = async {
             while let Some(started) = starting.join_next().await {
-                started.map_err(|error| io("a role")(error.into()))??;
+                started.map_err(|error| io("starting a role")(error.into()))??;
             }
             Ok::<(), ServeError>(())
         };
         tokio::pin!(all_started);
-        // A node that waits to be added runs, too.
+        // A node that waits to be added to a cluster also counts as running.
         match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
             Ok(started) => {
                 started?;
@@ -311,7 +311,7 @@ async fn serve(
                 service_manager::tell("STATUS=ready");
             }
         }
-        // Nothing more to do but to wait for the end.
+        // Startup is complete. Wait for a signal or a failure.
         std::future::pending().await
     };
     tokio::select! {
@@ -321,8 +321,8 @@ async fn serve(
     }
     stopping.store(true, Relaxed);
     service_manager::tell("STOPPING=1");
-    tracing::info!(node = %node_name, "stopping: leadership is handed on");
-    // While its own port still takes them.
+    tracing::info!(node = %node_name, "shutting down: transferring leadership");
+    // Flush the node's own spans while its trace port still accepts them.
     let flush = || diwan_trace::Tracer::global().close(TRACES_WITHIN);
     let _ = tokio::task::spawn_blocking(flush).await;
     for running in roles.iter().filter_map(|role| role.running.get()) {
@@ -333,15 +333,16 @@ async fn serve(
     }
     tokio::select! {
         result = tokio::time::timeout(stop_within, node.stop()) => if result.is_err() {
-            tracing::warn!(?stop_within, "not everything that had begun was finished");
+            tracing::warn!(?stop_within, "shutdown timed out before all work in progress had finished");
         },
-        () = signals.next() => tracing::warn!("asked twice: stopped at once"),
+        () = signals.next() => tracing::warn!("received a second signal: stopping immediately"),
     }
     tracing::info!(node = %node_name, "stopped");
     Ok(())
 }
 
-/// The node's groups: its own store, and those of its roles.
+/// Returns the options of the node's Raft groups: one for its own key-value store, and one per log
+/// of its roles.
 fn groups(
     settings: &Settings,
     registers: Registers,
@@ -399,11 +400,11 @@ fn start_node(
     diwan_runtime::start(options, groups)
 }
 
-/// What asks a process to stop.
+/// Sources of shutdown requests.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Ends when standard input is closed, if that is to stop the process; it counts once.
+    /// Resolves when standard input is closed, if that should stop the process. It fires only once.
     lifeline: Option<oneshot::Receiver<()>>,
 }
 
@@ -431,7 +432,9 @@ impl Signals {
     }
 }
 
-/// A thread of its own: it is still reading when the process ends.
+/// Returns a receiver that resolves when standard input is closed.
+///
+/// The read runs on a dedicated thread, because it may still be blocked when the process exits.
 pub fn end_of_input() -> oneshot::Receiver<()> {
     let (end, ended) = oneshot::channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! The cluster's token and TLS, from the files that the configuration names.
+//! Loads the cluster token and the node's TLS configuration from the files named in the settings.
 
 use std::path::Path;
 
@@ -9,14 +9,14 @@ use super::settings::{Cluster, Settings, Tls};
 use crate::ConfigError;
 use diwan_role::secrets::secret;
 
-/// What proves that a node belongs to its cluster.
+/// Credentials with which a node authenticates to the other members of its cluster.
 #[derive(Debug, Default)]
 pub struct Security {
     pub token: Option<ClusterToken>,
     pub tls: Option<NodeTls>,
 }
 
-/// No token is longer.
+/// Maximum size of the cluster token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
 impl Security {
@@ -55,7 +55,7 @@ pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
             let missing = files.iter().find(|(_, path)| path.is_none());
             let name = missing.map_or("", |(name, _)| name);
             return Err(ConfigError(format!(
-                "tls.{name} is missing: certificate, key and ca are given together"
+                "tls.{name} is missing: tls.certificate, tls.key and tls.ca must be set together"
             )));
         }
     };

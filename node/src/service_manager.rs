@@ -1,10 +1,12 @@
-//! Tells systemd how the node does, if that has started it (`Type=notify`).
+//! Status notifications to systemd, for a service with `Type=notify`.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Sends lines such as `READY=1`. Nobody is told who did not ask, and one who does not listen holds nothing up.
+/// Sends lines such as `READY=1` to `$NOTIFY_SOCKET`, without blocking. Does nothing if the
+/// variable is not set.
+///
 /// Source: systemd/systemd:man/sd_notify.xml
 pub(crate) fn tell(lines: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
@@ -20,6 +22,6 @@ pub(crate) fn tell(lines: &str) {
         socket.send_to_addr(lines.as_bytes(), &address)
     });
     if let Err(error) = told {
-        tracing::warn!(%error, "the service manager at $NOTIFY_SOCKET was not told: {lines}");
+        tracing::warn!(%error, "failed to notify the service manager at $NOTIFY_SOCKET: {lines}");
     }
 }

@@ -1,4 +1,4 @@
-//! What somebody at a terminal is told about a node that has started.
+//! The start banner, which a node prints when its standard output is a terminal.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,14 +7,14 @@ use std::net::SocketAddr;
 use super::ports;
 use super::settings::Settings;
 
-/// Where everything is.
+/// Contents of the start banner.
 pub(crate) struct Summary {
-    /// Somebody reads it.
+    /// Whether to print the banner.
     is_wanted: bool,
     node: String,
     data: String,
     admin: SocketAddr,
-    /// Each with its key and who connects there.
+    /// Settings key, address and description of each port.
     ports: Vec<(String, SocketAddr, &'static str)>,
     kept_local: Vec<(String, String)>,
 }
@@ -27,19 +27,19 @@ impl Summary {
             data: settings.data.display().to_string(),
             admin: settings.admin,
             ports: Vec::from_iter(settings.console.iter().map(|port| {
-                let who = "people of other machines: the console, by https";
+                let who = "console and admin API (HTTPS)";
                 ("console.listen".to_owned(), port.at, who)
             })),
             kept_local: settings.kept_local.clone(),
         }
     }
 
-    /// The ports of the roles that the node is to have.
+    /// Adds the ports of the enabled roles.
     pub(crate) fn add_ports(&mut self, settings: &Settings) {
         self.ports.extend(ports::of_roles(settings));
     }
 
-    /// Prints it without the ports that were taken.
+    /// Prints the banner, omitting the ports in `taken`, which another process uses.
     pub(crate) fn print(&self, taken: &BTreeSet<&'static str>, is_ready: bool) {
         if self.is_wanted {
             // A closed standard output must not stop the node.
@@ -58,7 +58,8 @@ impl Summary {
             format!("Diwan {node} is ready.\n")
         } else {
             format!(
-                "Diwan {node} runs, and waits for the other members. If it is to join a cluster, say there: diwan cluster add {node}\n"
+                "Diwan {node} is running and waiting for the other members. To add it to an \
+                 existing cluster, run this on a member: diwan cluster add {node}\n"
             )
         };
         let _ = write!(text, "\n  data     {data}\n  console  http://{admin}/\n\n");
@@ -66,7 +67,7 @@ impl Summary {
             .ports
             .iter()
             .filter(|(key, ..)| !taken.contains(&**key));
-        let own = (node.clone(), "the other nodes of a cluster", "node");
+        let own = (node.clone(), "Raft and cluster traffic", "node");
         let others = listening.map(|(key, addr, who)| (addr.to_string(), *who, &**key));
         let rows: Vec<_> = std::iter::once(own).chain(others).collect();
         let width = |of: fn(&(String, &str, &str)) -> usize| rows.iter().map(of).max();
@@ -76,12 +77,12 @@ impl Summary {
             let _ = writeln!(text, "  {addr:<first$}  {who:<second$}  {key}");
         }
         if !self.kept_local.is_empty() {
-            text += "\nOnly this machine reaches these, for nobody has to log in there yet:\n";
+            text += "\nThese ports stay on loopback because they have no authentication:\n";
             for (key, guard) in &self.kept_local {
                 let _ = writeln!(text, "  {key} needs {guard}");
             }
         }
-        text += "\nCtrl-c stops it, and loses nothing. `diwan server --print-config` shows what can be changed.\n";
+        text += "\nPress Ctrl-C to stop; no data is lost. Run `diwan server --print-config` to list all settings.\n";
         text
     }
 }

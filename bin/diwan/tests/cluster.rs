@@ -19,7 +19,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     assert!(
         first
             .done(&["cluster", "status"])
-            .contains("no node may fail")
+            .contains("Healthy: single node")
     );
     first.until("PUT /meta/owner", "Ann");
     let join = |host: &str| Server::start(root.path(), host, &["--join"]);
@@ -46,7 +46,10 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     }
     std::thread::sleep(Duration::from_millis(500));
     let status = others[1].done(&["cluster", "status"]);
-    assert!(status.starts_with("one node may fail\n"), "{status}");
+    assert!(
+        status.starts_with("Healthy: tolerates 1 node failure\n"),
+        "{status}"
+    );
     let names = [
         "system", "tx", "saga", "registry", "config", "job", "quota", "mq",
     ];
@@ -73,27 +76,33 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     let began = Instant::now();
     loop {
         let status = first.done(&["cluster", "status"]);
-        if status.contains(&format!("{lost} does not answer")) {
-            assert!(status.starts_with("no node may fail now\n"), "{status}");
+        if status.contains(&format!("{lost} is unreachable")) {
+            assert!(
+                status.starts_with("Degraded: tolerates no node failure\n"),
+                "{status}"
+            );
             break;
         }
         assert!(began.elapsed() < WAIT_TIMEOUT, "{status}");
     }
     let (code, out, _) = first.diwan(&["cluster", "remove", &others[1].name()]);
-    assert!(code == 1 && out.contains("would be no majority"), "{out}");
+    assert!(
+        code == 1 && out.contains("would not form a majority"),
+        "{out}"
+    );
     assert!(first.done(&["audit", "/cluster/remove"]).contains(" 409 "));
     let fourth = join(&free_host());
     fourth.until("GET /livez", "");
     let (code, out, err) = first.diwan(&["cluster", "replace", "127.0.0.1:1", &fourth.name()]);
-    assert!(code == 1 && (out + &err).contains("is no member"));
+    assert!(code == 1 && (out + &err).contains("is not a member of the cluster"));
     let (_, _, why) = first.diwan(&["cluster", "replace", &lost, &lost]);
-    assert!(why.contains("does not replace itself"), "{why}");
+    assert!(why.contains("cannot replace itself"), "{why}");
     first.done(&["cluster", "replace", &lost, &fourth.name()]);
     fourth.until_ready();
     assert_eq!(fourth.until("GET /meta/owner", ""), "Ann");
     let status = first.done(&["cluster", "status"]);
     assert!(
-        status.starts_with("one node may fail\n") && !status.contains(&lost),
+        status.starts_with("Healthy: tolerates 1 node failure\n") && !status.contains(&lost),
         "{status}"
     );
     first.done(&["cluster", "remove", &fourth.name()]);
@@ -101,7 +110,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     let (code, out, _) = first.diwan(&["cluster", "add", &lost]);
     assert!(code == 1 && out.contains("not connected"), "{out}");
     let again = first.done(&["cluster", "remove", &fourth.name()]);
-    assert!(again.contains("is no member"), "{again}");
+    assert!(again.contains("is not a member of the cluster"), "{again}");
     let (code, _, why) = first.diwan(&["cluster", "add", "nobody"]);
     assert!(code == 2 && why.contains("invalid peer ID"), "{code} {why}");
 
@@ -109,11 +118,11 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     others[1].kill();
     let (began, missing) = (
         Instant::now(),
-        format!("{} does not answer", others[1].name()),
+        format!("{} is unreachable", others[1].name()),
     );
     loop {
         let status = first.done(&["cluster", "status"]);
-        if status.starts_with("not all groups work") {
+        if status.starts_with("Unavailable: some groups do not work") {
             assert!(status.contains(&missing), "{status}");
             break;
         }
@@ -133,7 +142,10 @@ fn a_second_node_of_one_name_does_not_start() {
     twin.args(["--node", &first.name(), "--lifeline", "--data"]);
     let (code, _, why) = said(twin.arg(root.path().join("twin")).output().unwrap());
     assert_eq!(code, 8, "{why}");
-    let refusal = format!("{}: another node answers under this name", first.name());
+    let refusal = format!(
+        "{}: another running node already has this name",
+        first.name()
+    );
     assert!(why.contains(&refusal), "{why}");
 }
 
@@ -194,10 +206,13 @@ fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
     loser.kill();
     let mut behind = start(&behind.data, &behind.host);
     let mut empty = start(&root.path().join("empty"), &loser.host);
-    empty.until_says("GET /readyz", "config: has 0 of");
-    let fetches = format!("{} fetches a snapshot", empty.name());
+    empty.until_says("GET /readyz", "config: catching up: received 0 of");
+    let fetches = format!("{} is fetching a snapshot", empty.name());
     let status = keeper.until_says("GET /cluster", &fetches);
-    assert!(status.contains("no node may fail now"), "{status}");
+    assert!(
+        status.contains("Degraded: tolerates no node failure"),
+        "{status}"
+    );
 
     keeper.kill();
     // After a restart, the empty node must still know that it has not caught up.

@@ -102,7 +102,7 @@ fn nothing_acknowledged_is_lost(
         nodes[0]
             .http("GET /cluster", "")
             .1
-            .contains("all nodes but one may fail")
+            .contains("Tolerates the failure of all nodes but one")
     );
     assert_eq!(
         nodes[0].http("POST /cluster/add?peer=127.0.0.1:1", "").0,

@@ -173,7 +173,7 @@ fn only_members_and_listed_addresses_use_the_port() {
     );
     let (code, output) = other.diwan(&twin);
     assert!(
-        code != 0 && output.contains("another node answers"),
+        code != 0 && output.contains("another running node already has this name"),
         "{output}"
     );
 }

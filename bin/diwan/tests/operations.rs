@@ -162,7 +162,7 @@ fn certificates_are_read_again_when_their_files_change() {
     fs::remove_file(format!("{certificates}/ca.key")).unwrap();
     let command = ["cert", "dev", &hosts[0], "--dir", &certificates];
     let (code, _, why) = said(diwan().args(command).output().unwrap());
-    assert!(code == 1 && why.contains("bring that back"), "{why}");
+    assert!(code == 1 && why.contains("restore the key"), "{why}");
 
     // Another authority: nobody believes the old certificates any more.
     fs::remove_file(format!("{certificates}/ca.pem")).unwrap();
@@ -217,7 +217,7 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
     };
     let (first, second) = (start(&host, &[]), start(&other, &["--join"]));
     first.until_ready();
-    second.until_logged("this certificate has ended", 1);
+    second.until_logged("certificate has expired", 1);
     let refused = |why: &str| {
         let (code, out, err) = first.diwan(&["cluster", "add", &second.name()]);
         assert_eq!(code, 1, "{out}{err}");
@@ -289,7 +289,7 @@ fn a_terminal_shows_where_everything_is() {
     let began = Instant::now();
     let said = loop {
         let said = fs::read_to_string(&shown).unwrap_or_default();
-        if said.contains("Ctrl-c") {
+        if said.contains("Ctrl-C") {
             break said;
         }
         assert!(began.elapsed() < WAIT_TIMEOUT, "{said}");

@@ -221,7 +221,7 @@ fn three_nodes_do_what_an_operator_asks() {
     let (code, logged) = stopped.end("-TERM");
     assert_eq!(code, Some(0), "{logged}");
     assert!(
-        logged.contains("leadership is handed on") && logged.contains("stopped"),
+        logged.contains("shutting down: transferring leadership") && logged.contains("stopped"),
         "{logged}"
     );
     let successor = leader(&nodes);
@@ -346,7 +346,7 @@ fn mistakes_of_an_operator_are_said() {
         (
             &["learners", "promote", "127.0.0.1:9"],
             1,
-            "127.0.0.1:9 is no learner of system; learners: none",
+            "127.0.0.1:9 is not a learner of system; learners: none",
         ),
         (&["remove-peer", &id], 1, "no voter"),
         (

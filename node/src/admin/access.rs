@@ -1,4 +1,4 @@
-//! Authorisation of the admin API, and the check that keeps foreign web pages off a port.
+//! Role-based authorisation of requests to the admin API.
 
 use axum::Extension;
 use axum::extract::{Query, Request};
@@ -25,8 +25,10 @@ const CLUSTER: [&str; 5] = [
     "/registry/v1/keys",
 ];
 
-/// Routes that a viewer with namespaces may read. They have no application data, or their handlers
-/// authorise each name. The same holds for the routes below `/config/v1/items/`.
+/// Routes that a viewer who is restricted to namespaces may read.
+///
+/// These routes either return no application data, or their handlers authorise each resource name.
+/// This also applies to the routes below `/config/v1/items/`.
 const NAMESPACED: [&str; 12] = [
     "/",
     "/cluster",

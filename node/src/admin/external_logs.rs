@@ -9,7 +9,9 @@ use diwan_external::{LogStatus, Logs};
 use super::{Admin, no_group, stopped};
 
 fn logs(admin: &Admin) -> Result<&Logs, ApiError> {
-    let missing = || ApiError::not_found("this node keeps its logs itself: see /raft");
+    let missing = || {
+        ApiError::not_found("this node does not use an external log store; see /raft for its logs")
+    };
     admin.logs.as_ref().ok_or_else(missing)
 }
 

@@ -1,4 +1,4 @@
-//! Liveness, readiness and metrics. The probe port also serves them.
+//! Liveness, readiness and metrics routes, which are also served on the probe port.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -39,7 +39,8 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     }
     let later = admin.roles.iter().filter(|role| role.role.came_later);
     let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
-    // During a rolling upgrade, older nodes do not have such a log, so it has no leader yet.
+    // During a rolling upgrade, older nodes lack the logs of roles that were added in a later
+    // release. Such a log has no leader yet, and must not make this node unready.
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
         let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
@@ -77,7 +78,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         match &log.status.owner {
             None => waiting.push(format!("{}: the log has no owner", log.name)),
             Some(owner) if *owner == id && !log.leading => waiting.push(format!(
-                "{}: its new owner reads what was appended before",
+                "{}: the new owner is still replaying the log",
                 log.name
             )),
             Some(_) => {}
@@ -95,27 +96,33 @@ fn unready(node: &PeerId, group: &GroupMetrics) -> Option<String> {
     let status = &group.status;
     if !status.configuration.contains(node) {
         return Some(
-            "not a member yet: add it with `diwan cluster add`, or to this group alone with `diwan raft add-peer` or `learners add`".to_owned(),
+            "this node is not a member yet; add it with `diwan cluster add`, or to this group \
+             only with `diwan raft add-peer` or `diwan raft learners add`"
+                .to_owned(),
         );
     }
     if let Some(index) = status.contradicted_at {
         return Some(format!(
-            "entry {index}, which is committed here, is another one for the group's leader: this node has the log of another group; remove \
-             it with `diwan raft remove-peer`, and let it join with an empty data directory and --join"
+            "committed entry {index} differs from the leader's entry, so this node has the \
+             log of another group; remove the node with `diwan raft remove-peer`, then \
+             restart it with an empty data directory and --join"
         ));
     }
     match &status.leader {
         None => Some("no leader is known".to_owned()),
         Some(leader) if leader == node && !group.leading => {
-            Some("the new leader applies what was proposed before".to_owned())
+            Some("the new leader is still applying entries from earlier terms".to_owned())
         }
         Some(_) if status.applied < status.committed => Some(format!(
             "applied {} of {} committed entries",
             status.applied, status.committed
         )),
-        Some(_) => status
-            .catching_up_to
-            .map(|committed| format!("has {} of {committed} committed entries", status.last.index)),
+        Some(_) => status.catching_up_to.map(|committed| {
+            format!(
+                "catching up: received {} of {committed} committed entries",
+                status.last.index
+            )
+        }),
     }
 }
 
@@ -141,7 +148,7 @@ pub(crate) async fn prometheus(
         metrics::engine::read(&logs, &readings);
     }
     if let Some(left) = admin.certificate.days_left() {
-        let help = "Days until the node's certificate ends";
+        let help = "Days until the node's certificate expires";
         let days = (left * 100.0).round() / 100.0;
         readings.add("diwan_certificate_days_left", help, &[], days);
     }

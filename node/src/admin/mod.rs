@@ -1,4 +1,4 @@
-//! The admin API: its state, its routes, and the forwarding to the routes of roles.
+//! The admin API: shared state, the node's own routes, and forwarding to the routes of roles.
 
 mod access;
 mod external_logs;
@@ -37,12 +37,12 @@ use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, limits};
 use access::authorize;
 
-/// The state that the handlers share.
+/// State shared by the handlers of the admin API.
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub(crate) node: NodeHandle,
     pub(crate) cluster: Arc<dyn Cluster>,
-    /// The group of the node's own store.
+    /// Name of the Raft group that replicates the `/meta` key-value store.
     pub(crate) meta_group: String,
     pub(crate) registers: Registers,
     /// The logs in etcd or PostgreSQL, if the node uses them.
@@ -61,9 +61,9 @@ pub(crate) struct Admin {
 /// A role's state for the admin API.
 pub(crate) struct Role {
     role: &'static RoleDescriptor,
-    /// The logs that its routes read. It is `None` if the role is off.
+    /// Logs that the role's routes read, or `None` if the role is disabled.
     reads: Option<Vec<&'static str>>,
-    /// It is set when the role has started.
+    /// The running role. Set once the role has started.
     pub(crate) running: OnceLock<Box<dyn Running>>,
 }
 
@@ -77,15 +77,14 @@ impl Role {
     }
 }
 
-const ROUTES: &str = "\
-GET  /livez                       200 while the node works
-GET  /readyz                      200 while every group here has a leader and this member knows it
-GET  /status                      the health of this node and its roles
-GET  /metrics                     Prometheus text
-GET  /openapi.json                this API as an OpenAPI document
-GET  /raft                        the groups of this node
-GET  /raft/GROUP                  one group as this member sees it
-GET  /raft/GROUP/peers            its members; ?alive=true: those that answer
+const ROUTES: &str = "GET  /livez                       liveness: 200 unless the node has failed
+GET  /readyz                      readiness: 200 if every group has a leader and this node has caught up
+GET  /status                      health of this node and its roles
+GET  /metrics                     metrics in Prometheus text format
+GET  /openapi.json                OpenAPI document of this API
+GET  /raft                        list the Raft groups of this node
+GET  /raft/GROUP                  status of a group on this node
+GET  /raft/GROUP/peers            list the members; ?alive=true: only reachable members
 POST /raft/GROUP/add-peer         ?peer=IP:PORT
 POST /raft/GROUP/remove-peer      ?peer=IP:PORT
 POST /raft/GROUP/change-peers     ?peers=IP:PORT,..
@@ -93,19 +92,19 @@ POST /raft/GROUP/reset-peers      ?peers=IP:PORT,..&accept_loss=yes
 POST /raft/GROUP/transfer-leader  [?peer=IP:PORT]
 POST /raft/GROUP/snapshot
 POST /raft/GROUP/add-learners     ?peers=IP:PORT,..  (also remove-learners, reset-learners)
-POST /raft/GROUP/promote          ?peer=IP:PORT: a learner becomes a voter
-GET  /cluster                     all groups at once: who leads, who answers, how many may fail
-POST /cluster/add                 ?peer=IP:PORT, to all groups; /cluster/remove; /cluster/replace ?peer=OLD&with=NEW
+POST /raft/GROUP/promote          ?peer=IP:PORT: promote a learner to voter
+GET  /cluster                     cluster status: leaders, reachable nodes and fault tolerance
+POST /cluster/add                 ?peer=IP:PORT: add a node to all groups; /cluster/remove; /cluster/replace ?peer=OLD&with=NEW
 POST /cluster/recover             ?accept_loss=yes: continue with the nodes that share this node's data
-GET  /clock                       the time that this node uses, and the clocks of all nodes
+GET  /clock                       the time that this node uses, and the clock offsets of all nodes
 POST /clock/confirm               accept a jump of this node's clock; /clock/repair: discard future times in the logs
-GET  /backup                      a backup of this node as a stream; ?traces=true
-GET  /audit                       who changed what here; ?limit=&contains=
+GET  /backup                      stream a backup of this node; ?traces=true includes traces
+GET  /audit                       audit log of this node; ?limit=&contains=
 GET  /security/v1/ports           each open port with its authentication, encryption and allow list
-GET  /watch                       ?path=/cluster&path=..: the answers to these as events, again whenever they change
-GET  /log                         the logs that an engine keeps for this node
-POST /log/NAME/snapshot           a snapshot of one of them, at its owner
-GET  /meta/KEY, PUT /meta/KEY     the cluster's own small store
+GET  /watch                       ?path=/cluster&path=..: stream the responses of these routes as events when they change
+GET  /log                         list the logs in the external log store
+POST /log/NAME/snapshot           request a snapshot of a log; send it to the log's owner
+GET  /meta/KEY, PUT /meta/KEY     read or write the cluster's small key-value store
 ";
 
 /// Serves the loopback port until the process ends.
@@ -193,19 +192,24 @@ pub(crate) fn stopped() -> ApiError {
 }
 
 fn no_group(name: &str) -> ApiError {
-    ApiError::not_found(format!("there is no group {name} here"))
+    ApiError::not_found(format!("Raft group {name} does not exist on this node"))
 }
 
 async fn no_route(request: Request) -> ApiError {
     let path = request.uri().path();
     ApiError::not_found(format!(
-        "there is no route {path}; /openapi.json lists the routes"
+        "unknown route {path}; /openapi.json lists the routes"
     ))
 }
 
 /// Passes a request to the routes of a role.
 async fn forward(role: &Role, request: Request) -> Result<Response, ApiError> {
-    let off = || ApiError::unavailable(format!("this node is not {}, or not yet", role.role.title));
+    let off = || {
+        ApiError::unavailable(format!(
+            "the {} is disabled or still starting",
+            role.role.title
+        ))
+    };
     let Ok(response) = role
         .running
         .get()
@@ -243,15 +247,20 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
     let conflict = |why| ApiError::new(ErrorCode::Conflict, why);
     if let Some(logs) = &admin.logs {
         return Err(conflict(format!(
-            "the logs are in {}: a node is added by starting it, and removed by stopping it",
+            "the logs are in {}, so membership changes do not apply: add a node by starting \
+             it, and remove it by stopping it",
             logs.engine
         )));
     }
     let (change, query) = (call.path("change"), call.query::<MembershipQuery>()?);
-    tracing::info!(change, ?query, "requested by an operator over HTTP");
+    tracing::info!(
+        change,
+        ?query,
+        "cluster membership change requested through the admin API"
+    );
     let result = if change == "recover" {
         if query.accept_loss.as_deref() != Some("yes") {
-            let why = "recover discards what only the other nodes hold: add ?accept_loss=yes";
+            let why = "recovery discards data that only the other nodes have; add ?accept_loss=yes to confirm";
             return Err(ApiError::invalid(why));
         }
         conflict::recover(&admin.node)

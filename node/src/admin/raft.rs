@@ -1,4 +1,4 @@
-//! Routes below `/raft`: the status and members of single groups.
+//! Routes below `/raft`: status and membership of individual Raft groups.
 
 use std::collections::BTreeMap;
 
@@ -97,12 +97,16 @@ pub(super) async fn peers(admin: Admin, call: Call) -> Result<Response, ApiError
 }
 
 pub(super) async fn operate(admin: Admin, call: Call) -> Result<Response, ApiError> {
-    // A map, because an operation rejects the parameters that it does not know.
+    // The query is parsed into a map so that an operation can reject unknown parameters.
     let mut parameters: BTreeMap<String, String> = call.query()?;
     let (group, member) = (call.path("group"), parameters.remove("at"));
     let operation =
         Operation::parse(call.path("operation"), &parameters).map_err(ApiError::invalid)?;
-    tracing::info!(group, ?operation, "requested by an operator over HTTP");
+    tracing::info!(
+        group,
+        ?operation,
+        "Raft operation requested through the admin API"
+    );
     let Some(member) = member else {
         return execute(&admin, group, operation).await;
     };

@@ -33,7 +33,7 @@ pub(super) async fn write(admin: Admin, call: Call) -> Result<Response, ApiError
             why.to_string(),
             "unknown",
         ),
-        // The log guarantees that the other failures are never applied.
+        // The log guarantees that a proposal that failed with any other error is never applied.
         Err(why) => {
             let status = match why {
                 ProposalError::NotLeader { .. } => StatusCode::MISDIRECTED_REQUEST,

@@ -1,4 +1,5 @@
-//! Two clusters under the same node names, and recovery from the loss of a majority.
+//! Detection of two clusters that use the same node names, and recovery from the loss of a
+//! majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,8 +41,9 @@ impl History {
     }
 }
 
-/// Whether a group cannot work because of another cluster. An older cluster that still has a leader
-/// keeps working.
+/// Returns whether a conflict with another cluster has stopped a group.
+///
+/// An older cluster that still has a leader keeps working.
 pub(crate) fn is_stopped(status: &Status) -> bool {
     status.displaced_by.is_some() || !status.foreign_members.is_empty() && status.leader.is_none()
 }
@@ -51,8 +53,10 @@ fn describe(id: ClusterId) -> String {
     format!("cluster {id} (created {created:.0})")
 }
 
-/// Explains a conflict between two clusters and how to resolve it. Empty if there is none.
-/// `system` is the group whose ID is the cluster's.
+/// Returns lines that explain a conflict between two clusters and how to resolve it, or no lines if
+/// there is no conflict.
+///
+/// `system` names the group whose ID identifies the cluster.
 pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> Vec<String> {
     let other_id = |status: &Status| {
         let reported = status.foreign_members.first().map(|(_, id)| *id);
@@ -127,7 +131,7 @@ pub(crate) async fn recover(node: &NodeHandle) -> Option<MembershipResult> {
     let responses = probe_all(node, &voters).await;
     let history_at = |voter: &PeerId, group: &str| {
         let response = responses.get(&voter.to_string())?.as_ref().ok()?;
-        // An earlier release reports no histories.
+        // Nodes that run an earlier release do not report histories.
         Some(response.histories.get(group).cloned())
     };
     let (mut rows, mut left_out) = (Vec::new(), BTreeSet::new());
@@ -143,7 +147,10 @@ pub(crate) async fn recover(node: &NodeHandle) -> Option<MembershipResult> {
         let result = if works {
             Ok(false)
         } else if !own.has_entries || survivors.is_empty() {
-            Err("this node has no data of the group; run the command on a node that has".to_owned())
+            Err(
+                "this node has no data for the group; run the command on a node that does"
+                    .to_owned(),
+            )
         } else {
             left_out.extend(lost.iter().map(PeerId::to_string));
             reset(node, name, &survivors).await.map(|()| true)

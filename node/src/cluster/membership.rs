@@ -12,10 +12,10 @@ use super::{
 };
 use crate::raft_operation::Operation;
 
-/// Maximum wait for a group that has no leader or is busy with another change.
+/// Maximum time to wait for a group that has no leader or is busy with another change.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Default wait for a new node that is still starting.
+/// Default time to wait for a new node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A change to the members of all groups.
@@ -43,11 +43,13 @@ impl Change {
             "add" => Ok(Self::Add(peer("peer")?)),
             "remove" => Ok(Self::Remove(peer("peer")?)),
             "replace" if peer("peer")? == peer("with")? => Err(
-                "a node does not replace itself: remove it, start it with an empty directory and --join, and add it".to_owned(),
+                "a node cannot replace itself; remove it, restart it with an empty data \
+                 directory and --join, then add it again"
+                    .to_owned(),
             ),
             "replace" => Ok(Self::Replace(peer("peer")?, peer("with")?)),
             other => Err(format!(
-                "there is no {other}; there are add, remove, replace and recover"
+                "unknown operation {other}; expected add, remove, replace or recover"
             )),
         }
     }
@@ -76,8 +78,9 @@ impl Change {
     }
 }
 
-/// Waits until a node accepts connections, or until `wait_ms` has passed. A node that never starts
-/// is reported by the change of each group.
+/// Waits until a node accepts connections, or until `wait_ms` has passed.
+///
+/// A timeout is not an error here, because the subsequent change of each group reports it.
 async fn wait_for_start(peer: &PeerId, wait_ms: Option<u64>) {
     let address = (peer.host().trim_matches(['[', ']']), peer.port());
     let connected = async {
@@ -113,7 +116,7 @@ pub(crate) async fn apply(
     {
         wait_for_start(new, wait_ms).await;
     }
-    // Leaders take a moment to notice who has gone.
+    // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
     let said = probe(node, members, ASK_TIMEOUT).await.into_iter();
     let gone: Vec<String> = said
@@ -124,7 +127,7 @@ pub(crate) async fn apply(
         let result = match change {
             // A mistyped name would add the new node without removing the lost one.
             Change::Replace(old, new) if !votes(old) && !votes(new) => {
-                Err(format!("{old} is no member"))
+                Err(format!("{old} is not a member of the cluster"))
             }
             _ => change_group(node, group, change, &gone).await,
         };
@@ -138,9 +141,12 @@ pub(crate) async fn apply(
         });
     }
     let note = match change {
-        Change::Remove(peer) if !votes(peer) => Some(format!("{peer} is no member")),
+        Change::Remove(peer) if !votes(peer) => {
+            Some(format!("{peer} is not a member of the cluster"))
+        }
         _ if !unknown.is_empty() => Some(format!(
-            "left out, for this node has no part in them: {}; repeat it at one that has",
+            "skipped groups that this node is not a member of: {}; repeat the command on a \
+             member of those groups",
             unknown.join(", ")
         )),
         _ => None,
@@ -176,7 +182,8 @@ async fn change_group(
     let answering = staying.iter().filter(|answers| **answers).count();
     if !staying.is_empty() && may_fail(staying.len(), answering).is_none() {
         return Err(
-            "those who answer would be no majority: first remove or replace who does not"
+            "the reachable members would not form a majority after this change; remove or \
+             replace the unreachable members first"
                 .to_owned(),
         );
     }
@@ -190,11 +197,11 @@ async fn change_group(
         )),
         (Err(why), Some(new)) => {
             let said = probe(node, [&new.to_string()], PROBE_TIMEOUT).await;
-            // An earlier release reports no groups at all.
+            // Nodes that run an earlier release do not report their groups.
             let reason = said.into_values().find_map(|report| match report {
                 Ok(it) if it.histories.is_empty() || it.histories.contains_key(group) => None,
                 Ok(_) => Some(format!(
-                    "the role of this group is off on {new}; see `diwan status` there"
+                    "the role that uses this group is disabled on {new}; run `diwan status` on that node"
                 )),
                 Err(why) => Some(why),
             });

@@ -1,5 +1,6 @@
-//! Requests between nodes about their groups. Any node can serve an operator, because it forwards
-//! each request to the group's leader.
+//! Node-to-node requests about Raft groups.
+//!
+//! Any node can serve an operator, because it forwards each request to the group's leader.
 
 pub(crate) mod conflict;
 mod membership;
@@ -28,24 +29,25 @@ use crate::settings::Settings;
 pub(crate) use membership::{Change, apply};
 pub(crate) use status::{status, status_in_engine};
 
-/// The class of these requests.
+/// RPC class name of cluster requests between nodes.
 const CLASS: &str = "diwan.Cluster";
-/// A new member has to catch up within it.
+/// Timeout of a membership change, including the time that a new member needs to catch up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
-/// A status does not wait longer for a node's word on itself.
+/// Maximum time that a status request waits for each node's report.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const NO_LEADER: &str = "no leader is known";
-/// The message of a node that has no working group.
-const NO_MEMBER: &str = "this node is in no cluster that works: it has not been added yet, or most of the members do not answer";
+/// Error message for a node that has no working group.
+const NO_MEMBER: &str = "this node is not in a working cluster: it has not been added yet, or a majority of the \
+     members is unreachable";
 
 /// A request to a group's leader, or to a node about itself.
 #[derive(Default, Serialize, Deserialize)]
 struct LeaderRequest {
-    /// Empty for how the node itself does.
+    /// Name of the group, or empty to request the node's own report.
     group: String,
-    /// One of [`Operation`]'s names with its parameters; the group's status if there is none.
+    /// Name and parameters of an [`Operation`], or `None` to request the group's status.
     operation: Option<(String, BTreeMap<String, String>)>,
 }
 
@@ -69,7 +71,7 @@ impl LeaderRequest {
 /// The response to a [`LeaderRequest`].
 #[derive(Serialize, Deserialize)]
 struct LeaderResponse {
-    /// Zero if all is well.
+    /// JRaft error code, or 0 on success.
     code: i32,
     answer: Value,
 }
@@ -118,9 +120,12 @@ pub(crate) fn serve(node: &NodeHandle) {
     node.serve(CLASS, Arc::new(handler));
 }
 
-/// Whether this node's name leads to another one that has it. Both would vote as one member, and one term could have two leaders.
+/// Returns whether another running node with the same name is reachable at this node's address.
+///
+/// Both nodes would vote as one member, so a term could have two leaders.
 pub(crate) async fn has_twin(settings: &Settings) -> bool {
-    // A node that listens at its name, or finds its port taken, is refused by the system.
+    // No check is needed if the node listens on its advertised address or its port is in use: a
+    // duplicate then fails to bind.
     if settings
         .listen
         .is_none_or(|at| TcpListener::bind(at).is_err())
@@ -129,7 +134,8 @@ pub(crate) async fn has_twin(settings: &Settings) -> bool {
     }
     let (node, security) = (&settings.node, &settings.security);
     let name = async {
-        // Usually nothing listens there, and the client would log a warning.
+        // Try a plain TCP connection first. Usually nothing listens there, and the RPC client would
+        // log a warning.
         let host = node.host().trim_matches(['[', ']']);
         TcpStream::connect((host, node.port())).await.ok()?;
         let client = CliClient::new(ASK_TIMEOUT, security.token.clone(), security.tls.as_ref());
@@ -240,10 +246,10 @@ async fn once(
     let leader = node.ask(move |node| node.status(&name)?.leader).await;
     let leader = leader.flatten().ok_or(NO_LEADER)?;
     let said = at(node, &leader, question, timeout).await;
-    said.map_err(|why| format!("its leader {leader}: {why}"))
+    said.map_err(|why| format!("leader {leader}: {why}"))
 }
 
-/// How nodes do, or why they do not answer; all are asked at once.
+/// Queries the nodes concurrently, and returns each node's report or error.
 pub(crate) async fn probe<'n>(
     node: &NodeHandle,
     names: impl IntoIterator<Item = &'n String>,
@@ -301,7 +307,7 @@ pub(crate) async fn forward(
     Err((ErrorCode::of(code), why.to_owned()))
 }
 
-/// Asks a node, which may be this one.
+/// Sends a request to a node, which may be this node.
 async fn at(
     node: &NodeHandle,
     peer: &PeerId,
@@ -322,7 +328,8 @@ async fn at(
     told.await.map_err(|_| "the node has stopped".to_owned())
 }
 
-/// The groups whose voters this node knows, with those; and the names of the others.
+/// Returns the groups whose voters this node knows, each with its voters, and the names of the
+/// remaining groups.
 async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) {
     let metrics = node.ask(|node| node.metrics()).await;
     let (mut known, mut unknown) = (Vec::new(), Vec::new());
@@ -335,7 +342,7 @@ async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) 
     (known, unknown)
 }
 
-/// How many of these voters may still fail; None if they are no majority any more.
+/// Returns how many more voters can fail, or `None` if the live voters are not a majority.
 fn may_fail(voters: usize, alive: usize) -> Option<usize> {
     alive.checked_sub(voters / 2 + 1)
 }

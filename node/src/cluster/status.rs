@@ -15,12 +15,13 @@ use super::{
 /// A member's state, combined from the reports of all leaders.
 #[derive(Default)]
 struct Member {
-    /// It is `None` until a leader or the member itself has reported.
+    /// Whether the member is reachable. `None` until a leader or the member itself has reported.
     is_alive: Option<bool>,
     leads: Vec<String>,
     behind: u64,
     silent_ms: u64,
-    /// It fetches a snapshot, or its disk is full.
+    /// Whether the member cannot acknowledge entries, because it is fetching a snapshot or its disk
+    /// is full.
     acknowledges_nothing: bool,
 }
 
@@ -39,7 +40,8 @@ async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<Group
     said
 }
 
-/// Asks members how they do, but for those that a leader has given up. What is wrong with them.
+/// Probes the members and returns their problems. Members that a leader reports as unreachable are
+/// not probed.
 async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Member>) -> Vec<String> {
     let asked = members
         .iter()
@@ -49,44 +51,53 @@ async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Membe
     let mut troubles = Vec::new();
     for (name, member) in members {
         let said = said.get(name).and_then(|said| said.as_ref().ok());
-        // All nodes report a log that holds a future time.
+        // Every node reports a log with a future timestamp, so remove duplicates.
         for problem in said.map_or(Vec::new(), |said| said.clock_problems.clone()) {
             if !troubles.contains(&problem) {
                 troubles.push(problem);
             }
         }
         if !*member.is_alive.get_or_insert(said.is_some()) {
-            troubles.push(format!("{name} does not answer"));
+            troubles.push(format!("{name} is unreachable"));
         } else if said.is_some_and(|said| said.disk_full) {
             member.acknowledges_nothing = true;
             troubles.push(format!(
-                "{name} has a full disk: make room, and it goes on by itself"
+                "{name} has a full disk; free some space, and the node resumes automatically"
             ));
         } else if member.acknowledges_nothing {
-            troubles.push(format!("{name} fetches a snapshot: wait until it is ready"));
+            troubles.push(format!(
+                "{name} is fetching a snapshot; wait until it is ready"
+            ));
         }
     }
     troubles
 }
 
-/// `least`: how many members may fail in the group that bears the fewest.
+/// Returns the one-line summary of the cluster's health.
+///
+/// `least` is the lowest fault tolerance of any group, or `None` if this node has no group.
 fn verdict(least: Option<usize>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
     let all_answer = members.values().all(|it| it.is_alive == Some(true));
+    let all_acknowledge = members.values().all(|it| !it.acknowledges_nothing);
     match least {
         None => NO_MEMBER,
         _ if !all_work && all_answer => {
-            "not all groups work, though all nodes answer: one with an empty directory does not vote, nor does a role that is turned off"
+            "Unavailable: some groups do not work although all nodes are reachable. A node \
+             cannot vote if its data directory is empty or the group's role is disabled on it"
         }
-        _ if !all_work => "not all groups work: a majority of their members has to answer",
-        Some(0) if members.len() <= 1 => "no node may fail: this is the only one; add two",
-        Some(0) => "no node may fail now",
-        Some(1) => "one node may fail",
-        Some(more) => return format!("{more} nodes may fail"),
+        _ if !all_work => "Unavailable: some groups do not work because a majority of their members is unreachable",
+        Some(0) if members.len() <= 1 => "Healthy: single node. Use three nodes for fault tolerance",
+        Some(0) if members.len() == 2 && all_answer && all_acknowledge => {
+            "Healthy: two nodes. Use three nodes for fault tolerance"
+        }
+        Some(0) => "Degraded: tolerates no node failure",
+        Some(1) => "Healthy: tolerates 1 node failure",
+        Some(more) => return format!("Healthy: tolerates {more} node failures"),
     }
     .to_owned()
 }
 
-/// All groups at once, and how many nodes may fail.
+/// Returns the status of all groups and the cluster's fault tolerance.
 pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStatus {
     let (mut rows, mut troubles) = (Vec::new(), Vec::new());
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
@@ -134,14 +145,15 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
     }
     let all_work = troubles.is_empty();
     if !all_work {
-        // What other leaders have said is as old as the wait for the missing ones.
+        // The other leaders' reports aged while this node waited for the missing leaders, so probe
+        // the members again.
         for member in members.values_mut() {
             member.is_alive.take_if(|is_alive| *is_alive);
         }
     }
     if memberships.len() > 1 {
         troubles.push(
-            "the groups have different members: repeat `diwan cluster add` or `remove`".to_owned(),
+            "the groups have different members; repeat the last `diwan cluster add` or `diwan cluster remove`".to_owned(),
         );
     }
     troubles.extend(member_troubles(node, &mut members).await);
@@ -162,8 +174,8 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
         let system = own.groups.iter().find(|group| group.name == system_group);
         cluster_id = system.and_then(|group| group.status.cluster_id);
         if own.groups.iter().any(|it| conflict::is_stopped(&it.status)) {
-            verdict = "stopped: two clusters are in conflict".to_owned();
-            // That each group has no leader is only a consequence.
+            verdict = "Stopped: two clusters are in conflict".to_owned();
+            // The missing leaders are only a consequence of the conflict.
             troubles.retain(|trouble| !trouble.ends_with(NO_LEADER));
         }
         troubles.splice(..0, conflict::explain(&own.id, &own.groups, system_group));
@@ -185,14 +197,14 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
     }
 }
 
-/// Returns the status of a cluster with external logs. It has no voters, so only the owners of logs
-/// are listed.
+/// Returns the status of a cluster that uses an external log store. Such a cluster has no voters,
+/// so only the owners of logs are listed.
 pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatus {
     let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
     for log in logs {
         match &log.status.owner {
             Some(owner) => owners.entry(owner).or_default().push(log.name.clone()),
-            None => troubles.push(format!("{}: no node owns it", log.name)),
+            None => troubles.push(format!("{}: the log has no owner", log.name)),
         }
     }
     let may_fail = owners.len().saturating_sub(1);
@@ -209,7 +221,7 @@ pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatu
         ..ClusterGroup::default()
     });
     ClusterStatus {
-        verdict: format!("all nodes but one may fail: the logs are in {engine}"),
+        verdict: format!("Tolerates the failure of all nodes but one: the logs are in {engine}"),
         cluster_id: None,
         may_fail,
         troubles,

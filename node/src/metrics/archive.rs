@@ -1,21 +1,21 @@
-//! The archives' metrics.
+//! Metrics of the archives of finished transactions and sagas.
 
 use diwan_archive::Status;
 use diwan_metrics::Readings;
 
-/// Each archive with its log's name.
+/// Adds the metrics of each archive, labelled with the name of its log.
 pub(crate) fn read(archives: &[(&'static str, Status)], readings: &Readings) {
     for (log, status) in archives {
         for (name, help, value) in [
-            ("entries", "What has ended and is kept", status.entries),
+            ("entries", "Finished records in the archive", status.entries),
             (
                 "written_total",
-                "Written down, some of it again after a restart",
+                "Records written to the archive, including records written again after a restart",
                 status.written,
             ),
             (
                 "lost_total",
-                "Not written down: too much ended at once, or the disk refused",
+                "Records dropped because the archive could not keep up or a disk write failed",
                 status.lost,
             ),
         ] {

@@ -1,34 +1,34 @@
-//! Metrics of logs that an engine keeps.
+//! Metrics of the logs in an external log store.
 
 use diwan_external::LogStatus;
 use diwan_metrics::Readings;
 
-/// A family with one sample for each log: name, help, value.
+/// A metric family with one sample per log: name, help text and value function.
 type PerLog = (&'static str, &'static str, fn(&LogStatus) -> u64);
 
 const PER_LOG: &[PerLog] = &[
-    ("term", "The owner's term", |log| log.status.term),
+    ("term", "Term of the log's owner", |log| log.status.term),
     (
         "leading",
-        "1 if this node owns the log and has applied everything appended before",
+        "1 if this node owns the log and has applied all earlier blocks",
         |log| log.leading.into(),
     ),
-    ("owned", "1 if a node is known to own it", |log| {
+    ("owned", "1 if the log has a known owner", |log| {
         log.status.owner.is_some().into()
     }),
     (
         "next_block",
-        "Number of the engine's next block, as far as known",
+        "Number of the next block in the external log store, as last seen by this node",
         |log| log.status.next,
     ),
     (
         "lag_blocks",
-        "Blocks that are known and not applied here",
+        "Known blocks that this node has not applied yet",
         |log| log.status.next.saturating_sub(log.status.position.next),
     ),
     (
         "applied_index",
-        "Index of the last command applied here",
+        "Index of the last command applied on this node",
         |log| log.status.position.index,
     ),
     ("snapshot_bytes", "Bytes of the log's snapshot", |log| {
@@ -41,31 +41,33 @@ const PER_LOG: &[PerLog] = &[
     ),
     (
         "waiting_commands",
-        "Commands that wait to be appended",
+        "Commands waiting to be appended",
         |log| log.status.waiting.0 as u64,
     ),
     (
         "no_space",
-        "1 if the engine had no space when a block was last to be appended",
+        "1 if the last append failed because the external log store was full",
         |log| log.status.no_space.into(),
     ),
-    ("version", "Version of the log's commands", |log| {
-        log.versions.log.into()
-    }),
+    (
+        "version",
+        "Command format version that the log uses",
+        |log| log.versions.log.into(),
+    ),
     (
         "program_version",
-        "Newest version of them that this program carries out",
+        "Highest command format version that this binary supports",
         |log| log.versions.program.into(),
     ),
-    ("blocks_total", "Blocks applied here", |log| {
+    ("blocks_total", "Blocks applied on this node", |log| {
         log.counts.applied.0
     }),
-    ("commands_total", "Commands applied here", |log| {
+    ("commands_total", "Commands applied on this node", |log| {
         log.counts.applied.1
     }),
     (
         "command_bytes_total",
-        "Bytes of commands applied here",
+        "Bytes of commands applied on this node",
         |log| log.counts.applied.2,
     ),
     (
@@ -73,30 +75,32 @@ const PER_LOG: &[PerLog] = &[
         "Blocks that this node appended",
         |log| log.counts.appended,
     ),
-    ("requests_total", "Requests to the engine", |log| {
-        log.counts.requests.0
-    }),
+    (
+        "requests_total",
+        "Requests to the external log store",
+        |log| log.counts.requests.0,
+    ),
     (
         "requests_failed_total",
-        "Requests to the engine that brought no reply, or that it failed to carry out",
+        "Requests to the external log store that failed or got no response",
         |log| log.counts.requests.1,
     ),
-    (
-        "proposals_refused_total",
-        "Proposals that were not taken",
-        |log| log.counts.refused,
-    ),
-    (
-        "leaderships_total",
-        "Times this node began to lead",
-        |log| log.counts.leaderships,
-    ),
-    ("snapshots_taken_total", "Snapshots frozen here", |log| {
-        log.counts.snapshots.0
+    ("proposals_refused_total", "Rejected proposals", |log| {
+        log.counts.refused
     }),
     (
+        "leaderships_total",
+        "Times this node became the log's owner",
+        |log| log.counts.leaderships,
+    ),
+    (
+        "snapshots_taken_total",
+        "Snapshots taken on this node",
+        |log| log.counts.snapshots.0,
+    ),
+    (
         "snapshots_restored_total",
-        "Snapshots restored here",
+        "Snapshots restored on this node",
         |log| log.counts.snapshots.1,
     ),
 ];

@@ -44,7 +44,8 @@ impl Client {
             return serde_json::from_slice(&body).map_err(|error| failed(error.to_string()));
         }
         let ErrorBody { error } = serde_json::from_slice(&body).unwrap_or_default();
-        // The code was used or has expired. Every other error is a matter for the operator.
+        // The authorization code was already used or has expired. Any other error needs the
+        // operator's attention.
         if error == "invalid_grant" {
             return Err(LoginError::denied(&error));
         }

@@ -1,4 +1,4 @@
-//! The reasons why a login fails.
+//! Errors of an OpenID Connect login.
 
 use std::net::SocketAddr;
 
@@ -26,7 +26,8 @@ pub(crate) enum LoginError {
 }
 
 impl LoginError {
-    /// Reports an OAuth error code, of which only plain characters are kept.
+    /// Creates a `Denied` error from an OAuth error code, keeping only letters, digits and
+    /// underscores.
     pub(crate) fn denied(code: &str) -> Self {
         let plain = code
             .chars()
@@ -52,7 +53,8 @@ impl LoginError {
         FAILURES.add(1);
         tracing::warn!(%remote, reason = self.to_string(), "failed OpenID Connect login");
         match self {
-            // The details name internal hosts, and the user has not logged in.
+            // Hide the details: they contain internal host names, and the user is not
+            // authenticated.
             Self::Provider(_) => {
                 "the identity provider is unavailable or misconfigured; see the node's log".into()
             }

@@ -5,7 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use diwan_auth::{constant_time_eq, random_token};
 use ring::digest::{SHA256, digest};
 
-/// The prefix keeps other hosts of the same domain from setting the cookie.
+/// Name of the login flow's cookie. The `__Host-` prefix prevents other hosts of the domain from
+/// setting it.
 pub(crate) const COOKIE: &str = "__Host-diwan-oidc";
 const LIFETIME_SECONDS: u64 = 600;
 
@@ -17,7 +18,8 @@ fn hash(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
 }
 
-/// `Lax` is needed, because the provider's redirect is a navigation from another site.
+/// Formats the flow's cookie. It needs `SameSite=Lax`, because the provider's redirect is a
+/// cross-site navigation.
 pub(crate) fn cookie(value: &str, seconds: u64) -> String {
     format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Lax")
 }
@@ -51,7 +53,7 @@ impl Flow {
         hash(&format!("verifier:{}", self.secret))
     }
 
-    /// Uses the method `S256` of RFC 7636.
+    /// Returns the PKCE code challenge, using the `S256` method of RFC 7636.
     pub(crate) fn code_challenge(&self) -> String {
         hash(&self.code_verifier())
     }

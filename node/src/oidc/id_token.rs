@@ -26,9 +26,9 @@ pub(crate) struct Expected<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("no key of the provider verifies its signature")]
+    #[error("none of the provider's keys verifies the signature")]
     UnknownKey,
-    #[error("its claim {0} is wrong")]
+    #[error("the {0} claim does not match")]
     Claim(&'static str),
     #[error(transparent)]
     Invalid(#[from] Error),

@@ -97,7 +97,8 @@ impl Oidc {
         let Query(callback) =
             Query::<Callback>::try_from_uri(uri).map_err(|_| LoginError::State)?;
         let flow = Flow::resume(secret, &callback.state).ok_or(LoginError::State)?;
-        // The parameter shows a response of another provider (RFC 9207).
+        // A different `iss` parameter means that the response came from another provider (RFC
+        // 9207).
         if callback.iss.is_some_and(|iss| iss != self.settings.issuer) {
             return Err(LoginError::State);
         }
@@ -106,7 +107,7 @@ impl Oidc {
         };
         let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
         let claims = self.provider.redeem(&self.settings, &flow, &code).await?;
-        // The prefix keeps these users apart from the node's own in the audit log.
+        // The prefix distinguishes these users from local users in the audit log.
         let name = format!("oidc:{}", claims.name(&self.settings.name_claim));
         let groups = claims.groups(&self.settings.groups_claim);
         let Some(role) = self.settings.role_of(&groups.unwrap_or_default()) else {
@@ -114,7 +115,7 @@ impl Oidc {
         };
         let token = users.external_session(&name, role).await?;
         LOGINS.add(1);
-        tracing::info!(name, ?role, %remote, "logged in at the console");
+        tracing::info!(name, ?role, %remote, "console login succeeded");
         Ok(token)
     }
 

@@ -15,7 +15,8 @@ use super::flow::Flow;
 use super::id_token::{Expected, KeySet, TokenError};
 use super::settings::Settings;
 
-/// A key that the provider has withdrawn is accepted for at most this long.
+/// Time for which the provider's metadata and keys are cached. A withdrawn key is accepted for at
+/// most this long.
 const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -32,7 +33,7 @@ struct Discovered {
     at: Instant,
 }
 
-/// OpenID Connect Discovery 1.0, section 3.
+/// Provider metadata (OpenID Connect Discovery 1.0, section 3).
 #[derive(Debug, Deserialize)]
 struct Metadata {
     issuer: String,
@@ -85,7 +86,7 @@ impl Provider {
         let url = format!("{base}/.well-known/openid-configuration");
         let metadata: Metadata = self.client.json(&url, None, None).await?;
         if metadata.issuer != issuer {
-            let why = format!("{url} names the issuer {:?}", metadata.issuer);
+            let why = format!("{url} reports a different issuer: {:?}", metadata.issuer);
             return Err(LoginError::Provider(why));
         }
         if https_url(&metadata.authorization_endpoint).is_none() {
@@ -153,7 +154,9 @@ impl Provider {
         {
             let info = self.client.json(url, Some(format!("Bearer {token}")), None);
             if !claims.add_user_info(info.await?) {
-                return Err(LoginError::Provider(format!("{url} names another subject")));
+                return Err(LoginError::Provider(format!(
+                    "{url} returned a different subject than the ID token"
+                )));
             }
         }
         Ok(claims)

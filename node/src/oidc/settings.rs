@@ -1,4 +1,4 @@
-//! The table `[console.oidc]`.
+//! Validation of the `[console.oidc]` settings.
 
 use std::fmt;
 use std::path::Path;
@@ -80,7 +80,7 @@ impl Settings {
             (Role::Viewer, section.viewer_groups.clone()),
         ];
         if roles.iter().all(|(_, groups)| groups.is_empty()) {
-            let why = "no user could log in; set it, operator_groups or viewer_groups";
+            let why = "no user could log in; set at least one of admin_groups, operator_groups and viewer_groups";
             return Err(invalid("admin_groups", why));
         }
         let trust = match &section.ca_file {

@@ -1,4 +1,5 @@
-//! Where several proxies keep their decisions: an engine, or the nodes of a cluster.
+//! Shared decision logs for database proxies, stored in an external log store or on the nodes of a
+//! cluster.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -13,7 +14,7 @@ use diwan_runtime::{CliClient, ServiceError};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-/// A proxy cannot use the store of its decisions.
+/// Error from connecting a proxy to the store of its decision log.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("{0}: {1}")]
@@ -24,17 +25,17 @@ pub enum ConnectError {
     Io(#[from] std::io::Error),
 }
 
-/// Whoever does not answer within this is asked again.
+/// Timeout of a request to the store, after which the request is retried.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// etcd or PostgreSQL. Waits until it answers.
+/// Connects to etcd or PostgreSQL, and retries until it responds.
 pub async fn engine(address: &Address) -> Result<SharedLogs, ConnectError> {
     loop {
         match Client::connect(address, TIMEOUT).await {
             Ok(client) => return Ok(SharedLogs::new(Engine(client))),
             Err(Failure::Unknown(why)) => {
-                tracing::warn!(engine = %address, why, "does not answer");
+                tracing::warn!(engine = %address, why, "the external log store is not responding; retrying");
                 sleep(PAUSE).await;
             }
             Err(failure) => return Err(ConnectError::Store(address.to_string(), failure)),
@@ -58,7 +59,10 @@ impl LogStore for Engine {
     }
 }
 
-/// Nodes with the role `db`; `configuration` is a node's own file, which names the cluster's token and TLS.
+/// Returns the logs stored on nodes that have the `db` role.
+///
+/// `configuration` is a node's settings file, which supplies the cluster token and the TLS
+/// settings.
 pub fn nodes(nodes: &[PeerId], configuration: Option<&Path>) -> Result<SharedLogs, ConnectError> {
     let security = configuration.map(crate::security).transpose();
     let security = security?.unwrap_or_default();
@@ -72,7 +76,7 @@ pub fn nodes(nodes: &[PeerId], configuration: Option<&Path>) -> Result<SharedLog
 
 struct Nodes {
     nodes: Vec<PeerId>,
-    /// The one that answered last.
+    /// Index of the node that receives requests. It advances after a failure.
     current: AtomicUsize,
     client: Mutex<CliClient>,
 }
@@ -91,16 +95,18 @@ impl Nodes {
             Err(error) => Err(error),
         };
         match answer {
-            // It refuses strangers in words of its own.
+            // A node rejects an unauthenticated client with a response in another format.
             Ok(answer) => read_reply(answer).map_err(|failure| match failure {
                 Failure::Foreign(_) => Failure::Foreign(format!(
-                    "{node} wants a token (--cluster-config FILE), or is of another version than this program"
+                    "{node} requires the cluster token (--cluster-config FILE), or runs a \
+                     different version of Diwan"
                 )),
                 failure => failure,
             }),
             Err(ServiceError::Unsendable(why)) => Err(Failure::TooLarge(why)),
             Err(error) => {
-                // Another one may know more. Several requests that fail together go on by one.
+                // Fail over to the next node. The compare-exchange makes concurrent failures
+                // advance by only one node.
                 let next = current.wrapping_add(1);
                 let _ = self
                     .current
@@ -113,7 +119,7 @@ impl Nodes {
 
 impl LogStore for Nodes {
     fn open<'a>(&'a self, _: &'a str) -> LogFuture<'a, ()> {
-        // It begins with its first owner.
+        // Nothing to do: the log is created when its first owner claims it.
         Box::pin(async { Ok(()) })
     }
 

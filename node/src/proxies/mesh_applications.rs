@@ -1,5 +1,7 @@
-//! The API at 127.0.0.1:13330 for applications without a registry client, as a proxy has it: it publishes and subscribes for them. A node on
-//! the same machine may have the port already (`registry.mosn`), and answers the same.
+//! The mesh proxy's local API at 127.0.0.1:13330, which publishes and subscribes on behalf of
+//! applications that have no registry client.
+//!
+//! A node on the same host may already serve the same API on that port (`registry.mosn`).
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -14,18 +16,21 @@ use diwan_rpc::client::Discovery as _;
 use diwan_rpc::registry::{Announcement, Publication, RegistryClient};
 use tokio::time::timeout;
 
-/// How long an application waits for the first list of a service.
+/// Maximum time that an application waits for the first provider list of a service.
 const FIRST_LIST: Duration = Duration::from_secs(3);
 
-/// Services of this machine's applications, at a registry elsewhere.
+/// Publishes and subscribes at a remote registry for the applications on this host.
 struct Services {
     registry: RegistryClient,
     published: Mutex<HashMap<String, (LocalProvider, Publication)>>,
-    /// Applications publish once, when they begin: whoever takes the place of this process publishes again.
+    /// File that stores the published services.
+    ///
+    /// Applications publish only once, at startup, so the process that takes over from this one
+    /// must republish them.
     file: Option<PathBuf>,
 }
 
-/// Names are `interface:version`, to which the registry adds what it is called by SOFARPC.
+/// Strips the `@DEFAULT` suffix that SOFARPC uses at the registry, leaving `interface:version`.
 fn name(service: String) -> String {
     match service.strip_suffix("@DEFAULT") {
         Some(name) => name.to_owned(),
@@ -58,7 +63,8 @@ impl Services {
             attributes,
             ..Announcement::default()
         };
-        // Other machines reach this one where it reaches the registry from.
+        // The unspecified address stands for the local address of the registry connection, which
+        // other hosts can reach.
         let listens = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), provider.port);
         let name = name(provider.service);
         let published = self.registry.publish(&name, &announcement, listens);
@@ -77,18 +83,18 @@ impl Services {
             .collect();
         let written = serde_json::to_vec(&all).map_err(std::io::Error::other);
         if let Err(error) = written.and_then(|bytes| std::fs::write(file, bytes)) {
-            tracing::warn!(file = %file.display(), %error, "published services will not outlive this process");
+            tracing::warn!(file = %file.display(), %error, "failed to save the published services; a replacement process cannot republish them");
         }
     }
 
-    /// Publishes what the process before this one has published.
+    /// Republishes the services that the previous process saved.
     fn publish_again(&self) {
         let kept = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
         let kept = kept.and_then(|bytes| serde_json::from_slice::<Vec<LocalProvider>>(&bytes).ok());
         for provider in kept.unwrap_or_default() {
             let service = provider.service.clone();
             if let Err(error) = self.announce(provider) {
-                tracing::warn!(service, error, "is not published any more");
+                tracing::warn!(service, error, "failed to republish the service");
             }
         }
     }
@@ -98,7 +104,7 @@ impl LocalServices for Services {
     fn subscribe(&self, service: String, _: Option<String>) -> LocalResult<Vec<String>> {
         let mut list = self.registry.subscribe(&name(service));
         Box::pin(async move {
-            // Nobody offers it, if nobody says anything.
+            // On timeout, return an empty provider list.
             let _ = timeout(FIRST_LIST, list.changed()).await;
             let providers = list.borrow_and_update().clone();
             let urls = providers.iter().map(|one| {
@@ -112,7 +118,7 @@ impl LocalServices for Services {
     }
 
     fn unsubscribe(&self, _: String) -> LocalResult<()> {
-        // The proxy may still carry calls of it.
+        // Keep the subscription, because the proxy may still route calls to the service.
         Box::pin(async { Ok(()) })
     }
 
@@ -133,7 +139,7 @@ impl LocalServices for Services {
     }
 }
 
-/// Serves the API until this process ends.
+/// Serves the local API until the process exits.
 pub async fn serve(applications: Applications) {
     let Applications {
         address,
@@ -141,14 +147,16 @@ pub async fn serve(applications: Applications) {
         folder,
         took_over,
     } = applications;
-    // A process that takes the place of this one listens beside it.
+    // Share the port, so that a replacement process can bind it during a handover.
     let listener = diwan_net::listen(address, true).and_then(tokio::net::TcpListener::from_std);
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
-            return tracing::warn!(%address, "taken: whoever has it answers applications");
+            return tracing::warn!(%address, "the local API's port is in use; applications will reach the process that holds it");
         }
-        Err(error) => return tracing::error!(%address, %error, "applications get no answers"),
+        Err(error) => {
+            return tracing::error!(%address, %error, "failed to bind the local API's port; applications cannot publish or subscribe");
+        }
     };
     let services = Services {
         registry,

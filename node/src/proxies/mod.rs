@@ -1,4 +1,4 @@
-//! Connects the proxies, which run as processes of their own, to a cluster.
+//! Connects the proxies, which run as separate processes, to a cluster.
 
 pub mod db_logs;
 pub mod mesh_applications;

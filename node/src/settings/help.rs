@@ -1,4 +1,4 @@
-//! What each key of the configuration means, for `--print-config`, `--check-config` and the summary of a node that has started.
+//! Descriptions of the settings, for `--print-config`, `--check-config` and the start banner.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,13 +10,13 @@ use crate::ROLES;
 use crate::environment::variable_of;
 use crate::settings::{Overrides, Settings, full_name, tables};
 
-/// Returns the help text of a key. For a port, it names the clients.
+/// Returns the help text of a key. For a port, the text names the protocol that it serves.
 pub(crate) fn meaning(table: &str, key: &str) -> &'static str {
     let keys = tables().find(|(name, _)| *name == table);
     keys.map_or("", |(_, keys)| keys.help(key))
 }
 
-/// The tables with their keys, but for those keys that are tables.
+/// Returns each table with its keys and defaults, omitting keys that are nested tables.
 fn own_keys() -> impl Iterator<Item = (&'static str, Vec<&'static str>, Table)> {
     let names: BTreeSet<&str> = tables().map(|(table, _)| table).collect();
     tables().map(move |(table, keys)| {
@@ -26,11 +26,10 @@ fn own_keys() -> impl Iterator<Item = (&'static str, Vec<&'static str>, Table)> 
     })
 }
 
-/// `--print-config`.
+/// Returns the commented settings template that `--print-config` prints.
 pub fn print() -> String {
-    let mut text = "\
-# Configuration of `diwan server --config FILE`. A key counts once its # is gone; the command line and the environment
-# (DIWAN__TX__LISTEN is tx.listen) count more.
+    let mut text = "# Settings for `diwan server --config FILE`. Uncomment a key to set it. Command-line options and environment
+# variables (DIWAN__TX__LISTEN sets tx.listen) take precedence over this file.
 "
     .to_owned();
     for (table, keys, defaults) in own_keys() {
@@ -52,9 +51,13 @@ pub fn print() -> String {
     text
 }
 
-/// `--check-config`: what counts for this node, and who says so. Everything is read as at a start, and nothing is touched.
+/// Returns the effective settings and the source of each value, for `--check-config`.
+///
+/// The settings are read and validated as at startup, but nothing is modified.
+///
 /// # Errors
-/// The node would not start with it.
+///
+/// Returns an error if the node would not start with these settings.
 pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
     let settings = Settings::read(arguments)?;
     let file = arguments.config.as_deref();
@@ -134,7 +137,7 @@ pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
                 (None, None) => match (&*full, defaults.get(key)) {
                     ("node", _) => (
                         settings.node.to_string(),
-                        "default, or that of the directory".to_owned(),
+                        "default, or data directory".to_owned(),
                     ),
                     ("data", _) => (
                         settings.data.display().to_string(),
@@ -170,7 +173,7 @@ pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
 pub struct Effective {
     /// Key, value and source of each setting.
     pub rows: Vec<Vec<String>>,
-    /// Ports that stay on loopback, each with the setting that it lacks.
+    /// Ports that stay on loopback, each with the authentication setting that it lacks.
     pub kept_local: Vec<(String, String)>,
 }
 
@@ -181,7 +184,7 @@ fn plain(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A value of the command line with its option, if it is there.
+/// Returns the value and the name of a command-line option if `is_there` is true.
 fn given(is_there: bool, option: &str, value: impl ToString) -> Option<(String, String)> {
     is_there.then(|| (value.to_string(), option.to_owned()))
 }

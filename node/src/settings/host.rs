@@ -1,4 +1,5 @@
-//! `--host IP`: the address of a machine, for its node and for the ports of clients whose defaults are on loopback.
+//! `--host IP`, which sets the node's address and moves client ports from their loopback defaults
+//! to that IP address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,10 +9,10 @@ use toml::{Table, Value};
 use crate::settings::tables;
 use crate::transport::all_ports;
 
-/// The port of a node that is not told another one.
+/// Default port for traffic between nodes.
 pub(crate) const NODE_PORT: u16 = 8701;
 
-/// The name of a node at an address.
+/// Returns the default node name for `host`.
 pub(crate) fn node(host: IpAddr) -> PeerId {
     let host = match host {
         IpAddr::V4(ip) => ip.to_string(),
@@ -20,8 +21,10 @@ pub(crate) fn node(host: IpAddr) -> PeerId {
     PeerId::new(&host, NODE_PORT)
 }
 
-/// Adds the addresses that follow from `host` to what a file says, which counts more. Keys of ports that stay on loopback, with what would
-/// let them leave it.
+/// Adds the addresses derived from `host` to `file`. Keys that are already set take precedence.
+///
+/// Returns the keys of the ports that stay on loopback, each with the authentication settings that
+/// it lacks.
 pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
     let mut kept_local = Vec::new();
     for (table, keys) in tables() {
@@ -35,7 +38,7 @@ pub(crate) fn add(file: &mut Table, host: IpAddr) -> Vec<(String, String)> {
                 table => {
                     let inner = file.entry(table).or_insert_with(|| Table::new().into());
                     let Some(inner) = inner.as_table_mut() else {
-                        // Its reader says what is wrong with it.
+                        // A value that is not a table is reported when the table is parsed.
                         continue;
                     };
                     inner

@@ -1,4 +1,4 @@
-//! What a node is told: the command line, and one TOML file for the rest.
+//! A node's settings, read from the command line, the environment and one TOML file.
 
 pub mod help;
 mod host;
@@ -44,16 +44,17 @@ pub struct Overrides {
     pub lifeline: bool,
 }
 
-/// A node's configuration, checked.
+/// A node's validated settings.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The keys that stand in the file, as `table.key`.
+    /// Keys that are set explicitly, as `table.key`.
     pub(crate) given: BTreeSet<String>,
-    /// All of them, and the addresses that follow from `--host`.
+    /// The configured values, plus the addresses derived from `--host`.
     pub(crate) table: Table,
-    /// Keys whose ports stay on loopback because nobody has to log in there, with what would change that.
+    /// Ports that stay on loopback because they have no authentication, each with the setting that
+    /// it lacks.
     pub(crate) kept_local: Vec<(String, String)>,
-    /// Roles that are off because an engine does not keep their logs' entries.
+    /// Roles that are disabled because an external log store does not retain log entries.
     pub(crate) off_by_engine: Vec<&'static str>,
     pub(crate) node: PeerId,
     pub(crate) data: PathBuf,
@@ -71,34 +72,36 @@ pub(crate) struct Settings {
     pub(crate) implied: BTreeSet<String>,
     pub(crate) wal: Wal,
     pub(crate) limits: Limits,
-    /// All there are, with the tables of those that it is to have.
+    /// All roles, each with its settings if it is enabled.
     pub(crate) roles: Vec<(&'static RoleDescriptor, Option<Box<dyn Role>>)>,
     pub(crate) archive: Archive,
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
-    /// Where other machines ask for health and metrics, and which.
+    /// Address and access rules of the probe port.
     pub(crate) probe: Option<(SocketAddr, Access)>,
-    /// Where people of other machines log in at the console.
+    /// Settings of the console port for remote users.
     pub(crate) console: Option<console_port::Port>,
-    /// The engine's address, if the logs are kept in one.
+    /// Address of the external log store, if the node uses one.
     pub(crate) engine_at: Option<Address>,
 }
 
 section! { File {
-    /// directory of log and snapshots; $STATE_DIRECTORY, or diwan-data, if left out
+    /// data directory for logs and snapshots; default: $STATE_DIRECTORY, or else diwan-data
     data: Option<PathBuf> = None,
-    /// name and address for the other nodes, ip:port; that of the directory if left out
+    /// node name, which is also the IP:PORT that other nodes connect to; default: the name stored
+    /// in the data directory
     node: Option<String> = None,
-    /// this machine's address for other nodes and clients: the node's name and the clients' ports
-    /// follow from it
+    /// IP address of this host for other nodes and clients; sets the defaults of the node name and
+    /// the client ports
     host: Option<IpAddr> = None,
-    /// all members of a cluster that begins, this node among them; this node alone if left out
+    /// all initial members of a new cluster, including this node; default: this node alone
     peers: Vec<String> = Vec::new(),
-    /// begin without members and wait to be added
+    /// start with no members and wait to be added to an existing cluster
     join: bool = false,
-    /// address for other nodes, if it is not that of `node`
+    /// address to bind for traffic between nodes, if it differs from `node`
     listen: Option<SocketAddr> = None,
-    /// admin API, health and metrics over HTTP, on loopback only
+    /// HTTP address of the admin API, console, health checks and metrics; must be a loopback
+    /// address
     admin: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8790)),
     log: Log = Log::default(),
     raft: Raft = Raft::default(),
@@ -115,21 +118,21 @@ section! { File {
 } }
 
 section! { ClientSecurity {
-    /// turn the logins on, and refuse to start if a port outside loopback has neither
-    /// authentication nor an allow list
+    /// enable logins, and fail to start if a non-loopback port has neither authentication nor an
+    /// allow list
     strict: bool = false,
-    /// networks that may connect to the client ports, such as 10.0.0.0/8; all if left out
+    /// networks that may connect to the client ports, such as 10.0.0.0/8; default: all
     allow: Vec<String> = Vec::new(),
-    /// certificate chain of the client ports, PEM; they accept TLS if it is set
+    /// certificate chain of the client ports (PEM file); setting it enables TLS
     certificate: Option<PathBuf> = None,
-    /// private key of the certificate, PEM
+    /// private key of the client ports' certificate (PEM file)
     key: Option<PathBuf> = None,
-    /// reject plaintext clients; true by default in strict mode and with required client
-    /// certificates
+    /// reject plaintext clients; default: true if a certificate is set and either strict mode is on
+    /// or client certificates are required
     tls_only: bool = false,
     /// ports that accept plaintext even with tls_only, such as probe.listen
     tls_only_except: Vec<String> = Vec::new(),
-    /// authorities that issue the clients' certificates, PEM
+    /// CA certificates for verifying client certificates (PEM file)
     client_ca: Option<PathBuf> = None,
     /// with client_ca, reject TLS clients that present no certificate
     require_client_certificate: bool = true,
@@ -138,26 +141,27 @@ section! { ClientSecurity {
 } }
 
 section! { Console {
-    /// console and admin API for remote users, who log in (`diwan user add`), such as 0.0.0.0:8790;
-    /// off if left out
+    /// HTTPS address of the console and admin API for remote users, such as 0.0.0.0:8790; requires
+    /// a login (`diwan user add`); disabled if unset
     listen: Option<SocketAddr> = None,
-    /// its certificate chain, PEM; that of the table `security` or `tls` if left out
+    /// certificate chain of the console (PEM file); default: security.certificate, or else
+    /// tls.certificate
     certificate: Option<PathBuf> = None,
-    /// its key
+    /// private key of the console's certificate (PEM file)
     key: Option<PathBuf> = None,
     oidc: ConsoleOidc = ConsoleOidc::default(),
 } }
 
 section! { ConsoleOidc {
-    /// URL of the OpenID Connect provider; single sign-on is off if left out
+    /// URL of the OpenID Connect provider; single sign-on is disabled if unset
     issuer: Option<String> = None,
     /// the console's client ID at the provider
     client_id: Option<String> = None,
-    /// file with the client secret; a public client has none
+    /// file that contains the client secret; omit it for a public client
     client_secret_file: Option<PathBuf> = None,
     /// the console's address in users' browsers, such as https://diwan.example.com
     public_url: Option<String> = None,
-    /// authorities of the provider's certificate, PEM; the system's if left out
+    /// CA certificates for verifying the provider (PEM file); default: the system's trust store
     ca_file: Option<PathBuf> = None,
     /// scopes to request in addition to openid
     scopes: Vec<String> = vec!["profile".to_owned()],
@@ -165,120 +169,126 @@ section! { ConsoleOidc {
     name_claim: String = "preferred_username".to_owned(),
     /// claim with the user's groups; dots select a nested claim
     groups_claim: String = "groups".to_owned(),
-    /// groups whose members get the role admin
+    /// groups whose members get the admin role
     admin_groups: Vec<String> = Vec::new(),
-    /// groups whose members get the role operator
+    /// groups whose members get the operator role
     operator_groups: Vec<String> = Vec::new(),
-    /// groups whose members get the role viewer
+    /// groups whose members get the viewer role
     viewer_groups: Vec<String> = Vec::new(),
 } }
 
 section! { Probe {
-    /// health and metrics for other machines, such as 0.0.0.0:8791; off if left out
+    /// address that serves health checks and metrics to other hosts, such as 0.0.0.0:8791; disabled
+    /// if unset
     listen: Option<SocketAddr> = None,
-    /// networks that may ask, such as 10.0.0.0/8; all if left out
+    /// networks that may connect to the probe port, such as 10.0.0.0/8; default: all
     allow: Vec<String> = Vec::new(),
     /// file with the bearer token that is required to read metrics
     metrics_token_file: Option<PathBuf> = None,
 } }
 
 section! { Engine {
-    /// keeps the logs: etcd://HOST:PORT/PREFIX or postgres://USER@HOST/DATABASE
+    /// external log store to use instead of built-in Raft: etcd://HOST:PORT/PREFIX or
+    /// postgres://USER@HOST/DATABASE
     url: Option<String> = None,
-    /// an unresponsive owner of a log is replaced after this time
+    /// time after which another node takes over a log from an unresponsive owner
     lease_ms: u64 = 3000,
     /// timeout of each request to etcd or PostgreSQL
     timeout_ms: u64 = 2000,
-    /// reads trust the owner's lease
+    /// serve reads under the owner's lease, without a request to the external log store
     lease_reads: bool = false,
-    /// a snapshot is taken after this many bytes of blocks
+    /// take a snapshot after this many bytes have been appended to a log
     snapshot_log_bytes: u64 = 64 << 20,
-    /// no snapshot is larger
+    /// maximum size of a snapshot
     snapshot_bytes_max: u64 = 1 << 30,
 } }
 
 section! { Log {
-    /// error, warn, info, debug, trace, or by target: info,diwan_net=debug; warn on a terminal if
-    /// left out
+    /// log level: error, warn, info, debug or trace, optionally per target (info,diwan_net=debug);
+    /// default on a terminal: warn
     level: String = "info".to_owned(),
-    /// text or json
+    /// log format: text or json
     format: Format = Format::Text,
 } }
 
 section! { Raft {
-    /// name of the node's own group, the same on all members
+    /// name of the node's own Raft group; must be the same on all members
     group: String = "system".to_owned(),
-    /// 50 to 60,000, the same on all members; 1000 with JRaft's nodes among them
+    /// election timeout, 50 to 60,000; must be the same on all members; use 1000 if the group
+    /// includes JRaft nodes
     election_timeout_ms: u64 = 400,
-    /// a snapshot is taken after this many bytes of entries
+    /// take a snapshot after this many bytes of log entries
     snapshot_log_bytes: u64 = 64 << 20,
-    /// entries kept behind a snapshot for slow followers
+    /// number of entries to keep after a snapshot, so that slow followers can catch up from the log
     snapshot_keep_entries: u64 = 1000,
-    /// a cluster begins only with all of peers, all empty; else with a majority
+    /// bootstrap a new cluster only when all peers are reachable and empty; otherwise a majority is
+    /// enough
     begin_with_all: bool = false,
-    /// reads trust the leader's lease; not with JRaft's nodes
+    /// serve reads under the leader's lease, without contacting a majority; do not use with JRaft
+    /// nodes
     lease_reads: bool = false,
-    /// addresses of JRaft's nodes and clients, which know no token
+    /// addresses of JRaft nodes and clients, which are accepted without the cluster token
     jraft: Vec<String> = Vec::new(),
-    /// entries leave with a checksum
+    /// add a checksum to each entry sent to other nodes
     entry_checksums: bool = false,
 } }
 
 section! { Archive {
-    /// retention of finished transactions and sagas
+    /// retention time of finished transactions and sagas
     keep_hours: u64 = 7 * 24,
-    /// maximum number of them for each log
+    /// maximum number of archived transactions or sagas per log
     entries_max: u64 = 1_000_000,
 } }
 
 section! { Clock {
-    /// a node whose clock differs more from the majority's uses their time and hands over
-    /// leadership
+    /// maximum clock skew; beyond it, a node uses the majority's time and hands over leadership
     skew_ms_max: u64 = 5_000,
-    /// without a majority, a larger jump of the clock is ignored for an hour or until `diwan clock
-    /// confirm`
+    /// largest clock jump accepted without a majority; a larger jump is ignored for an hour or
+    /// until `diwan clock confirm`
     jump_minutes_max: u64 = 6 * 60,
 } }
 
 section! { Wal {
-    /// file size of the log, 16 MiB to 1 GiB
+    /// size of a write-ahead log segment file, 16 MiB to 1 GiB
     segment_bytes: u32 = 64 << 20,
 } }
 
 section! { Limits {
-    /// connections to the node's port
+    /// maximum number of connections to the node port
     connections_max: usize = 20_000,
-    /// requests in flight there
+    /// maximum number of requests in flight on the node port
     in_flight_max: usize = 100_000,
-    /// memory for entries of all groups together
+    /// maximum memory for cached log entries, across all Raft groups
     cache_bytes_max: usize = 32 << 20,
-    /// of snapshots that others pull here; 0 for no limit
+    /// rate limit for sending snapshots to other nodes; 0 for no limit
     snapshot_bytes_per_second: u64 = 0,
-    /// a stop that takes longer ends at once
+    /// timeout of a graceful shutdown, after which the node exits immediately
     stop_ms: u64 = 10_000,
-    /// connections to all client ports; 0 for 9/16 of the open file limit
+    /// maximum number of connections across all client ports; 0 for 9/16 of the open file limit
     client_connections_max: usize = 0,
-    /// memory budget of the requests in flight, 16 MiB to 1 TiB
+    /// memory budget for requests in flight, 16 MiB to 1 TiB
     request_memory_bytes_max: usize = 256 << 20,
 } }
 
 section! { Cluster {
-    /// file with the cluster's token, the same on all nodes: openssl rand -hex 32
+    /// file that contains the cluster token, which must be the same on all nodes; generate one with
+    /// `openssl rand -hex 32`
     token_file: Option<PathBuf> = None,
 } }
 
 section! { Tls {
-    /// this node's certificate chain, PEM; the node's port speaks TLS then
+    /// certificate chain of this node (PEM file); setting it enables TLS on the node port
     certificate: Option<PathBuf> = None,
-    /// its key
+    /// private key of this node's certificate (PEM file)
     key: Option<PathBuf> = None,
-    /// authority of all nodes' certificates
+    /// CA certificate that issued the certificates of all nodes (PEM file)
     ca: Option<PathBuf> = None,
-    /// peers that connect must also present a certificate
+    /// require a certificate from connecting peers (mutual TLS)
     require_client_certificate: bool = true,
 } }
 
-/// The tables of the file and their keys, beside those of the roles; the first one is the file itself.
+/// The node's own settings tables and their keys, excluding those of roles. The first entry is the
+/// top level of the file.
 const TABLES: [(&str, Keys); 14] = [
     ("", File::KEYS),
     ("log", Log::KEYS),
@@ -296,13 +306,14 @@ const TABLES: [(&str, Keys); 14] = [
     ("security", ClientSecurity::KEYS),
 ];
 
-/// All tables of the file with their keys; the first one is the file itself, which has the others among its keys.
+/// Returns all settings tables with their keys. The first is the top level of the file, whose keys
+/// include the other tables.
 pub(crate) fn tables() -> impl Iterator<Item = (&'static str, Keys)> {
     let roles = ROLES.iter().map(|role| (role.name, role.keys));
     TABLES.into_iter().chain(roles)
 }
 
-/// Every key there is, with its table; that of a table is a key of the file.
+/// Returns every valid key with its table. A table's name is a key of the top level.
 pub(crate) fn keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     let keys = tables().flat_map(|(table, keys)| keys.accepted().map(move |key| (table, key)));
     keys.chain(ROLES.iter().map(|role| ("", role.name)))
@@ -314,7 +325,7 @@ impl Settings {
             Some(path) => {
                 let text = std::fs::read_to_string(path)
                     .map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
-                // Some editors begin a file with a mark.
+                // Some editors start a file with a byte order mark.
                 let text = text
                     .strip_prefix('\u{feff}')
                     .map(str::to_owned)
@@ -328,13 +339,16 @@ impl Settings {
             None => error,
         };
         parse(&text).map_err(named)?;
-        // What is not Unicode names no key.
+        // A variable that is not valid Unicode is ignored.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         match environment::merge(&text, variables)? {
-            Some(merged) => Self::from(arguments, &merged)
-                .map_err(|error| ConfigError(format!("with the DIWAN__ variables: {error}"))),
+            Some(merged) => Self::from(arguments, &merged).map_err(|error| {
+                ConfigError(format!(
+                    "after applying the DIWAN__ environment variables: {error}"
+                ))
+            }),
             None => Self::from(arguments, &text).map_err(named),
         }
     }
@@ -349,7 +363,8 @@ impl Settings {
             None => Vec::new(),
             Some(host) if host.is_unspecified() => {
                 return Err(ConfigError(format!(
-                    "host = {host}: others are sent there, so it must be an address of this machine that they reach"
+                    "host = {host}: this address is advertised to other nodes and clients, so \
+                     it must be a specific address that they can reach"
                 )));
             }
             Some(host) => host::add(&mut table, host),
@@ -363,7 +378,7 @@ impl Settings {
             text
         };
         let wrong = |what: &dyn fmt::Display| ConfigError(what.to_string());
-        // systemd names the directory of a service.
+        // systemd passes a service's state directory in this variable.
         let of_service = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
         let data = arguments.data.clone().or(file.data).or_else(of_service);
         let data = data.unwrap_or_else(|| "diwan-data".into());
@@ -389,7 +404,8 @@ impl Settings {
         }
         if !admin.ip().is_loopback() {
             return Err(ConfigError(format!(
-                "admin = {admin}: whoever reaches it rules the node, so it must be an address of loopback, such as 127.0.0.1:{}",
+                "admin = {admin}: this port has no authentication, so it must be a loopback \
+                 address, such as 127.0.0.1:{}",
                 admin.port()
             )));
         }
@@ -476,7 +492,7 @@ impl Settings {
             .map_err(|error: AddressError| ConfigError(format!("engine.url or --log: {error}")))?;
         if engine_at.is_some() && join {
             return Err(ConfigError(
-                "join is for logs of this node's own: with an engine, name all nodes in peers"
+                "join cannot be used with an external log store; list all nodes in peers instead"
                     .to_owned(),
             ));
         }
@@ -493,7 +509,8 @@ impl Settings {
                 let name = role.name;
                 if given.contains(&format!("{name}.enabled")) {
                     return Err(ConfigError(format!(
-                        "{name}.enabled = true: its log keeps its entries, which needs logs on this node's own disk, not in an engine"
+                        "{name}.enabled = true: this role retains log entries, which requires \
+                         logs on local disk instead of an external log store"
                     )));
                 }
                 is_on = false;
@@ -547,7 +564,8 @@ impl Settings {
     }
 }
 
-/// The token and TLS that a file names, for one that is no node.
+/// Reads the cluster token and the TLS configuration from a node's settings file, for a process
+/// that is not a node.
 pub fn security(path: &Path) -> Result<Security, ConfigError> {
     let read = || {
         let text = std::fs::read_to_string(path).map_err(|error| ConfigError(error.to_string()))?;
@@ -563,13 +581,13 @@ impl Raft {
     }
 }
 
-/// The members that a cluster begins with, as this node sees it.
+/// Returns the initial members of a new cluster according to this node's settings.
 fn initial(node: &PeerId, peers: &[String], join: bool) -> Result<Configuration, ConfigError> {
     if join {
         return match peers {
             [] => Ok(Configuration::default()),
             _ => Err(ConfigError(
-                "join and peers exclude each other: a node that joins learns the members from their leader".to_owned(),
+                "join and peers are mutually exclusive: a joining node gets the member list from the leader".to_owned(),
             )),
         };
     }
@@ -579,7 +597,7 @@ fn initial(node: &PeerId, peers: &[String], join: bool) -> Result<Configuration,
             .parse()
             .map_err(|error| ConfigError(format!("peers: {error}")))?;
         if members.contains(&peer) {
-            return Err(ConfigError(format!("peers: {peer} stands there twice")));
+            return Err(ConfigError(format!("peers: {peer} is listed twice")));
         }
         members.push(peer);
     }
@@ -588,13 +606,13 @@ fn initial(node: &PeerId, peers: &[String], join: bool) -> Result<Configuration,
     }
     if !members.contains(node) {
         return Err(ConfigError(format!(
-            "peers: this node, {node}, is not among them; to add it to a cluster that runs, start it with --join"
+            "peers: this node, {node}, is not listed; to add it to a running cluster, start it with --join"
         )));
     }
     Ok(Configuration::of(members))
 }
 
-/// JRaft accepts the same names.
+/// Validates a group name. JRaft accepts the same names.
 fn check_group(name: &str) -> Result<(), ConfigError> {
     let plain = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_');
     if name.starts_with(|char: char| char.is_ascii_alphabetic())
@@ -604,11 +622,11 @@ fn check_group(name: &str) -> Result<(), ConfigError> {
         return Ok(());
     }
     Err(ConfigError(format!(
-        "raft.group = {name:?}: a name is a letter, then up to 99 letters, digits, - and _"
+        "raft.group = {name:?}: the name must be a letter followed by up to 99 letters, digits, - or _"
     )))
 }
 
-/// The file, and the keys that stand in it, those of tables as `table.key`.
+/// Parses the settings file. Also returns the keys that it sets, as `table.key`.
 fn parse(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
     let mut given = BTreeSet::new();
     let document = toml::de::DeTable::parse(text).map_err(malformed)?;
@@ -645,7 +663,7 @@ fn check_table(
     Ok(())
 }
 
-/// Refuses a key that nobody reads, and says which one may have been meant.
+/// Rejects an unknown key, and suggests the most similar valid key.
 fn check_key(
     text: &str,
     table: &str,
@@ -656,7 +674,7 @@ fn check_key(
         return Ok(());
     }
     let line = text[..key.span().start].matches('\n').count() + 1;
-    // A key in the wrong table is nearer than another key in the right one.
+    // Prefer the same key in another table to a different key in this table.
     let nearest = keys().min_by_key(|(its_table, key)| {
         (strsim::damerau_levenshtein(key, name), *its_table != table)
     });

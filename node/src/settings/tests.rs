@@ -50,26 +50,26 @@ fn values_that_make_no_sense_are_refused() {
     for (text, says) in [
         (
             "admin = '0.0.0.0:8790'",
-            "must be an address of loopback, such as 127.0.0.1:8790",
+            "must be a loopback address, such as 127.0.0.1:8790",
         ),
         (
             "peers = ['127.0.0.1:8702']",
-            "127.0.0.1:8701, is not among them",
+            "127.0.0.1:8701, is not listed",
         ),
         (
             "peers = ['127.0.0.1:8701', '127.0.0.1:8701']",
-            "stands there twice",
+            "is listed twice",
         ),
         ("peers = ['x']", "invalid peer ID `x`"),
         (
             "join = true\npeers = ['127.0.0.1:8701']",
-            "exclude each other",
+            "mutually exclusive",
         ),
         (
             "[raft]\nelection_timeout_ms = 5",
             "must be between 50 and 60000",
         ),
-        ("[raft]\ngroup = 'a b'", "a name is a letter"),
+        ("[raft]\ngroup = 'a b'", "the name must be a letter"),
         (
             "[raft]\njraft = ['10.0.0.5', 'host:1']",
             "raft.jraft: invalid address `host:1`",
@@ -143,7 +143,7 @@ fn the_host_is_a_key_too() {
     assert!(
         read("host = '0.0.0.0'")
             .unwrap_err()
-            .contains("that they reach")
+            .contains("that they can reach")
     );
 }
 

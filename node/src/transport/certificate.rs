@@ -11,7 +11,7 @@ use crate::settings::ClientSecurity;
 
 static EXPIRY: Named<Gauge> = Named::new(
     "diwan_security_certificate_end_seconds",
-    "Expiry time of the client ports' certificate, in seconds since 1970",
+    "Expiry time of the client ports' certificate, in seconds since the Unix epoch",
 );
 
 #[derive(Clone, Debug)]
@@ -26,9 +26,9 @@ struct Files {
 #[derive(Clone, Debug)]
 pub(crate) struct Certificate {
     files: Files,
-    /// For the ports that follow `security.client_ca`.
+    /// TLS configuration for the ports that verify clients against `security.client_ca`.
     verifying: ServerTls,
-    /// For the ports in `security.client_certificate_except`.
+    /// TLS configuration for the ports in `security.client_certificate_except`.
     anonymous: ServerTls,
 }
 

@@ -224,7 +224,8 @@ fn check_port_names(setting: &str, names: &[String]) -> Result<(), ConfigError> 
     }
 }
 
-/// Roles can share a socket, but a socket has only one policy.
+/// Checks that roles that share a socket have the same transport settings, because a socket has
+/// only one policy.
 fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigError> {
     let can_share = |port: &Port| port.kind.is_for_clients() && port.kind.key != "probe.listen";
     let clients = planned
@@ -242,7 +243,8 @@ fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// Fails if a port is open. Otherwise returns the ports that are authenticated but not encrypted.
+/// Fails if a non-loopback port has neither authentication nor an allow list. Otherwise returns the
+/// ports that are authenticated but not encrypted.
 fn check_strict(planned: &[(&Port, SocketAddr)]) -> Result<Vec<PortReport>, ConfigError> {
     let reports = planned.iter().map(|(port, address)| assess(port, *address));
     let exposed = reports.filter(|report| report.status.is_exposed());

@@ -22,9 +22,9 @@ pub(crate) struct Port {
     pub(crate) tls: Tls,
     pub(crate) is_tls_only_exempt: bool,
     pub(crate) requires_client_certificate: bool,
-    /// The settings that make every client authenticate. It is empty if there are none.
+    /// Settings that make every client authenticate. Empty if the port has no authentication.
     pub(crate) authentication: Vec<&'static str>,
-    /// The settings that are still needed for that.
+    /// Settings that must still be set for the port to require authentication.
     pub(crate) missing_authentication: Vec<&'static str>,
 }
 

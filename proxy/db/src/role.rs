@@ -23,7 +23,7 @@ GET  /db/v1/proxies               list the database proxies that store their XA 
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a decision store for database proxies",
+    title: "decision store for database proxies",
     off: ("no-db", "Do not store XA decisions of database proxies"),
     logs: &[GROUP],
     after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),

@@ -16,7 +16,7 @@ type ReadSettings = fn(&str) -> Result<Box<dyn Role>, ConfigError>;
 pub struct RoleDescriptor {
     /// The name of the role's settings table. Its admin routes are under `/NAME/v1/`.
     pub name: &'static str,
-    /// Description of the role for messages. It completes the sentence "this node is ...".
+    /// Name of the role in messages, without an article: "the scheduler is disabled".
     pub title: &'static str,
     /// The command-line option that turns the role off, and the option's help.
     pub off: (&'static str, &'static str),

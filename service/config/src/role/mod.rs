@@ -56,7 +56,7 @@ GET  /config/v1/users             list users; PUT and DELETE /{name}, /{name}/gr
 
 /// Descriptor of the configuration role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a configuration service",
+    title: "configuration service",
     off: ("no-config", "Disable the configuration service"),
     logs: &[GROUP],
     strict_defaults: &[("login", true)],
@@ -103,9 +103,9 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { config: Config {
     /// enable the configuration service
     enabled: bool = true,
-    /// HTTP listen address for Nacos clients; gRPC listens on this port plus 1000
+    /// Nacos HTTP API (gRPC on this port + 1000)
     nacos: SocketAddr = NACOS,
-    /// listen address for Apollo clients
+    /// Apollo config service API
     apollo: SocketAddr = APOLLO,
     /// require Nacos clients to log in and Apollo clients to sign their requests
     login: bool = false,

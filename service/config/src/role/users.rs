@@ -53,7 +53,7 @@ struct RunningUsers(Configuration);
 impl Running for RunningUsers {
     fn routes(&self) -> Router {
         self.0.clone().user_routes().fallback(async || {
-            let why = "this node is not a configuration service; it stores only the users";
+            let why = "the configuration service is disabled on this node, which stores only users";
             diwan_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, why)
         })
     }

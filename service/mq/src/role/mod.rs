@@ -35,7 +35,7 @@ GET  /mq/v1/messages/{id}         show a message and its delivery state; /mq/v1/
 
 /// Descriptor of the message queue role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a message queue",
+    title: "message queue",
     off: ("no-mq", "Disable the message queue"),
     logs: &GROUPS,
     strict_defaults: &[("login", true)],
@@ -60,11 +60,11 @@ const fn port(key: &'static str) -> PortKind {
 role_section! { mq: Config {
     /// enable the message queue
     enabled: bool = true,
-    /// listen address of the RocketMQ name server, which clients query for routes
+    /// RocketMQ NameServer
     name_server: SocketAddr = SocketAddr::new(LOOPBACK, 9876),
-    /// listen address of the broker, for RocketMQ remoting clients
+    /// RocketMQ broker (remoting protocol)
     broker: SocketAddr = SocketAddr::new(LOOPBACK, 10911),
-    /// listen address for RocketMQ 5 gRPC clients
+    /// RocketMQ 5 gRPC API
     grpc: SocketAddr = SocketAddr::new(LOOPBACK, 8081),
     /// address advertised to clients, if it differs from the listen address
     advertise: Option<String> = None,

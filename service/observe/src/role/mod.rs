@@ -53,7 +53,7 @@ GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&wh
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a store of traces",
+    title: "trace store",
     off: ("no-observe", "Disable the trace store"),
     strict_defaults: &[("login", true)],
     shared_logins: &["login"],
@@ -91,15 +91,15 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
 role_section! { observe: Config {
     /// receive, store and serve traces
     enabled: bool = true,
-    /// listen address for OTLP over gRPC (OpenTelemetry)
+    /// OpenTelemetry OTLP over gRPC
     otlp_grpc: SocketAddr = OTLP_GRPC,
-    /// listen address for OTLP over HTTP (OpenTelemetry)
+    /// OpenTelemetry OTLP over HTTP
     otlp_http: SocketAddr = OTLP_HTTP,
-    /// listen address of the Zipkin collector API
+    /// Zipkin collector API
     zipkin: SocketAddr = ZIPKIN,
-    /// listen address of the Jaeger query API
+    /// Jaeger query API
     jaeger: SocketAddr = JAEGER,
-    /// listen address for SOFALookout clients; Prometheus scrapes their metrics here
+    /// SOFALookout metrics API and Prometheus export
     lookout: SocketAddr = LOOKOUT,
     /// retention time of spans, in hours
     keep_hours: u64 = 72,

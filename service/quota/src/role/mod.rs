@@ -41,7 +41,7 @@ GET  /quota/v1/rules              list all rules; /{namespace}; PUT replaces a n
 
 /// Descriptor of the token server role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a token server",
+    title: "token server",
     off: ("no-quota", "Disable the Sentinel token server"),
     logs: &[GROUP],
     ports: &[
@@ -80,9 +80,9 @@ fn is_audited(_: bool, path: &str) -> bool {
 role_section! { quota: Config {
     /// enable the Sentinel token server for cluster flow control
     enabled: bool = true,
-    /// listen address for token requests from Sentinel clients
+    /// Sentinel token server
     listen: SocketAddr = LISTEN,
-    /// HTTP listen address for Sentinel commands, application heartbeats and the Sentinel dashboard
+    /// Sentinel command and heartbeat API
     commands: SocketAddr = COMMANDS,
     /// token address that is advertised to clients when they are redirected to this node
     advertise: Option<String> = None,

@@ -37,7 +37,7 @@ DELETE /registry/v1/keys          ?key=
 
 /// Descriptor of the registry role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a registry",
+    title: "registry",
     off: ("no-registry", "Disable the service registry"),
     logs: &[GROUP],
     came_later: false,
@@ -71,19 +71,17 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { registry: Registry {
     /// enable the service registry
     enabled: bool = true,
-    /// listen address for SOFARegistry clients
+    /// SOFARegistry session server (Bolt)
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9600)),
-    /// listen address of SOFARegistry's session server HTTP API, which clients query for registry
-    /// addresses
+    /// SOFARegistry session HTTP API (server list)
     session_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9603)),
-    /// listen address of SOFARegistry's meta server HTTP API
+    /// SOFARegistry meta HTTP API
     meta_http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9615)),
     /// address advertised to clients, if it differs from the listen address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
-    /// listen address of the MOSN sidecar API, for applications without a registry client; must be
-    /// on loopback
+    /// MOSN sidecar registry API (loopback only)
     mosn: Option<SocketAddr> = None,
     /// file with access keys; if set, registrations must be signed with an access key
     access_keys_file: Option<PathBuf> = None,

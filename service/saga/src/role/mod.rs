@@ -50,7 +50,7 @@ POST /saga/v1/sagas/{id}/{what}   operate on a saga: forward, skip, compensate, 
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a host of sagas",
+    title: "saga engine",
     off: ("no-saga", "Disable the saga engine"),
     logs: &GROUPS,
     came_later: false,
@@ -77,7 +77,7 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { saga: Saga {
     /// run sagas
     enabled: bool = true,
-    /// listen address of the HTTP API that applications use to start sagas
+    /// Saga HTTP API for applications
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8792)),
     /// time for which a finished saga stays in memory, in milliseconds
     keep_ended_ms: u64 = 60_000,

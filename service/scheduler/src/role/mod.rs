@@ -39,7 +39,7 @@ GET  /job/v1/executors
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a scheduler of jobs",
+    title: "scheduler",
     off: ("no-job", "Disable the job scheduler"),
     logs: &[GROUP],
     secrets: &["access_token"],
@@ -71,7 +71,7 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { job: Config {
     /// run the job scheduler
     enabled: bool = true,
-    /// listen address for XXL-JOB executors
+    /// XXL-JOB API for executors
     listen: SocketAddr = LISTEN,
     /// shared secret that must match the executors' accessToken
     access_token: String = String::new(),

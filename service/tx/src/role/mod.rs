@@ -39,7 +39,7 @@ POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, un
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
-    title: "a coordinator of transactions",
+    title: "transaction coordinator",
     off: ("no-tx", "Disable the transaction coordinator"),
     logs: &[GROUP],
     came_later: false,
@@ -68,13 +68,13 @@ fn is_audited(is_read: bool, path: &str) -> bool {
 role_section! { tx: Tx {
     /// coordinate distributed transactions
     enabled: bool = true,
-    /// listen address for Seata clients
+    /// Seata transaction coordinator
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8091)),
     /// address that clients are given, if it differs from the listening address
     advertise: Option<String> = None,
     /// networks that may connect to this role's ports; overrides security.allow
     allow: Vec<String> = Vec::new(),
-    /// listen address of Seata's HTTP API, for leader discovery and the console
+    /// Seata HTTP API (leader discovery, management)
     http: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7091)),
     /// file with a name and a password per line, for logins over HTTP
     users_file: Option<PathBuf> = None,
