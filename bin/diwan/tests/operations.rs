@@ -301,7 +301,7 @@ fn a_terminal_shows_where_everything_is() {
         &format!("Diwan {host}:8701 is ready."),
         &format!("data     {}", data.display()),
         &format!("console  http://{host}:8790/"),
-        &format!("{host}:8091   Seata's clients"),
+        &format!("{host}:8091   Seata transaction coordinator"),
     ] {
         assert!(said.contains(line.as_str()), "{line}: {said}");
     }
