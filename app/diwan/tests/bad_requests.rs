@@ -205,7 +205,7 @@ async fn each_wrong_request_gets_the_originals_answer_and_harms_nothing() {
         })
         .await;
     assert!(
-        says(&answer).contains("header byte 15: 32767 bytes wanted, 0 left"),
+        says(&answer).contains("header truncated at byte 15: 32767 bytes needed, 0 left"),
         "{}",
         says(&answer)
     );

@@ -501,7 +501,7 @@ mod tests {
         let declared = Some(&["int"][..]);
         assert_eq!(
             ask(&found, &types, "", json!(["a"]), declared),
-            (0, "argument 1: \"a\" is no int".into())
+            (0, "argument 1: \"a\" is not a valid int".into())
         );
     }
 

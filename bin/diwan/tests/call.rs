@@ -112,7 +112,7 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
         (&["com.x.Shop:1.0", "add", "[1]"], "RPC-020100011"),
         (
             &["com.x.Shop:1.0", "add(long,long)", r#"["one","two"]"#],
-            "argument 1: \"one\" is no long",
+            "argument 1: \"one\" is not a valid long",
         ),
         (
             &["com.x.Shop:1.0", "add", "1"],

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterStatus {
-    /// A one-line summary.
+    /// One-line summary of the cluster's health and fault tolerance.
     pub verdict: String,
     pub cluster_id: Option<String>,
     /// The number of nodes that can fail without stopping a group.
@@ -18,8 +18,9 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// Returns the problems, including that of a node which is not in any cluster. A cluster that
-    /// is too small to tolerate a failure has no problem while all its nodes work.
+    /// Returns the cluster's problems, including that this node is not in any cluster.
+    ///
+    /// A cluster that is too small to tolerate a failure has no problem while all its nodes work.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.troubles.clone();
         problems.extend(self.groups.is_empty().then(|| self.verdict.clone()));
@@ -33,11 +34,11 @@ impl ClusterStatus {
 pub struct ClusterNode {
     pub node: String,
     pub alive: Option<bool>,
-    /// The groups of which the node is the leader.
+    /// Groups that the node leads.
     pub leads: Vec<String>,
     /// The node's lag in entries, summed over all groups.
     pub behind: u64,
-    /// The time since an unresponsive node last responded.
+    /// Time since an unreachable node last responded, in milliseconds.
     pub silent_ms: Option<u64>,
 }
 
@@ -53,11 +54,11 @@ pub struct ClusterGroup {
     pub alive: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learners: Option<Vec<String>>,
-    /// How far the log's wall time is ahead of the leader's clock.
+    /// Seconds by which the leader's clock is ahead of the log's time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_ahead_s: Option<i64>,
     pub may_fail: Option<usize>,
-    /// The reason why the leader has not reported.
+    /// Error that prevented the leader from reporting the group's status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -70,7 +71,7 @@ pub struct MembershipQuery {
     pub peer: Option<String>,
     /// The node that replaces `peer`.
     pub with: Option<String>,
-    /// `recover` requires the value `yes`.
+    /// Confirms that data may be lost. `recover` requires the value `yes`.
     pub accept_loss: Option<String>,
     /// The maximum time to wait for a new node to start. The default is 30 seconds.
     pub wait_ms: Option<u64>,
@@ -100,11 +101,11 @@ pub struct GroupChange {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClockStatus {
-    /// `trusted`, `outvoted`, `held` or `unchecked`.
+    /// State of the node's clock: `trusted`, `outvoted`, `held` or `unchecked`.
     pub state: String,
-    /// The time that the node uses, in milliseconds since 1970.
+    /// Time that the node uses, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// How far the node's own clock is ahead of `now_ms`.
+    /// Milliseconds by which the node's own clock is ahead of `now_ms`.
     pub ahead_ms: i64,
     pub peers: Vec<PeerClock>,
     /// The logs that need `diwan clock repair`.
@@ -125,7 +126,7 @@ pub struct PeerClock {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClockConfirmation {
-    /// Whether a jump was being held back.
+    /// Whether the node was ignoring a clock jump before this request.
     pub was_held: bool,
 }
 

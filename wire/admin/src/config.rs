@@ -26,7 +26,7 @@ pub struct ReleaseMetadata {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
-    /// This percentage of the clients.
+    /// A percentage of the clients.
     Percent(u8),
     /// The clients at these IP addresses.
     Ips(Vec<String>),
@@ -38,15 +38,15 @@ pub enum Audience {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Release {
-    /// The releases of an item are numbered from 1.
+    /// Release number. The releases of an item are numbered from 1.
     pub number: u64,
     pub revision: u64,
-    /// The time of publication, in milliseconds since 1970.
+    /// Time of publication, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     pub md5: String,
     pub about: ReleaseMetadata,
     pub bytes: usize,
-    /// Absent in lists.
+    /// Content of the release. Omitted in list responses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
 }
@@ -63,13 +63,14 @@ pub struct GrayRelease {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ConfigItem {
-    /// `NAMESPACE/GROUP/DATA-ID`.
+    /// Full name of the item: `NAMESPACE/GROUP/DATA-ID`.
     pub name: String,
     pub namespace: String,
     pub group: String,
     pub data_id: String,
     pub revision: u64,
-    /// Null if the item was deleted or has only gray releases.
+    /// Release that clients receive by default. Null if the item was deleted or has only gray
+    /// releases.
     pub live: Option<Release>,
     pub grays: BTreeMap<String, GrayRelease>,
     /// Previous releases. Absent in lists.
@@ -108,7 +109,7 @@ pub struct PublishRequest {
     pub about: ReleaseMetadata,
     /// Publishes only if the current content has this MD5.
     pub expected_md5: Option<String>,
-    /// Makes this a gray release.
+    /// Clients that receive the release. If set, the release is a gray release.
     pub audience: Option<Audience>,
 }
 
@@ -122,7 +123,8 @@ pub struct ReleaseAction {
     pub author: String,
     /// The new audience of `rollout`.
     pub audience: Option<Audience>,
-    /// The gray release. The default is `rollout`; Nacos names its own `beta` and `tag_TAG`.
+    /// Name of the gray release. The default is `rollout`; releases made through the Nacos API are
+    /// named `beta` or `tag_TAG`.
     pub gray: Option<String>,
 }
 
@@ -130,7 +132,8 @@ pub struct ReleaseAction {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WatcherQuery {
-    /// An audience as JSON. The response tells for each client whether it belongs to it.
+    /// A gray release audience as JSON. The response reports for each client whether it belongs to
+    /// this audience.
     pub audience: String,
 }
 
@@ -145,9 +148,9 @@ pub struct Watcher {
     pub labels: BTreeMap<String, String>,
     /// The MD5 of the client's content.
     pub md5: String,
-    /// The number of the release with that MD5.
+    /// Number of the release whose content the client has.
     pub release: Option<u64>,
-    /// Whether the client has the content that is meant for it.
+    /// Whether the client has the latest release that applies to it.
     pub is_current: bool,
     /// Whether the client belongs to the audience of the query.
     pub gets_it: Option<bool>,
@@ -168,6 +171,6 @@ pub struct WatcherList {
     pub watchers: Vec<Watcher>,
     pub more: bool,
     pub total: Option<usize>,
-    /// The nodes whose clients are missing from the list.
+    /// Unreachable nodes, whose clients are missing from the list.
     pub silent: Vec<UnreachableNode>,
 }

@@ -32,7 +32,8 @@ pub enum ErrorCode {
     /// The node or the log is unavailable. A change may or may not have been applied.
     Unavailable,
     DiskFull,
-    /// Never sent. It represents a missing or newer code in a client.
+    /// A missing code, or one from a newer release. Only clients use this value; servers never send
+    /// it.
     #[default]
     #[serde(other)]
     Unknown,
@@ -82,7 +83,7 @@ pub struct ApiError {
     /// The HTTP status. It is not part of the body.
     #[serde(skip)]
     pub status: u16,
-    /// A description for people. Its wording may change.
+    /// Human-readable description of the error. Its wording may change between releases.
     #[serde(rename = "error")]
     pub message: String,
     #[serde(default)]

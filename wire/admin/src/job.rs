@@ -1,20 +1,20 @@
-//! Scheduled jobs, below `/job/v1`. Times are in milliseconds since 1970.
+//! Scheduled jobs, below `/job/v1`. Times are in milliseconds since the Unix epoch.
 //!
 //! The scheduler also stores the enums of this module in its log, so their names cannot change.
 
 use serde::{Deserialize, Serialize};
 
-/// The handling of due times that were missed.
+/// Misfire strategy: the action taken for due times that were missed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Misfire {
-    /// They are only counted.
+    /// Missed due times are counted but not run.
     #[default]
     DoNothing,
-    /// One run replaces all of them.
+    /// A single run replaces all missed due times.
     FireOnceNow,
-    /// Each of them gets a run.
+    /// Each missed due time gets its own run.
     FireAll,
 }
 
@@ -39,17 +39,17 @@ pub enum Route {
     ShardingBroadcast,
 }
 
-/// The behaviour of an executor that is already running the job.
+/// Block strategy: the behaviour of an executor that is already running the job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Block {
-    /// It queues the new run.
+    /// The executor queues the new run.
     #[default]
     SerialExecution,
-    /// It rejects the new run.
+    /// The executor rejects the new run.
     DiscardLater,
-    /// It kills the old run.
+    /// The executor kills the current run and starts the new one.
     CoverEarly,
 }
 
@@ -78,7 +78,7 @@ pub enum RunState {
     Killed,
     /// The executor was busy with another run of a job that discards later runs.
     Skipped,
-    /// The executor is gone. A late result is still accepted.
+    /// The result is unknown because the executor is unreachable. A late result is still accepted.
     Unknown,
 }
 
@@ -89,7 +89,7 @@ impl RunState {
     }
 }
 
-/// Milliseconds since 1970. Requests may also use RFC 3339.
+/// A time in milliseconds since the Unix epoch. Requests may also use an RFC 3339 string.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
@@ -98,7 +98,8 @@ pub enum JobTime {
     Text(String),
 }
 
-/// At most one kind of schedule is set. Without any, the job runs only when it is triggered.
+/// The schedule of a job. At most one kind is set. A job without a schedule runs only when it is
+/// triggered.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -119,7 +120,7 @@ pub struct JobSchedule {
     pub at: Option<JobTime>,
 }
 
-/// A program that replaces a handler.
+/// A script that the executor runs instead of a handler (XXL-JOB's GLUE mode).
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -158,7 +159,8 @@ pub struct JobSpec {
     pub script: Option<JobScript>,
 }
 
-/// A job with its status. `PUT` accepts it too: it applies `paused` and ignores the other status.
+/// A job with its status. `PUT` also accepts this type: it applies `paused` and ignores the other
+/// status fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -220,7 +222,7 @@ pub struct Trigger {
     pub params: Option<String>,
     /// Idempotency key: repeating the request does not start a second run.
     pub request_id: Option<String>,
-    /// Waits up to this long for the result.
+    /// Maximum time to wait for the run's result, in milliseconds.
     pub wait_ms: u64,
 }
 
@@ -263,7 +265,7 @@ pub struct KilledAt {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ExecutorReply {
-    /// Absent if the executor did not respond.
+    /// Result code of the executor's response. Absent if the executor did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<i64>,
     pub message: String,
@@ -312,7 +314,7 @@ pub struct RunList {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunLogQuery {
-    /// The first line. The default is 1.
+    /// Number of the first log line to return. The default is 1.
     pub from: Option<u64>,
 }
 
@@ -320,7 +322,7 @@ pub struct RunLogQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunLog {
     pub from: u64,
-    /// The last line in `text`. The next page starts after it.
+    /// Number of the last line in `text`. The next page starts after it.
     pub to: Option<i64>,
     pub text: String,
     pub state: RunState,
@@ -333,7 +335,7 @@ pub struct WhyQuery {
     pub time: u64,
 }
 
-/// The reason why a job ran at a time, or did not.
+/// An explanation of why a job did or did not run at a given time.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -343,7 +345,7 @@ pub struct Explanation {
     /// A stable keyword, such as `RAN`, `MISSED` or `NOT_DUE`.
     pub verdict: String,
     pub text: String,
-    /// The time since which the job has had its schedule.
+    /// Time at which the job's current schedule took effect.
     pub since: u64,
     pub runs: Vec<Run>,
 }

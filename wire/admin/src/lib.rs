@@ -43,7 +43,7 @@ pub const STALE_HEADER: &str = "diwan-stale";
 #[serde(default)]
 pub struct Empty {}
 
-/// The response to a change that is numbered.
+/// The response to a change that creates a new revision.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -1,4 +1,4 @@
-//! Single logs: Raft groups below `/raft`, and external logs below `/log`.
+//! Individual logs: Raft groups below `/raft`, and logs in an external log store below `/log`.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,15 +34,15 @@ pub struct RaftGroup {
     pub learners: Vec<String>,
     /// The previous voters, during a membership change.
     pub old_peers: Vec<String>,
-    /// Only the leader lists followers.
+    /// Replication state of each follower. Empty unless this member is the leader.
     pub followers: Vec<RaftFollower>,
     pub snapshot: RaftSnapshot,
     pub proposals_open: u64,
     /// Whether the group is quiescent and sends no heartbeats.
     pub silent: bool,
-    /// The version of the log's commands.
+    /// Command format version that the log uses.
     pub version: u64,
-    /// The newest version that this binary supports.
+    /// Highest command format version that this binary supports.
     pub program_version: u64,
     pub time_ms: u64,
     pub clock_ahead_s: i64,
@@ -89,10 +89,10 @@ pub struct RaftPeersQuery {
 pub struct RaftOperationQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
-    /// A comma-separated list.
+    /// Comma-separated list of peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peers: Option<String>,
-    /// `reset-peers` requires the value `yes`.
+    /// Confirms that data may be lost. `reset-peers` requires the value `yes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_loss: Option<String>,
     /// The member that executes the operation. The default is this node.
@@ -116,7 +116,8 @@ pub struct RaftResult {
     pub before: Option<Vec<String>>,
 }
 
-/// A group has rejected an operation. Unlike in other errors, `code` is a number.
+/// Error response of a Raft group that rejected an operation. Unlike in other errors, `code` is a
+/// number.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

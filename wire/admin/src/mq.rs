@@ -14,7 +14,7 @@ pub struct Topic {
     /// The accepted message type. Empty if the topic accepts all types.
     #[serde(rename = "type")]
     pub kind: String,
-    /// 6: read and write; 4: read; 2: write.
+    /// RocketMQ permission bits: 6 for read and write, 4 for read-only, 2 for write-only.
     pub perm: u32,
     /// The number of stored messages.
     pub messages: u64,
@@ -62,17 +62,17 @@ pub struct TopicDetails {
     pub queues: Vec<TopicQueue>,
 }
 
-/// The settings to change. An existing topic keeps those that are absent.
+/// Topic settings to change. An existing topic keeps the current value of any omitted field.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PutTopic {
     pub queues: Option<u32>,
     pub perm: Option<u32>,
-    /// `NORMAL`, `FIFO`, `DELAY`, `TRANSACTION` or `MIXED`.
+    /// Message type: `NORMAL`, `FIFO`, `DELAY`, `TRANSACTION` or `MIXED`.
     #[serde(rename = "type")]
     pub kind: Option<String>,
-    /// `quorum` or `async`.
+    /// Durability mode: `quorum` or `async`.
     pub durability: Option<String>,
 }
 
@@ -141,7 +141,7 @@ pub struct ConsumerGroupDetails {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ResetOffsets {
     pub topic: String,
-    /// The time at which the group continues. Without it, the group skips to the end.
+    /// Message time from which the group resumes consuming. If omitted, the group skips to the end.
     pub from_ms: Option<u64>,
 }
 
@@ -196,7 +196,7 @@ pub struct SendMessage {
 pub struct SentMessage {
     pub id: Option<String>,
     pub queue: u32,
-    /// -1 for a delayed message.
+    /// Offset of the message in its queue, or -1 for a delayed message.
     pub offset: i64,
 }
 
@@ -208,7 +208,7 @@ pub struct Message {
     pub id: String,
     pub topic: String,
     pub queue: u32,
-    /// Null while the message is not in its queue yet.
+    /// Offset of the message in its queue. Null while the message is not in its queue yet.
     pub offset: Option<u64>,
     pub stored_ms: u64,
     pub born_host: String,
@@ -231,22 +231,23 @@ pub struct Message {
 #[serde(default)]
 pub struct Delivery {
     pub group: String,
-    /// `waiting`, `given`, `again`, `consumed` or `dead`.
+    /// Delivery state: `waiting`, `given`, `again`, `consumed` or `dead`.
     pub state: String,
     pub attempts: Option<u32>,
     pub reconsumed: Option<u32>,
 }
 
-/// Without `from_ms` and `after`, reading starts at the end of the topic.
+/// Query for reading a topic's messages. Without `from_ms` and `after`, reading starts at the end
+/// of the topic.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TailQuery {
     pub tag: Option<String>,
     pub key: Option<String>,
-    /// Starts at this time.
+    /// Time from which to start reading, in milliseconds since the Unix epoch.
     pub from_ms: Option<u64>,
-    /// Continues at the cursor of the previous response.
+    /// Cursor from the previous response, after which reading continues.
     pub after: Option<String>,
     /// The maximum number of messages per broker. The default is 100, and the maximum 1,000.
     pub limit: Option<usize>,
@@ -284,7 +285,7 @@ pub struct DeadLettersRemoved {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HalfMessageQuery {
-    /// Selects messages whose producer was asked more than once without a result.
+    /// Selects half messages whose transaction is still undecided after more than one status check.
     pub stuck: bool,
 }
 

@@ -25,13 +25,14 @@ pub struct NodeStatus {
 #[serde(default)]
 pub struct RoleStatus {
     pub name: String,
-    /// `running`, `starting` or `off`.
+    /// State of the role: `running`, `starting` or `off`.
     pub state: String,
     /// The addresses on which the role serves its clients.
     pub addresses: Vec<String>,
 }
 
-/// The newest matching changes, the oldest first. `offset` counts from the newest.
+/// A page of the audit log: the newest matching changes in chronological order. `offset` counts
+/// back from the newest change.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -45,7 +46,7 @@ pub struct AuditLog {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct AuditEntry {
-    /// An RFC 3339 timestamp.
+    /// Time of the change, in RFC 3339 format.
     pub time: String,
     pub who: Option<String>,
     pub from: String,
@@ -85,11 +86,11 @@ pub struct StoreResult {
     pub index: u64,
 }
 
-/// A write to the key-value store has failed.
+/// Error response of a failed write to the key-value store.
 #[derive(Debug, Serialize)]
 pub struct StoreError {
     #[serde(flatten)]
     pub error: ApiError,
-    /// `refused`, `not committed` or `unknown`.
+    /// Outcome of the write: `refused`, `not committed` or `unknown`.
     pub outcome: &'static str,
 }

@@ -13,19 +13,19 @@ pub struct ObserveStatus {
     pub kept: StoreSize,
     /// Requests by protocol.
     pub received: BTreeMap<String, ReceivedRequests>,
-    /// Spans stored since the start.
+    /// Number of spans stored since the nodes started.
     pub stored: u64,
     /// Dropped spans by reason: `invalid`, `busy` and `disk`.
     pub dropped: BTreeMap<String, u64>,
-    /// Strings that were truncated.
+    /// Number of strings that were truncated.
     pub shortened: u64,
     pub expired_segments: u64,
-    /// Corrupt blocks.
+    /// Number of corrupt blocks found.
     pub damaged: u64,
     pub services: BTreeMap<String, ServiceSize>,
     /// The counters that each application reports.
     pub programs: BTreeMap<String, SpanCounts>,
-    /// Nodes with applications that buffer spans until a trace is requested.
+    /// Number of nodes with applications that buffer spans until a trace is requested.
     pub nodes_whose_programs_hold: u64,
     /// The number of nodes that responded.
     pub nodes: usize,
@@ -187,7 +187,7 @@ pub struct Trace {
 pub struct Span {
     pub span: String,
     pub depth: u32,
-    /// The span's parent is missing.
+    /// Whether the span's parent is missing from the trace.
     pub orphan: bool,
     pub service: String,
     pub name: String,

@@ -16,7 +16,7 @@ pub struct ListQuery {
     pub offset: usize,
     /// The maximum number of entries to return. The default depends on the route.
     pub limit: Option<usize>,
-    /// Computes the total even if that takes a scan beyond the page.
+    /// Computes the total number of matches, even if that requires scanning beyond the page.
     pub count: bool,
 }
 

@@ -24,7 +24,7 @@ pub struct QuotaStatus {
     pub blocked: u64,
     /// Token requests that could not be decided.
     pub undecided: u64,
-    /// Clients that were moved away from a failed token server.
+    /// Number of clients that were redirected from a failed token server.
     pub moved: u64,
 }
 
@@ -123,7 +123,7 @@ pub struct FlowSettings {
     pub max_allowed_qps: f64,
 }
 
-/// Replaces the kinds of rules that are present.
+/// Request to replace rules. Only the kinds of rules that are present are replaced.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -150,7 +150,7 @@ pub struct RollbackRules {
     pub revision: Option<u64>,
 }
 
-/// The last second of a resource in one process.
+/// Statistics of a resource in one process for the last second.
 ///
 /// The node forwards what the process reports. Java processes do not report all fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -215,7 +215,7 @@ pub struct RecordedResource {
 pub struct RecordedCalls {
     pub app: String,
     pub program: String,
-    /// The steps of a timeline.
+    /// The recorded calls, as timeline steps for replay.
     pub calls: Vec<Value>,
     /// Calls that were dropped because the buffer was full.
     pub missed: u64,

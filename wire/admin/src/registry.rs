@@ -24,18 +24,18 @@ pub type ByNode<T> = BTreeMap<String, NodeResult<T>>;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RegistryCounts {
-    /// Clients that have registered something.
+    /// Number of client connections that have at least one registration.
     pub connections: u64,
     /// Instances published by this node's clients.
     pub publishers: u64,
     pub subscribers: u64,
-    /// This node's clients that watch a setting.
+    /// Number of this node's clients that watch a configuration value.
     pub watchers: u64,
     /// Services with instances or subscribers.
     pub services: u64,
     /// Instances published by the clients of all nodes.
     pub instances: u64,
-    /// Copies of instances: one for each node that reports an instance.
+    /// Number of instance copies. An instance has one copy per node that reports it.
     pub copies: u64,
     /// Tombstones of withdrawn instances.
     pub withdrawn: u64,
@@ -44,12 +44,12 @@ pub struct RegistryCounts {
     pub retries: u64,
     /// Clients that have not acknowledged a push for more than 5 s.
     pub slow_clients: u64,
-    /// Instances that the shrink guard retains.
+    /// Number of disconnected instances that the shrink guard keeps in the lists.
     pub held: u64,
-    /// Invalid settings and messages of other nodes.
+    /// Number of invalid settings and invalid messages from other nodes.
     pub malformed: u64,
     pub pushes_stopped: bool,
-    /// Whether the node has started to push lists.
+    /// Whether the node has started to push instance lists to subscribers.
     pub serving: bool,
 }
 
@@ -62,7 +62,7 @@ pub struct RegistryPeer {
     pub serving: bool,
     pub synced: bool,
     pub behind: u64,
-    /// How far the peer's clock is ahead.
+    /// Milliseconds by which the peer's clock is ahead of this node's.
     pub ahead_ms: i64,
 }
 
@@ -82,7 +82,7 @@ pub struct RegistryNode {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RegistryNodes {
-    /// The node that responds.
+    /// Name of the node that served the request.
     pub node: String,
     pub nodes: ByNode<RegistryNode>,
 }
@@ -99,11 +99,11 @@ pub struct ServicesQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServiceView {
-    /// `dataId#@#instanceId#@#group`.
+    /// Full service name: `dataId#@#instanceId#@#group`.
     pub service: String,
-    /// Services are distributed over 256 slots.
+    /// Slot of the service. Services are distributed over 256 slots.
     pub slot: u8,
-    /// The version of the newest list.
+    /// Version of the service's newest instance list.
     #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
     pub version: i64,
     /// Instances published by the clients of all nodes.
@@ -112,11 +112,11 @@ pub struct ServiceView {
     pub publishers: usize,
     /// This node's subscribers.
     pub subscribers: usize,
-    /// This node's clients that watch the setting of this name.
+    /// Number of this node's clients that watch the configuration value with this name.
     pub watchers: usize,
-    /// Instances that the shrink guard retains.
+    /// Number of disconnected instances that the shrink guard keeps in the list.
     pub held: usize,
-    /// The time until the guard releases them.
+    /// Time until the shrink guard releases the retained instances, in milliseconds.
     pub guard_ms: Option<u64>,
 }
 
@@ -132,7 +132,7 @@ pub struct ServiceList {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ServiceQuery {
-    /// `dataId#@#instanceId#@#group`, or the data ID alone if it is unambiguous.
+    /// Service name: `dataId#@#instanceId#@#group`, or the data ID alone if it is unambiguous.
     pub service: String,
 }
 
@@ -148,13 +148,14 @@ pub struct InstanceView {
     pub cell: String,
     /// The published data.
     pub data: Vec<Option<String>>,
-    /// The publisher's count of changes.
+    /// Version of the registration, which the publisher increments on each change.
     pub version: i64,
     /// The time of the last change, by the publisher's clock.
     pub timestamp: i64,
-    /// `connected`; `grace` or `held` after a disconnect; `elsewhere` at another node.
+    /// State of the publisher: `connected`; `grace` or `held` after a disconnect; `elsewhere` if it
+    /// is connected to another node.
     pub state: Cow<'static, str>,
-    /// The instance was restored at the node's start, and its publisher has not reconnected.
+    /// Whether the instance was restored at startup and its publisher has not reconnected yet.
     pub provisional: bool,
 }
 
@@ -177,11 +178,11 @@ pub struct SubscriberView {
     /// The scope of the subscription, or `config` for the watcher of a setting.
     pub scope: Cow<'static, str>,
     pub cell: String,
-    /// The state of the newest list: `waiting`, `sent` or `acknowledged`.
+    /// Push state of the newest instance list: `waiting`, `sent` or `acknowledged`.
     pub state: Cow<'static, str>,
 }
 
-/// The push of one version of a list.
+/// The push of one version of an instance list to its subscribers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -232,7 +233,7 @@ pub struct DiffQuery {
 pub struct Difference {
     pub service: String,
     pub regist_id: String,
-    /// `differs` or `only at NODE`.
+    /// Kind of difference: `differs` or `only at NODE`.
     pub difference: String,
 }
 
@@ -265,7 +266,7 @@ pub struct SwitchQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PushSwitch {
-    /// `open` or `closed`.
+    /// State of the push switch: `open` or `closed`.
     pub push: String,
     /// The clients that receive pushes although the switch is closed. Absent after a change.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -44,7 +44,7 @@ pub struct StartSaga {
     /// The initial variables.
     #[serde(default)]
     pub params: Map<String, Value>,
-    /// Waits up to this long for the saga to stop, and at most 60 s.
+    /// Maximum time to wait for the saga to finish, in milliseconds. Capped at 60 s.
     #[serde(default)]
     pub wait_ms: u64,
 }
@@ -56,7 +56,7 @@ pub struct SagaQuery {
     /// Selects sagas that wait for recovery or for a decision.
     pub stuck: bool,
     pub running: bool,
-    /// Selects sagas with a failed call that the state's `Retry` repeats.
+    /// Selects sagas with a failed call that is being retried under the state's `Retry` policy.
     pub retrying: bool,
     /// Lists sagas from this node's archive, the newest first.
     pub ended: bool,
@@ -83,16 +83,16 @@ pub struct Saga {
     pub recovers_ms: Option<u64>,
     /// The number of recovery attempts.
     pub tries: u32,
-    /// The saga waits for recovery or for a decision.
+    /// Whether the saga is waiting for recovery or for an operator's decision.
     pub stuck: bool,
     /// The message of the last failure.
     pub trouble: Option<String>,
     pub retry: Option<SagaRetry>,
-    /// An archived saga must be reloaded before any other operation.
+    /// Whether the saga is archived. An archived saga must be reloaded before any other operation.
     pub is_archived: bool,
 }
 
-/// A failed call that the state's `Retry` repeats.
+/// A failed call that is being retried under the state's `Retry` policy.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -150,9 +150,9 @@ pub struct SagaException {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
     pub message: String,
-    /// `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`.
+    /// Kind of failure: `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`.
     pub kind: String,
-    /// Present if the engine raised the exception, such as `Timeout`.
+    /// Error code, such as `Timeout`. Present only if the saga engine raised the exception.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
 }
@@ -185,7 +185,7 @@ pub struct DrawnState {
     pub undo: Option<String>,
     /// Whether execution continues with the next state in the list.
     pub goes_on: bool,
-    /// The other transitions.
+    /// Transitions other than the one to the next state in the list.
     pub ways: Vec<DrawnTransition>,
 }
 

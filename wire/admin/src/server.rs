@@ -51,7 +51,7 @@ impl Call {
         let (mut head, body) = request.into_parts();
         let path = RawPathParams::from_request_parts(&mut head, &()).await;
         let path = path.map_err(|error| ApiError::with_status(error.status(), error))?;
-        // The limit of the body is an extension.
+        // Copy the extensions, because the body size limit is stored in them.
         let mut request = Request::new(body);
         request.extensions_mut().clone_from(&head.extensions);
         let body = Bytes::from_request(request, &()).await;

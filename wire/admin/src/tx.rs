@@ -44,7 +44,8 @@ pub struct Transaction {
     pub ended_ms: Option<u64>,
 }
 
-/// The number of branches in a list of transactions, and the branches of a single transaction.
+/// A transaction's branches: only their number in list responses, and the full list for a single
+/// transaction.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
@@ -75,7 +76,7 @@ pub struct Branch {
     #[cfg_attr(feature = "schema", schemars(extend("x-may-exceed-2-53" = true)))]
     pub id: i64,
     pub id_text: String,
-    /// `AT`, `TCC`, `SAGA` or `XA`.
+    /// Branch type: `AT`, `TCC`, `SAGA` or `XA`.
     #[serde(rename = "type")]
     pub kind: String,
     pub status: String,

@@ -26,7 +26,7 @@ impl UserRole {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Grant {
-    /// Empty for `public`.
+    /// Namespace of the grant. Empty for the `public` namespace.
     pub namespace: String,
     pub group: String,
     pub writes: bool,
@@ -38,7 +38,7 @@ pub struct Grant {
 pub struct User {
     pub name: String,
     pub admin: bool,
-    /// Null if the user has only grants.
+    /// The user's role. Null if the user has only grants.
     pub role: Option<UserRole>,
     pub grants: Vec<Grant>,
     /// The namespaces to which a viewer is limited. Empty if there is no limit.
@@ -51,7 +51,7 @@ pub struct User {
 #[serde(default)]
 pub struct MessageKey {
     pub name: String,
-    /// The rights, separated by spaces.
+    /// Permissions of the key, separated by spaces.
     pub may: Option<String>,
 }
 
@@ -72,7 +72,7 @@ pub struct UserList {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct PutUser {
-    /// Without it, an existing user keeps the password.
+    /// New password. If omitted, an existing user keeps the current password.
     pub password: Option<String>,
     pub admin: bool,
     pub role: Option<UserRole>,
@@ -92,7 +92,7 @@ pub struct PutGrant {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PutMessageKey {
-    /// `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`.
+    /// Permissions of the key: `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`.
     pub may: Vec<String>,
 }
 

@@ -2,82 +2,86 @@ use thiserror::Error;
 
 use crate::{Command, Frame, Head, Kind, Version};
 
-/// Largest frame accepted unless configured otherwise. The original has no limit.
+/// Default maximum frame size. SOFABolt has no limit.
 pub const FRAME_BYTES_MAX_DEFAULT: usize = 64 << 20;
 
 /// Outcome of [`decode`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
-    /// A whole frame stands at the front of the buffer.
+    /// The buffer starts with a complete frame.
     Frame {
-        /// The frame.
+        /// The decoded frame.
         frame: Frame<'a>,
-        /// How many bytes of the buffer it takes.
+        /// Length of the frame in bytes.
         bytes: usize,
     },
-    /// More bytes are needed: at least `bytes` in all, as far as can be told yet.
+    /// The buffer does not contain a complete frame yet.
     Incomplete {
-        /// Lower bound of the frame's length.
+        /// Lower bound of the frame's total length, based on the bytes received so far.
         bytes: usize,
     },
-    /// A frame longer than the limit begins here. Its length is known, so the stream can be resumed behind it.
+    /// The next frame exceeds the size limit. Its length is known, so the caller can skip it and
+    /// continue.
     TooLarge(RefusedFrame),
 }
 
-/// A frame that is longer than the limit and was not read.
+/// A frame that was not decoded because it exceeds the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedFrame {
-    /// The fixed part, for an answer.
+    /// The frame's fixed header, from which an error response can be built.
     pub head: Head,
     /// Length of the whole frame.
     pub bytes: u64,
 }
 
-/// Framing is lost: nothing after this point of the stream can be trusted.
+/// A framing error. The rest of the stream cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The first byte is no protocol version.
+    /// The first byte is not a Bolt protocol version.
     #[error("byte 0: protocol {0} is not Bolt 1 or 2")]
     Protocol(u8),
     /// The second byte of a version 2 frame is neither 1 nor 2.
-    #[error("byte 1: Bolt 2 has no version {0}")]
+    #[error("byte 1: unsupported Bolt 2 version {0}")]
     Version(u8),
-    /// Neither request, oneway nor response.
+    /// The frame type is not request, oneway or response.
     #[error("byte {offset}: unknown frame type {value}")]
     Type {
-        /// Position in the frame.
+        /// Byte offset in the frame.
         offset: usize,
-        /// What stood there.
+        /// The invalid type byte.
         value: u8,
     },
     /// A length is negative.
     #[error("byte {offset}: negative {field} length {value}")]
     NegativeLength {
-        /// Position in the frame.
+        /// Byte offset in the frame.
         offset: usize,
-        /// Which of class, header and content.
+        /// Name of the field: class name, header or content.
         field: &'static str,
-        /// What stood there.
+        /// The negative length.
         value: i32,
     },
-    /// The trailer does not match the frame.
-    #[error("byte {offset}: CRC32 is {actual:08x}, the frame says {expected:08x}")]
+    /// The CRC32 trailer does not match the frame's bytes.
+    #[error("byte {offset}: CRC32 mismatch: computed {actual:08x}, frame has {expected:08x}")]
     Crc {
         /// Position of the trailer in the frame.
         offset: usize,
-        /// What the frame says.
+        /// Checksum stored in the frame.
         expected: u32,
-        /// What its bytes give.
+        /// Checksum computed from the frame's bytes.
         actual: u32,
     },
 }
 
-/// Reads the frame at the front of `input`, of at most `frame_bytes_max` bytes.
+/// Decodes the frame at the start of `input`, which may be at most `frame_bytes_max` bytes long.
 ///
-/// Layout: `sofastack/sofa-bolt:com/alipay/remoting/rpc/protocol/RpcProtocol.java` and `RpcProtocolV2.java`.
+/// Layout:
+/// `sofastack/sofa-bolt:com/alipay/remoting/rpc/protocol/RpcProtocol.java` and `RpcProtocolV2.java`.
 ///
 /// # Errors
-/// When the bytes cannot be a Bolt frame; the connection must then be closed.
+///
+/// Returns an error if the bytes are not a valid Bolt frame. The caller must then close the
+/// connection.
 pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, DecodeError> {
     let Some(&protocol) = input.first() else {
         return Ok(Decoded::Incomplete { bytes: 20 });

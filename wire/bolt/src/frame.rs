@@ -1,32 +1,33 @@
 use crate::Status;
 
-/// Protocol version of a frame: which fixed header it has.
+/// Protocol version of a frame, which determines the layout of its fixed header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Version {
-    /// First byte 1: what SOFARPC speaks. No checksum.
+    /// Bolt 1 (first byte 1), which SOFARPC uses. It has no checksum.
     V1,
-    /// First byte 2, second byte 1: a switch byte, but no checksum.
+    /// Bolt 2, version 1 (bytes 2, 1). It has a switch byte, but no checksum.
     V2,
-    /// First byte 2, second byte 2: the switch's bit 0 adds a CRC32 trailer.
+    /// Bolt 2, version 2 (bytes 2, 2). Bit 0 of the switch byte enables a CRC32 trailer.
     V2Crc,
 }
 
-/// Direction of a frame with the field only that direction has.
+/// Type of a frame, with the header field that is specific to that type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Wants an answer within `timeout_ms`; 0 or less means no limit.
+    /// A request that expects a response within `timeout_ms`. A timeout of 0 or less means no
+    /// limit.
     Request {
-        /// What the client waits, in milliseconds.
+        /// The client's timeout, in milliseconds.
         timeout_ms: i32,
     },
-    /// Is never answered, not even with an error.
+    /// A request that never gets a response, even on error.
     Oneway {
-        /// What the client waits, in milliseconds.
+        /// The client's timeout, in milliseconds.
         timeout_ms: i32,
     },
-    /// Answers the request of the same id.
+    /// The response to the request with the same ID.
     Response {
-        /// A [`Status`] code, kept as it came.
+        /// Raw [`Status`] code from the wire.
         status: u16,
     },
 }
@@ -34,13 +35,13 @@ pub enum Kind {
 /// Command code (`sofastack/sofa-bolt:com/alipay/remoting/rpc/protocol/RpcCommandCode.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
-    /// Keeps a connection alive; a request and its answer have the same code.
+    /// A keep-alive. The request and its response use the same code.
     Heartbeat,
     /// An RPC request.
     Request,
     /// An RPC response.
     Response,
-    /// Not defined by the original.
+    /// A code that SOFABolt does not define.
     Other(u16),
 }
 
@@ -64,25 +65,25 @@ impl Command {
     }
 }
 
-/// The fixed part of a frame without its lengths.
+/// The fixed header of a frame, without the length fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// Protocol version.
     pub version: Version,
     /// Request, oneway or response.
     pub kind: Kind,
-    /// What is asked or answered.
+    /// Command code.
     pub command: Command,
-    /// Chosen by the requester, echoed in the response.
+    /// Request ID. The requester chooses it, and the response echoes it.
     pub id: u32,
     /// Serializer of the content: 1 is Hessian.
     pub codec: u8,
-    /// The switch byte of version 2 (bit 0 asks for CRC); 0 in version 1.
+    /// Switch byte of Bolt 2, in which bit 0 enables the checksum. Always 0 in Bolt 1.
     pub switch: u8,
 }
 
 impl Head {
-    /// A request of version 1.
+    /// Returns the header of a Bolt 1 request.
     pub fn request(id: u32, codec: u8, timeout_ms: i32) -> Self {
         Self {
             version: Version::V1,
@@ -94,7 +95,7 @@ impl Head {
         }
     }
 
-    /// A request of version 1 that is never answered.
+    /// Returns the header of a Bolt 1 oneway request.
     pub fn oneway(id: u32, codec: u8) -> Self {
         Self {
             kind: Kind::Oneway { timeout_ms: 0 },
@@ -102,7 +103,7 @@ impl Head {
         }
     }
 
-    /// A heartbeat of version 1.
+    /// Returns the header of a Bolt 1 heartbeat.
     pub fn heartbeat(id: u32, codec: u8) -> Self {
         Self {
             command: Command::Heartbeat,
@@ -110,7 +111,9 @@ impl Head {
         }
     }
 
-    /// The head that answers this one: same version, id, codec and switch, as the original copies them
+    /// Returns the header of the response to this request.
+    ///
+    /// It copies the version, ID, codec and switch, as SOFABolt does
     /// (`sofastack/sofa-bolt:com/alipay/remoting/rpc/RpcCommandFactory.java`).
     pub fn response(&self, status: Status) -> Self {
         Self {
@@ -125,24 +128,24 @@ impl Head {
         }
     }
 
-    /// Whether the frame ends with a checksum.
+    /// Returns whether the frame ends with a checksum.
     pub fn has_crc(&self) -> bool {
         self.version == Version::V2Crc && self.switch & SWITCH_CRC != 0
     }
 
-    /// Whether the sender waits for an answer.
+    /// Returns whether the sender expects a response.
     pub fn wants_response(&self) -> bool {
         matches!(self.kind, Kind::Request { .. })
     }
 }
 
-/// Bit of the switch byte that asks for a checksum.
+/// Bit of the switch byte that enables the checksum.
 pub(crate) const SWITCH_CRC: u8 = 1;
 
-/// One frame, borrowed from the receive buffer.
+/// A Bolt frame that borrows from the receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// The fixed part.
+    /// The fixed header.
     pub head: Head,
     /// Class name of the content, not necessarily UTF-8.
     pub class: &'a [u8],

@@ -1,8 +1,9 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use crate::{Decoded, FrameWriter, HeaderMap, decode};
 
-/// A frame that decodes is written back to the same bytes; nothing panics.
+/// Checks that decoding never panics and that each decoded frame survives a round trip.
 pub fn fuzz_frames(data: &[u8]) {
     let mut input = data;
     while let Ok(Decoded::Frame { frame, bytes }) = decode(input, 1 << 20) {
@@ -14,7 +15,7 @@ pub fn fuzz_frames(data: &[u8]) {
             .finish()
             .expect("a decoded frame fits its length fields");
         let Ok(Decoded::Frame { frame: again, .. }) = decode(&out, 1 << 20) else {
-            panic!("what was written does not decode");
+            panic!("a re-encoded frame failed to decode");
         };
         assert_eq!(again, frame);
         let _ = HeaderMap::new(frame.header).iter().count();

@@ -2,43 +2,43 @@ use std::str;
 
 use thiserror::Error;
 
-/// The header block of a SOFARPC frame: pairs of length-prefixed UTF-8 strings, -1 for null
-/// (`sofastack/sofa-rpc:remoting/remoting-bolt/.../SimpleMapSerializer.java`).
+/// The header block of a SOFARPC frame: pairs of length-prefixed UTF-8 strings, with length -1 for
+/// null (`sofastack/sofa-rpc:remoting/remoting-bolt/.../SimpleMapSerializer.java`).
 ///
-/// Iterates over the pairs without copying. A pair with a null key or value is passed over, as the original does.
+/// Iteration does not copy. Like SOFARPC, it skips pairs with a null key or value.
 #[derive(Clone, Copy, Debug)]
 pub struct HeaderMap<'a> {
     block: &'a [u8],
 }
 
-/// A header block that cannot be read.
+/// Error from decoding a header block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HeaderError {
-    /// A string ends behind the block.
-    #[error("header byte {offset}: {wanted} bytes wanted, {left} left")]
+    /// A string extends past the end of the block.
+    #[error("header truncated at byte {offset}: {wanted} bytes needed, {left} left")]
     Truncated {
-        /// Position in the block.
+        /// Byte offset in the block.
         offset: usize,
-        /// What the entry says.
+        /// Number of bytes needed.
         wanted: usize,
-        /// What the block has.
+        /// Number of bytes left in the block.
         left: usize,
     },
     /// A string is not UTF-8.
-    #[error("header byte {offset}: not UTF-8")]
+    #[error("header byte {offset}: invalid UTF-8")]
     Utf8 {
-        /// Position in the block.
+        /// Byte offset in the block.
         offset: usize,
     },
 }
 
 impl<'a> HeaderMap<'a> {
-    /// A view of a header block.
+    /// Creates a view of a header block.
     pub fn new(block: &'a [u8]) -> Self {
         Self { block }
     }
 
-    /// The pairs in the order of the wire, as bytes; stops after the first error.
+    /// Returns the pairs as bytes, in wire order. Iteration stops after the first error.
     pub fn raw(&self) -> impl Iterator<Item = Result<(&'a [u8], &'a [u8]), HeaderError>> + use<'a> {
         let block = self.block;
         let mut at = 0;
@@ -59,10 +59,10 @@ impl<'a> HeaderMap<'a> {
         })
     }
 
-    /// The pairs in the order of the wire, as text.
+    /// Returns the pairs as strings, in wire order.
     pub fn iter(&self) -> impl Iterator<Item = Result<(&'a str, &'a str), HeaderError>> + use<'a> {
         let block = self.block;
-        // Both are parts of the block: where they begin is how far they are from its beginning.
+        // Keys and values are slices of the block, so pointer subtraction gives their offsets.
         let text = move |bytes: &'a [u8]| {
             let offset = bytes.as_ptr().addr() - block.as_ptr().addr();
             str::from_utf8(bytes).map_err(|_| HeaderError::Utf8 { offset })
@@ -73,8 +73,8 @@ impl<'a> HeaderMap<'a> {
         })
     }
 
-    /// The last value of `key`, as in a map that is filled in the order of the wire; `None` also when the block
-    /// breaks off before it.
+    /// Returns the last value of `key`. Returns `None` if the key is absent, or if the block is
+    /// malformed before it.
     pub fn get(&self, key: &str) -> Option<&'a str> {
         self.iter()
             .map_while(Result::ok)
@@ -95,7 +95,7 @@ fn string<'a>(block: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, Heade
         });
     };
     *at += 4;
-    // Every negative length is null to the original.
+    // SOFARPC treats every negative length as null.
     let Ok(bytes) = usize::try_from(i32::from_be_bytes(*prefix)) else {
         return Ok(None);
     };

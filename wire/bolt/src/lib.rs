@@ -1,8 +1,9 @@
-//! SOFABolt's frames, versions 1 and 2: pure functions over bytes.
+//! Encoding and decoding of SOFABolt frames, versions 1 and 2, without I/O.
 //!
-//! [`decode`] looks at the front of a receive buffer and yields a [`Frame`] that borrows from it, or says how many
-//! bytes are missing. [`FrameWriter`] appends a frame to a buffer. [`HeaderMap`] reads the key-value header that
-//! SOFARPC puts into a frame. Connections, heartbeats and timeouts are not here: see `diwan-net`.
+//! Start at [`decode`], which returns a [`Frame`] that borrows from the start of a receive buffer,
+//! or reports how many bytes are needed. [`FrameWriter`] appends a frame to a buffer. [`HeaderMap`]
+//! reads the key-value header that SOFARPC puts into a frame. Connections, heartbeats and timeouts
+//! are in `diwan-net`.
 
 mod decode;
 mod frame;

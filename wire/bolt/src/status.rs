@@ -1,14 +1,14 @@
-/// What a response says of its request (`sofastack/sofa-bolt:com/alipay/remoting/ResponseStatus.java`).
+/// Status code of a response (`sofastack/sofa-bolt:com/alipay/remoting/ResponseStatus.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum Status {
-    /// The content is the answer.
+    /// The request succeeded, and the content is its result.
     Success = 0x00,
     /// An error without further detail.
     Error = 0x01,
     /// The content is an `RpcServerException`.
     ServerException = 0x02,
-    /// Unknown to the sender itself.
+    /// The sender does not know the cause of the error.
     Unknown = 0x03,
     /// The server has no capacity left for this request.
     ServerThreadPoolBusy = 0x04,
@@ -16,22 +16,22 @@ pub enum Status {
     ErrorComm = 0x05,
     /// No processor for the command code.
     NoProcessor = 0x06,
-    /// No answer in time. Made by the client, never sent by the original server.
+    /// The request timed out. Clients generate this status; a SOFABolt server never sends it.
     Timeout = 0x07,
     /// The client could not write the request.
     ClientSendError = 0x08,
     /// Encoding or decoding failed.
     CodecException = 0x09,
-    /// The connection was closed before the answer came.
+    /// The connection was closed before the response arrived.
     ConnectionClosed = 0x10,
-    /// The server could not serialize its answer.
+    /// The server could not serialize its response.
     ServerSerialException = 0x11,
     /// The server could not deserialize the request.
     ServerDeserialException = 0x12,
 }
 
 impl Status {
-    /// The status of a code on the wire; `None` for a code the original does not define.
+    /// Returns the status for a wire code, or `None` if SOFABolt does not define the code.
     pub fn from_code(code: u16) -> Option<Self> {
         Some(match code {
             0x00 => Self::Success,
@@ -51,7 +51,7 @@ impl Status {
         })
     }
 
-    /// The code on the wire.
+    /// Returns the wire code.
     pub fn code(self) -> u16 {
         self as u16
     }

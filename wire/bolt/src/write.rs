@@ -2,15 +2,15 @@ use thiserror::Error;
 
 use crate::{Head, Kind, Version};
 
-/// A part of a frame is longer than its length field can say.
+/// Error for a part of a frame that is too long for its length field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the frame's {part} has {bytes} bytes, at most {max} can be sent")]
+#[error("the frame's {part} is {bytes} bytes long, which exceeds the maximum of {max}")]
 pub struct FrameTooLarge {
-    /// Which of class name, header and content.
+    /// Name of the part: class name, header or content.
     pub part: &'static str,
-    /// Its length.
+    /// Length of the part in bytes.
     pub bytes: usize,
-    /// What the wire can express.
+    /// Maximum length that the length field can represent.
     pub max: usize,
 }
 
@@ -77,26 +77,29 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
-    /// The buffer, positioned at the header block; entries are written by [`write_entry`](crate::write_entry).
+    /// Calls `write` to append the header block. Use [`write_entry`](crate::write_entry) for its
+    /// entries.
     pub fn header(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         write(self.out);
         self.content_at = self.out.len();
     }
 
-    /// The buffer, positioned at the content. Only append to it.
+    /// Returns the buffer for writing the content. The caller must only append to it.
     pub fn content(&mut self) -> &mut Vec<u8> {
         self.out
     }
 
-    /// Takes the frame back: the buffer is as it was before [`begin`](Self::begin).
+    /// Discards the frame, restoring the buffer to its state before [`begin`](Self::begin).
     pub fn abandon(self) {
         self.out.truncate(self.start);
     }
 
-    /// Fills in lengths and checksum.
+    /// Fills in the lengths and the checksum.
     ///
     /// # Errors
-    /// When a part is too long for its length field; the buffer is then as it was before [`begin`](Self::begin).
+    ///
+    /// Returns an error if a part is too long for its length field. The buffer is then restored to
+    /// its state before [`begin`](Self::begin).
     pub fn finish(self) -> Result<(), FrameTooLarge> {
         let end = self.out.len();
         let class = self.header_at - self.class_at;

@@ -1,6 +1,7 @@
-//! The little of fastjson2's binary form that a proxy has to read. Each value of a request has its length in front
-//! (`apache/dubbo:dubbo-serialization/dubbo-serialization-fastjson2/.../FastJson2ObjectOutput.java`), so that arguments are
-//! stepped over whatever they are. Tags: `alibaba/fastjson2:core/src/main/java/com/alibaba/fastjson2/JSONB.java`.
+//! The subset of fastjson2's binary format (JSONB) that a proxy needs to read.
+//!
+//! Each value of a request is prefixed with its length
+//! (`apache/dubbo:dubbo-serialization/dubbo-serialization-fastjson2/.../FastJson2ObjectOutput.java`), so arguments of any type can be skipped. Tags: `alibaba/fastjson2:core/src/main/java/com/alibaba/fastjson2/JSONB.java`.
 
 use std::borrow::Cow;
 
@@ -17,25 +18,25 @@ const OBJECT_END: u8 = 0xa5;
 const OBJECT: u8 = 0xa6;
 const NULL: u8 = 0xaf;
 
-/// Bytes that are no value where one was expected.
+/// Error from decoding a fastjson2 value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
     /// The input ends inside a value.
-    #[error("ends inside the value at byte {0}")]
+    #[error("value truncated at byte {0}")]
     Truncated(usize),
-    /// A value of another type, or one that is not read here.
-    #[error("byte {offset}: tag {tag:#04x} where {expected} was expected")]
+    /// The value has an unexpected or unsupported type.
+    #[error("byte {offset}: expected {expected}, found tag {tag:#04x}")]
     Tag {
-        /// Where the tag is.
+        /// Byte offset of the tag.
         offset: usize,
-        /// The tag.
+        /// The tag that was found.
         tag: u8,
-        /// What would have been right.
+        /// Description of the expected type.
         expected: &'static str,
     },
 }
 
-/// The values of a request, one after the other.
+/// Cursor over the length-prefixed values of a request.
 pub(crate) struct Values<'a> {
     body: &'a [u8],
     at: usize,
@@ -46,7 +47,7 @@ impl<'a> Values<'a> {
         Self { body, at: 0 }
     }
 
-    /// The bytes of the next value, whatever it is.
+    /// Returns a reader for the next value, of any type.
     pub(crate) fn next_value(&mut self) -> Result<Reader<'a>, Malformed> {
         let truncated = Malformed::Truncated(self.at);
         let rest = &self.body[self.at..];
@@ -66,7 +67,8 @@ impl<'a> Values<'a> {
         self.next_value()?.text()
     }
 
-    /// The text that the next value, a map, has under `key`. Values that are no strings end the search.
+    /// Reads the next value as a map and returns the string stored under `key`. A non-string map
+    /// value ends the search with an error.
     pub(crate) fn next_entry(&mut self, key: &str) -> Result<Option<Cow<'a, str>>, Malformed> {
         let mut map = self.next_value()?;
         if map.peek()? == TYPED {
@@ -89,10 +91,10 @@ impl<'a> Values<'a> {
     }
 }
 
-/// Reads one value.
+/// Reader for a single value.
 pub(crate) struct Reader<'a> {
     value: &'a [u8],
-    /// Where the value is in the body.
+    /// Byte offset of the value in the body.
     offset: usize,
     at: usize,
 }
@@ -145,7 +147,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.int()?).map_err(|_| truncated)
     }
 
-    /// A string or null.
+    /// Reads a string or null.
     pub(crate) fn text(&mut self) -> Result<Option<Cow<'a, str>>, Malformed> {
         let tag = self.byte()?;
         let length = match tag {
@@ -165,14 +167,16 @@ impl<'a> Reader<'a> {
             }
             _ => match std::str::from_utf8(bytes) {
                 Ok(text) if text.is_ascii() => Cow::Borrowed(text),
-                // Java's compact strings, written as they are: ISO 8859-1.
+                // Java's compact strings are written as ISO 8859-1.
                 _ => Cow::Owned(bytes.iter().map(|&byte| char::from(byte)).collect()),
             },
         }))
     }
 
-    /// A key: a string, or a symbol, which is a string with a number the first time and the number alone later. A map's keys
-    /// differ, so that a number alone names nothing that is looked for.
+    /// Reads a map key, which is a string or a symbol.
+    ///
+    /// A symbol is a string with a number on first use, and only the number afterwards. The keys of
+    /// a map are distinct, so a bare number is never the wanted key.
     fn name(&mut self) -> Result<Option<Cow<'a, str>>, Malformed> {
         if self.peek()? != SYMBOL {
             return self.text();

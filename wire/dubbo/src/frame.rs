@@ -2,9 +2,9 @@ use thiserror::Error;
 
 /// The first two bytes of every frame.
 pub const MAGIC: [u8; 2] = [0xda, 0xbb];
-/// Length of the fixed part.
+/// Length of the fixed header in bytes.
 pub const HEAD_BYTES: usize = 16;
-/// Largest frame accepted unless configured otherwise. A Java peer takes 8 MiB unless its `payload` says more.
+/// Default maximum frame size. A Java peer accepts 8 MiB unless its `payload` setting allows more.
 pub const FRAME_BYTES_MAX_DEFAULT: usize = 64 << 20;
 
 const REQUEST: u8 = 0x80;
@@ -12,64 +12,68 @@ const TWO_WAY: u8 = 0x40;
 const EVENT: u8 = 0x20;
 const SERIALIZATION: u8 = 0x1f;
 
-/// What a frame is.
+/// Type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A call.
+    /// An RPC request.
     Request {
-        /// Whether the caller waits for an answer.
+        /// Whether the caller expects a response.
         two_way: bool,
     },
-    /// The answer to a call.
+    /// An RPC response.
     Response {
-        /// A [`Status`] code, kept as it came.
+        /// Raw [`Status`] code from the wire.
         status: u8,
     },
-    /// A heartbeat, or a word about the connection.
+    /// A heartbeat, or a connection event such as read-only.
     Event {
-        /// Whether it is to be answered, as heartbeats are.
+        /// Whether the sender expects a response, as it does for a heartbeat.
         two_way: bool,
     },
-    /// The answer to an event.
+    /// The response to an event.
     EventResponse {
-        /// A [`Status`] code, kept as it came.
+        /// Raw [`Status`] code from the wire.
         status: u8,
     },
 }
 
-/// The fixed part of a frame without its length.
+/// The fixed header of a frame, without the length field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// What it is.
+    /// Type of the frame.
     pub kind: Kind,
-    /// How the body is serialized, 0 to 31.
+    /// Serialization ID of the body, from 0 to 31.
     pub serialization: u8,
-    /// Chosen by the requester, echoed in the answer.
+    /// Request ID. The requester chooses it, and the response echoes it.
     pub id: u64,
 }
 
-/// One frame, borrowed from the receive buffer.
+/// A Dubbo frame that borrows from the receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// The fixed part.
+    /// The fixed header.
     pub head: Head,
-    /// What follows it.
+    /// The serialized body.
     pub body: &'a [u8],
 }
 
 impl Frame<'_> {
-    /// Whether a provider asks for no new requests on this connection, as it does before it stops
+    /// Returns whether this is a read-only event, which a provider sends before shutdown to stop
+    /// new requests on the connection
     /// (`apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/Request.java`).
     pub fn is_readonly_event(&self) -> bool {
         self.is_event_of(b'R')
     }
 
-    /// Whether a provider takes new requests on this connection again.
+    /// Returns whether this is a writable event, which signals that the provider accepts new
+    /// requests again.
     pub fn is_writable_event(&self) -> bool {
         self.is_event_of(b'W')
     }
 
-    /// Every serialization writes a string of one letter as that letter and at most a few bytes around it.
+    /// Returns whether this is an event whose body is the string `letter`.
+    ///
+    /// Every serialization encodes a one-letter string as that letter plus a few bytes of framing.
     fn is_event_of(&self, letter: u8) -> bool {
         matches!(self.head.kind, Kind::Event { .. })
             && self.body.len() <= 8
@@ -80,40 +84,42 @@ impl Frame<'_> {
 /// Outcome of [`decode`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
-    /// A whole frame stands at the front of the buffer.
+    /// The buffer starts with a complete frame.
     Frame {
-        /// The frame.
+        /// The decoded frame.
         frame: Frame<'a>,
-        /// How many bytes of the buffer it takes.
+        /// Length of the frame in bytes.
         bytes: usize,
     },
-    /// More bytes are needed: at least `bytes` in all, as far as can be told yet.
+    /// The buffer does not contain a complete frame yet.
     Incomplete {
         /// Lower bound of the frame's length.
         bytes: usize,
     },
-    /// A frame longer than the limit begins here. Its length is known, so the stream can be resumed behind it.
+    /// The next frame exceeds the size limit. Its length is known, so the caller can skip it and
+    /// continue.
     TooLarge(RefusedFrame),
 }
 
-/// A frame that is longer than the limit and was not read.
+/// A frame that was not decoded because it exceeds the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedFrame {
-    /// The fixed part, for an answer.
+    /// The frame's fixed header, from which an error response can be built.
     pub head: Head,
     /// Length of the whole frame.
     pub bytes: u64,
 }
 
-/// Framing is lost: nothing after this point of the stream can be trusted.
+/// A framing error. The rest of the stream cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// A Java provider takes such bytes for a telnet command.
+    /// The frame does not start with the magic number. A Java provider would treat such bytes as a
+    /// telnet command.
     #[error("byte {offset}: {value:#04x} is not Dubbo's magic number")]
     Magic {
-        /// Position in the frame.
+        /// Byte offset in the frame.
         offset: usize,
-        /// What stood there.
+        /// The unexpected byte.
         value: u8,
     },
     /// The length is negative.
@@ -121,10 +127,12 @@ pub enum DecodeError {
     NegativeLength(i32),
 }
 
-/// Reads the frame at the front of `input`, of at most `frame_bytes_max` bytes.
+/// Decodes the frame at the start of `input`, which may be at most `frame_bytes_max` bytes long.
 ///
 /// # Errors
-/// When the bytes cannot be a Dubbo frame; the connection must then be closed.
+///
+/// Returns an error if the bytes are not a valid Dubbo frame. The caller must then close the
+/// connection.
 pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, DecodeError> {
     for (offset, (&value, wanted)) in input.iter().zip(MAGIC).enumerate() {
         if value != wanted {
@@ -169,16 +177,17 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
     })
 }
 
-/// Gives a whole frame another id.
+/// Overwrites the request ID of an encoded frame.
 ///
 /// # Panics
-/// When `frame` is shorter than its fixed part.
+///
+/// Panics if `frame` is shorter than the fixed header.
 pub fn set_id(frame: &mut [u8], id: u64) {
     frame[4..12].copy_from_slice(&id.to_be_bytes());
 }
 
 impl Head {
-    /// Appends the fixed part, with a length still to be filled in.
+    /// Appends the fixed header with a placeholder for the length.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let (flag, status) = match self.kind {
             Kind::Request { two_way } => (REQUEST | two_way_bit(two_way), 0),
@@ -197,26 +206,26 @@ fn two_way_bit(two_way: bool) -> u8 {
     if two_way { TWO_WAY } else { 0 }
 }
 
-/// What an answer says of its request
+/// Status code of a response
 /// (`apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/Response.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Status {
-    /// The body is the result, also if that is an exception of the service.
+    /// The body is the result of the call, which may be an exception thrown by the service.
     Ok = 20,
-    /// The answer is too large or cannot be serialized.
+    /// The response is too large or cannot be serialized.
     SerializationError = 25,
-    /// No answer in time.
+    /// The request timed out on the client side.
     ClientTimeout = 30,
-    /// No answer in time although the request was sent.
+    /// The request was sent, but no response arrived in time.
     ServerTimeout = 31,
-    /// The connection ended before the answer came.
+    /// The connection was closed before the response arrived.
     ChannelInactive = 35,
-    /// The request cannot be read.
+    /// The request cannot be decoded.
     BadRequest = 40,
-    /// The answer cannot be written.
+    /// The response cannot be encoded.
     BadResponse = 50,
-    /// Nobody serves it.
+    /// No provider exports the service.
     ServiceNotFound = 60,
     /// The service failed.
     ServiceError = 70,
@@ -224,6 +233,6 @@ pub enum Status {
     ServerError = 80,
     /// The client failed.
     ClientError = 90,
-    /// The server has no thread left.
+    /// The server's thread pool is exhausted.
     ThreadPoolExhausted = 100,
 }

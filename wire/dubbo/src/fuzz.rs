@@ -1,8 +1,10 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use crate::{Decoded, Kind, RequestBody, Status, decode, write_error, write_event};
 
-/// Reads whatever is a frame, and of its body what a route may ask for; nothing panics, and a head is written as it was read.
+/// Decodes frames and the body fields used for routing. Checks that nothing panics and that each
+/// frame survives a round trip.
 pub fn fuzz_frames(data: &[u8]) {
     let mut input = data;
     while let Ok(Decoded::Frame { frame, bytes }) = decode(input, 1 << 20) {
@@ -45,7 +47,8 @@ pub fn fuzz_frames(data: &[u8]) {
     }
 }
 
-/// Requests in both serializations, a heartbeat and an error, to begin with.
+/// Returns the seed corpus: a request in each serialization, a heartbeat, a read-only event and an
+/// error.
 pub fn seeds() -> Vec<Vec<u8>> {
     let request = |serialization, body: &[u8]| {
         let mut out = Vec::new();

@@ -1,9 +1,11 @@
-//! Dubbo2 as a proxy needs it: [`decode`] finds frames, [`RequestBody`] reads which service is called and steps over the
-//! arguments to the attachments, and the `write_*` functions append errors, heartbeats and the event that asks for no more
-//! requests. Arguments and results stay bytes.
+//! The parts of the Dubbo2 protocol that a proxy needs.
 //!
-//! Layout and numbers: `apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/codec/ExchangeCodec.java`
-//! and `dubbo-rpc/dubbo-rpc-dubbo/src/main/java/org/apache/dubbo/rpc/protocol/dubbo/DubboCodec.java`.
+//! Start at [`decode`], which splits a stream into frames. [`RequestBody`] reads the called service
+//! and skips the arguments to reach the attachments. The `write_*` functions append error
+//! responses, heartbeats and read-only events. Arguments and results are never deserialized.
+//!
+//! Layout and constants:
+//! `apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/codec/ExchangeCodec.java` and `dubbo-rpc/dubbo-rpc-dubbo/src/main/java/org/apache/dubbo/rpc/protocol/dubbo/DubboCodec.java`.
 
 mod fastjson2;
 mod frame;
@@ -19,7 +21,7 @@ pub use frame::{
 pub use request::{BodyError, RequestBody, RequestHead};
 pub use write::{write_error, write_event, write_heartbeat, write_readonly};
 
-/// Serialization of Hessian 2, which every Dubbo peer reads.
+/// Serialization ID of Hessian 2, which every Dubbo peer supports.
 pub const HESSIAN2: u8 = 2;
-/// Serialization of fastjson2's binary form.
+/// Serialization ID of fastjson2's binary format.
 pub const FASTJSON2: u8 = 23;

@@ -6,37 +6,37 @@ use thiserror::Error;
 use crate::fastjson2::{self, Malformed};
 use crate::{FASTJSON2, HESSIAN2};
 
-/// What stands at the front of a request's body.
+/// The leading fields of a request body, which identify the called method.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestHead<'a> {
-    /// Version of the protocol that the caller speaks, `2.0.2` from Java.
+    /// The caller's Dubbo protocol version. Java sends `2.0.2`.
     pub protocol: Cow<'a, str>,
-    /// The service: its interface, or its path.
+    /// Interface name or path of the service.
     pub path: Cow<'a, str>,
-    /// Version of the service; `0.0.0` if the caller names none.
+    /// Version of the service, or `0.0.0` if the caller specifies none.
     pub version: Cow<'a, str>,
-    /// The method.
+    /// Name of the method.
     pub method: Cow<'a, str>,
 }
 
-/// A request's body that cannot be read. Its frame can be passed on all the same.
+/// Error from decoding a request body. The frame can still be forwarded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BodyError {
-    /// Only Hessian 2 and fastjson2 are read.
-    #[error("serialization {0} is not read here")]
+    /// The serialization is neither Hessian 2 nor fastjson2.
+    #[error("unsupported serialization {0}")]
     Serialization(u8),
-    /// The body is not what its serialization says.
+    /// The body is not valid Hessian 2.
     #[error("request body: {0}")]
     Hessian(#[from] diwan_hessian::Error),
-    /// The body is not what its serialization says.
+    /// The body is not valid fastjson2.
     #[error("request body: {0}")]
     Fastjson2(#[from] Malformed),
-    /// The types of the arguments are not written as the JVM does, so that nobody knows how many there are.
-    #[error("{0:?} does not describe types of arguments")]
+    /// The parameter types are not a valid JVM descriptor, so the number of arguments is unknown.
+    #[error("invalid parameter type descriptor {0:?}")]
     Types(String),
 }
 
-/// The body of a request, read as far as somebody asks.
+/// A request body that is decoded lazily.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestBody<'a> {
     serialization: u8,
@@ -44,7 +44,7 @@ pub struct RequestBody<'a> {
 }
 
 impl<'a> RequestBody<'a> {
-    /// The body of a frame with that serialization.
+    /// Wraps a frame's body, which is encoded with `serialization`.
     pub fn new(serialization: u8, body: &'a [u8]) -> Self {
         Self {
             serialization,
@@ -52,10 +52,11 @@ impl<'a> RequestBody<'a> {
         }
     }
 
-    /// Which method of which service is called.
+    /// Returns the called service and method.
     ///
     /// # Errors
-    /// When the body cannot be read.
+    ///
+    /// Returns an error if the body cannot be decoded.
     pub fn head(&self) -> Result<RequestHead<'a>, BodyError> {
         let mut words = [const { Cow::Borrowed("") }; 4];
         match self.serialization {
@@ -91,10 +92,12 @@ impl<'a> RequestBody<'a> {
         })
     }
 
-    /// The attachment `key`, if it is there and a string. Arguments are stepped over without building them.
+    /// Returns the attachment `key` if it exists and is a string. The arguments are skipped without
+    /// being deserialized.
     ///
     /// # Errors
-    /// When the body cannot be read.
+    ///
+    /// Returns an error if the body cannot be decoded.
     pub fn attachment(&self, key: &str) -> Result<Option<Cow<'a, str>>, BodyError> {
         match self.serialization {
             HESSIAN2 => self.hessian_attachment(key),
@@ -131,7 +134,7 @@ impl<'a> RequestBody<'a> {
         while decoder.map_more(&mut map)? {
             let wanted = decoder.str()?.as_deref() == Some(key);
             let tag = self.body.get(decoder.position());
-            // Other values than strings are no text to compare with.
+            // Only string values are returned.
             if wanted && matches!(tag, Some(0x00..=0x1f | 0x30..=0x33 | b'R' | b'S')) {
                 found = decoder.str()?;
             } else {
@@ -150,7 +153,8 @@ fn hessian_words<'a>(decoder: &mut Decoder<'a>) -> Result<[Cow<'a, str>; 4], Bod
     Ok(words)
 }
 
-/// A string of up to 1,023 ASCII characters, which is what nearly every request begins with; `None` for all others.
+/// Fast path for an ASCII string of up to 1,023 characters, with which nearly every request starts.
+/// Returns `None` for any other value.
 fn short_text<'a>(body: &'a [u8], at: &mut usize) -> Option<&'a str> {
     let (start, len) = match *body.get(*at..)? {
         [len @ 0..=0x1f, ..] => (*at + 1, usize::from(len)),
@@ -165,7 +169,7 @@ fn short_text<'a>(body: &'a [u8], at: &mut usize) -> Option<&'a str> {
     std::str::from_utf8(text).ok()
 }
 
-/// How many arguments a JVM descriptor such as `Ljava/lang/String;I[J` names.
+/// Returns the number of parameters in a JVM descriptor such as `Ljava/lang/String;I[J`.
 fn arguments(types: &str) -> Result<usize, BodyError> {
     let mut rest = types.as_bytes();
     let mut count = 0;

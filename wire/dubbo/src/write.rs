@@ -2,9 +2,10 @@ use diwan_hessian::{Dialect, Encoder};
 
 use crate::{FASTJSON2, HEAD_BYTES, HESSIAN2, Head, Kind, Status};
 
-/// Appends the answer to request `id` that is no result: `text` is what the caller's exception says.
+/// Appends an error response to request `id`. `text` becomes the message of the caller's exception.
 ///
-/// In the caller's own serialization if that is known here, else in Hessian 2, which every peer reads: an answer names its own.
+/// The response uses the caller's serialization if this crate supports it, and otherwise Hessian 2,
+/// which every peer supports. Each response declares its own serialization.
 pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status, text: &str) {
     let serialization = match serialization {
         FASTJSON2 => FASTJSON2,
@@ -21,7 +22,7 @@ pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status
         if serialization == HESSIAN2 {
             return Encoder::new(Dialect::Final, out).str(text);
         }
-        // A UTF-8 string with an int of four bytes for its length, behind the length of the whole value.
+        // Layout: length of the whole value, UTF-8 string tag, four-byte int length, bytes.
         let text = text.as_bytes();
         out.extend_from_slice(&(text.len() as u32 + 6).to_be_bytes());
         out.extend_from_slice(&[122, 72]);
@@ -30,7 +31,7 @@ pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status
     });
 }
 
-/// Appends a question whether the peer is still there.
+/// Appends a heartbeat request.
 pub fn write_heartbeat(out: &mut Vec<u8>, id: u64) {
     let kind = Kind::Event { two_way: true };
     write_event(out, kind, HESSIAN2, id, b"N");
@@ -42,7 +43,9 @@ pub fn write_readonly(out: &mut Vec<u8>, id: u64) {
     write_event(out, kind, HESSIAN2, id, b"\x01R");
 }
 
-/// Appends an event or the answer to one. A heartbeat is answered with its own body: both are the serialization's null.
+/// Appends an event or an event response.
+///
+/// A heartbeat response can reuse the request's body, because both are the serialization's null.
 pub fn write_event(out: &mut Vec<u8>, kind: Kind, serialization: u8, id: u64, body: &[u8]) {
     let head = Head {
         kind,

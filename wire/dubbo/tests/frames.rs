@@ -55,7 +55,7 @@ fn an_error_has_the_callers_id_and_serialization() {
     write_error(&mut unknown, 27, 1, Status::ServiceNotFound, "x");
     assert_eq!(
         unknown[2], 2,
-        "what nobody here can write is said in Hessian"
+        "an unsupported serialization must fall back to Hessian"
     );
 }
 

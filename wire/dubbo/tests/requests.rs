@@ -24,7 +24,7 @@ fn the_service_is_read_at_the_front_and_the_group_behind_the_arguments() {
         );
         assert_eq!(body.attachment("nothing").unwrap(), None);
     }
-    // A number is no text.
+    // A numeric attachment is not returned as a string.
     assert_eq!(
         body_of(&fuzz::seeds()[0]).attachment("timeout").unwrap(),
         None
@@ -37,7 +37,8 @@ fn arguments_of_any_type_are_stepped_over() {
     let types = "Lcom/t/P;[J[[Ljava/lang/String;Z";
     body.extend_from_slice(&[0x30, types.len() as u8]);
     body.extend_from_slice(types.as_bytes());
-    // An object of a class with two fields, the second of which is itself; a list; null; true.
+    // The arguments: an object with two fields, the second of which refers to the object itself; a
+    // list; null; true.
     body.extend_from_slice(b"C\x07com.t.P\x92\x01a\x01b`\x91Q\x90r\x05[long\xe1\xe2NT");
     body.extend_from_slice(b"M\x11java.util.HashMap\x05group\x01g\x04path\x07com.t.SZ");
     let body = RequestBody::new(HESSIAN2, &body);

@@ -1,9 +1,11 @@
-//! Compares this crate with other implementations: values in, values out, as frames of a big-endian `u32` length and
-//! bytes on stdin and stdout.
+//! Differential testing against other Hessian implementations. Values are exchanged on stdin and
+//! stdout as frames with a big-endian `u32` length prefix.
 //!
-//! `reencode DIALECT` writes every body read again; a body that cannot be read becomes a frame of length 0xffffffff
-//! without bytes. `describe DIALECT` prints one line of canonical text per body. `generate DIALECT SEED COUNT` writes
-//! random values, with `--describe` behind it their texts; `--readable` keeps to what Java and JavaScript lose nothing of.
+//! - `reencode DIALECT` decodes and re-encodes each body. An invalid body yields an empty frame of
+//!   length 0xffffffff.
+//! - `describe DIALECT` prints one line of canonical text per body.
+//! - `generate DIALECT SEED COUNT` writes random values, or their descriptions with `--describe`.
+//!   `--readable` generates only values that Java and JavaScript decode without loss.
 
 use std::env;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
@@ -55,13 +57,13 @@ fn parse(dialect: &str) -> Dialect {
         "draft" => Dialect::Draft,
         "final" => Dialect::Final,
         other => {
-            eprintln!("{other} is no dialect: draft or final");
+            eprintln!("unknown dialect {other}; expected draft or final");
             std::process::exit(2);
         }
     }
 }
 
-/// All values of a body.
+/// Decodes all values of a body.
 fn read(dialect: Dialect, body: &[u8]) -> Result<Vec<Value<'static>>, Error> {
     let mut d = Decoder::with(body, Some(dialect), Limits::default());
     let mut count = 0;

@@ -1,6 +1,7 @@
-//! How long the 20-field `Order` of the Java benchmark takes: nanoseconds a value, one thread, best of 15 rounds.
+//! Benchmark of the 20-field `Order` from the Java benchmark. Reports nanoseconds per value on one
+//! thread, as the best of 15 rounds.
 
-#![expect(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
+#![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 #[path = "../tests/bolt/mod.rs"]
 mod bolt;
@@ -19,7 +20,7 @@ use order::Order;
 
 const ROUNDS: usize = 15;
 
-/// The same class with strings lent from the input.
+/// Variant of `Order` whose strings borrow from the input.
 #[derive(Hessian)]
 #[hessian(class = "com.diwan.bench.Order")]
 struct LentOrder<'a> {
@@ -57,7 +58,8 @@ struct LentAddress<'a> {
 }
 
 fn main() {
-    // The end of a name and how often: `speed "Draft decode typed" 100` under callgrind.
+    // Optional arguments: a suffix of the benchmark name and an iteration count, such as
+    // `speed "Draft decode typed" 100` under callgrind.
     let only = std::env::args().nth(1);
     let times = std::env::args()
         .nth(2)
@@ -72,7 +74,7 @@ fn main() {
         }
     };
     let order = Order::sample();
-    // What the allocator takes of a typed decode.
+    // Baseline for the allocation cost of a typed decode.
     measure("clone and drop", &mut || {
         black_box(black_box(&order).clone());
     });

@@ -1,26 +1,26 @@
-//! A class a Rust type stands for, and the bytes of its definition.
+//! Descriptions of Java classes known at compile time, with their encoded definitions.
 //!
-//! The definition of a known class is a constant: writing it is one copy, reading the usual one (same fields, same
-//! order) one comparison.
+//! The definition of a known class is a constant. Encoding it takes one copy. Decoding it takes one
+//! comparison if the sender has the same fields in the same order.
 
-/// A Java class by name and fields, in the order in which the fields are written.
+/// The name of a Java class and its field names, in wire order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Full Java name: `com.diwan.bench.Order`.
+    /// Fully qualified Java name, such as `com.diwan.bench.Order`.
     pub name: &'static str,
     /// Field names.
     pub fields: &'static [&'static str],
 }
 
-/// A class with the bytes of its definition in both dialects, made at compile time by the derive or by
-/// [`typed!`](crate::typed).
+/// A class with its encoded definition in both dialects. The derive macro or
+/// [`typed!`](crate::typed) builds it at compile time.
 #[derive(Debug)]
 pub struct Typed {
-    /// The class.
+    /// The class name and field names.
     pub class: Class,
-    /// `O` and all that follows, up to the first object.
+    /// The encoded definition in the draft dialect, starting with the tag `O`.
     pub draft: &'static [u8],
-    /// `C` and all that follows.
+    /// The encoded definition in the final dialect, starting with the tag `C`.
     pub last: &'static [u8],
 }
 
@@ -40,7 +40,7 @@ pub const fn definition_len(draft: bool, name: &str, fields: &[&str]) -> usize {
     len
 }
 
-/// Bytes of a class definition. The names must be ASCII, which the derive checks.
+/// Encodes a class definition. The names must be ASCII, which the derive macro checks.
 #[doc(hidden)]
 pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]) -> [u8; N] {
     let mut out = [0; N];
@@ -64,7 +64,8 @@ pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]
     out
 }
 
-/// All the names of `parts`, in order: the fields of a class with flattened parents.
+/// Concatenates the names in `parts`, to list the fields of a class together with its inherited
+/// fields.
 #[doc(hidden)]
 pub const fn concat_names<const N: usize>(parts: &[&[&'static str]]) -> [&'static str; N] {
     let mut out = [""; N];
@@ -158,7 +159,7 @@ const fn put_str<const N: usize>(out: &mut [u8; N], mut at: usize, text: &str) -
     let bytes = text.as_bytes();
     let mut i = 0;
     while i < bytes.len() {
-        assert!(bytes[i] < 0x80, "names of derived classes are ASCII");
+        assert!(bytes[i] < 0x80, "class and field names must be ASCII");
         out[at] = bytes[i];
         at += 1;
         i += 1;
@@ -166,8 +167,9 @@ const fn put_str<const N: usize>(out: &mut [u8; N], mut at: usize, text: &str) -
     at
 }
 
-/// The static description of a class, a `&'static` [`Typed`], by its name and its fields in the order of the wire:
-/// for types read and written by hand. All of it must be ASCII.
+/// Builds a `&'static` [`Typed`] from a class name and its field names in wire order.
+///
+/// Use it for types that implement encoding and decoding by hand. All names must be ASCII.
 #[macro_export]
 macro_rules! typed {
     ($name:expr, $fields:expr) => {{

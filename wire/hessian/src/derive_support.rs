@@ -1,4 +1,4 @@
-//! What code made by `#[derive(Hessian)]` calls. No part of the API.
+//! Support code for `#[derive(Hessian)]`. Not part of the public API.
 
 use std::marker::PhantomData;
 
@@ -7,26 +7,29 @@ pub use crate::decode::Found;
 pub use crate::types::{read_cause, write_head, write_tail};
 use crate::{Decode, Decoder, Encoder, Error, MapHead, ObjectHead, Result};
 
-/// The fields of a derived struct, own and inherited, in the order of Java's draft writer: first those that are
-/// primitive or of `java.lang`, then the others, each the subclass before the superclass
-/// (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
+/// The declared and inherited fields of a derived struct, in the order that SOFA Hessian 3.x writes
+/// them.
+///
+/// Primitive and `java.lang` fields come first, then all others. Within each group, subclass fields
+/// precede superclass fields (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
 pub trait Fields {
-    /// Names of the first group.
+    /// Names of the primitive and `java.lang` fields.
     const SIMPLE: &'static [&'static str];
-    /// Names of the second group.
+    /// Names of the remaining fields.
     const COMPOUND: &'static [&'static str];
-    /// The fields while they are read.
+    /// Temporary storage for the fields during decoding.
     type Slots: Default;
 
-    /// Writes the first group; the object is container `number`.
+    /// Writes the primitive and `java.lang` fields. `number` is the object's reference number.
     fn encode_simple(&self, e: &mut Encoder<'_>, number: u32);
-    /// Writes the second group.
+    /// Writes the remaining fields.
     fn encode_compound(&self, e: &mut Encoder<'_>);
 }
 
-/// Reading the fields of a derived struct by name.
+/// Decoding of a derived struct's fields by name.
 pub trait ReadFields<'de>: Fields + Sized {
-    /// Reads the value of the field `name` of container `number` if it is one that is still missing.
+    /// Reads the field `name` if the struct has it and it is not set yet, and returns whether it
+    /// did. `number` is the object's reference number.
     fn read_field(
         slots: &mut Self::Slots,
         name: &[u8],
@@ -34,13 +37,13 @@ pub trait ReadFields<'de>: Fields + Sized {
         d: &mut Decoder<'de>,
         number: u32,
     ) -> Result<bool>;
-    /// Makes the struct of what was read.
+    /// Builds the struct from the decoded fields.
     fn finish(slots: Self::Slots, d: &Decoder<'de>) -> Result<Self>;
 }
 
-/// Whether a type stands for a class, for enums that dispatch by class name.
+/// Class name matching, for enums that select a variant by Java class.
 pub trait Accepts {
-    /// Whether it does.
+    /// Returns whether this type represents the Java class `class`.
     fn accepts(class: &str) -> bool;
 }
 
@@ -56,7 +59,7 @@ impl<T: Accepts> Accepts for crate::Shared<T> {
     }
 }
 
-/// Reads an object field by field, whatever order they come in.
+/// Decodes an object whose fields may be in any order.
 pub fn read_fields<'de, T: ReadFields<'de>>(d: &mut Decoder<'de>, head: ObjectHead) -> Result<T> {
     let mut slots = T::Slots::default();
     let mut guess = 0;
@@ -70,8 +73,8 @@ pub fn read_fields<'de, T: ReadFields<'de>>(d: &mut Decoder<'de>, head: ObjectHe
     T::finish(slots, d)
 }
 
-/// Reads the entries of a map that stands for an object. A key that is no field's name is passed over with its value, as
-/// Java does (`sofa-hessian@3.x:JavaDeserializer.readMap`).
+/// Decodes a struct from a map of field names to values. Unknown keys are skipped, as in Java
+/// (`sofa-hessian@3.x:JavaDeserializer.readMap`).
 #[cold]
 pub fn read_entries<'de, T: ReadFields<'de>>(
     d: &mut Decoder<'de>,
@@ -92,7 +95,7 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
     T::finish(slots, d)
 }
 
-/// Which of `names` a field is; the one behind the last one found is tried first.
+/// Returns the index of `field` in `names`. Tries the index after the previous match first.
 #[inline]
 pub fn find(names: &[&str], field: &[u8], guess: &mut usize) -> Option<usize> {
     let found = match names.get(*guess) {
@@ -103,24 +106,26 @@ pub fn find(names: &[&str], field: &[u8], guess: &mut usize) -> Option<usize> {
     Some(found)
 }
 
-/// Picks `Default` for a missing field if the type has it: as a method found on `Absent<T>` itself before the one on
-/// a reference to it.
+/// Selects `Default` for a missing field if its type implements it.
+///
+/// This uses autoref specialization: a method on `Absent<T>` takes precedence over one on
+/// `&Absent<T>`.
 pub struct Absent<T>(PhantomData<T>);
 
 impl<T> Absent<T> {
-    /// For fields of type `T`.
+    /// Creates the selector for a field of type `T`.
     #[expect(
         clippy::new_without_default,
-        reason = "Default is what this type is about"
+        reason = "this type only selects the Default impl of T"
     )]
     pub fn new() -> Self {
         Absent(PhantomData)
     }
 }
 
-/// The better candidate.
+/// The preferred fallback, for types that implement `Default`.
 pub trait AbsentDefault<T> {
-    /// The default.
+    /// Returns the type's default value.
     fn fallback(&self) -> Option<T>;
 }
 
@@ -130,9 +135,9 @@ impl<T: Default> AbsentDefault<T> for Absent<T> {
     }
 }
 
-/// The candidate for types without a default.
+/// The fallback for types that do not implement `Default`.
 pub trait AbsentNone<T> {
-    /// None.
+    /// Returns `None`.
     fn fallback(&self) -> Option<T>;
 }
 
@@ -142,7 +147,7 @@ impl<T> AbsentNone<T> for &Absent<T> {
     }
 }
 
-/// A field that was not sent.
+/// Returns the value for a field that the sender omitted, or an error if its type has no default.
 #[cold]
 pub fn missing<'de, T: Decode<'de>>(
     d: &Decoder<'de>,
@@ -157,25 +162,27 @@ pub fn missing<'de, T: Decode<'de>>(
     })
 }
 
-/// Null where a struct was expected.
+/// Returns the error for a null where a struct was expected.
 #[cold]
 pub fn null(offset: usize, expected: &'static str) -> Error {
     Error::Null { offset, expected }
 }
 
-/// Number of the next container.
+/// Returns the reference number of the next container.
 pub fn next_number(e: &Encoder<'_>) -> u32 {
     e.next_reference()
 }
 
-/// Writes an enum constant: an object with its name (`EnumSerializer`).
+/// Writes an enum constant as an object with a `name` field (`EnumSerializer`).
 pub fn write_constant(e: &mut Encoder<'_>, typed: &'static Typed, name: &str) {
     e.object_of(typed);
     e.str(name);
 }
 
-/// Reads the name of an enum constant. The class of a constant with a body is `Color$1`
-/// (`sofa-hessian@3.x:EnumSerializer` takes `getClass`).
+/// Reads an enum constant by name.
+///
+/// A constant with a body has its own class, such as `Color$1`, because
+/// `sofa-hessian@3.x:EnumSerializer` uses `getClass`.
 pub fn read_constant<'de, T>(
     d: &mut Decoder<'de>,
     typed: &'static Typed,
@@ -219,14 +226,14 @@ where
     })
 }
 
-/// Whether `class` is the enum `expected` or a constant's own class.
+/// Returns whether `class` is the enum `expected` or the class of one of its constants.
 pub fn accepts_constant(class: &str, expected: &str) -> bool {
     class
         .strip_prefix(expected)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('$'))
 }
 
-/// What comes is no object of one of the classes of an enum.
+/// Returns the error for a value that matches no variant of an enum.
 #[cold]
 pub fn other_class(d: &Decoder<'_>, expected: &'static str, found: Option<String>) -> Error {
     let offset = d.position();

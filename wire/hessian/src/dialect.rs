@@ -1,13 +1,15 @@
-//! The two dialects and the tag bytes each of them gives a meaning of its own.
+//! The two Hessian dialects and their tag bytes.
 
-/// Which Hessian a body is written in.
+/// The Hessian dialect of a body.
 ///
-/// SOFARPC ships hessian 3.5.x, which still writes the draft of Hessian 2.0 that Caucho's 3.1.3 implemented
-/// (`sofastack/sofa-hessian@3.x:src/main/java/com/caucho/hessian/io/Hessian2Constants.java`); Dubbo and SOFABoot 4
-/// write the final Hessian 2.0 (`sofastack/sofa-hessian@master`, same file).
+/// SOFARPC ships hessian 3.5.x, which still writes the draft of Hessian 2.0 that Caucho's 3.1.3
+/// implemented
+/// (`sofastack/sofa-hessian@3.x:src/main/java/com/caucho/hessian/io/Hessian2Constants.java`). Dubbo
+/// and SOFABoot 4 write the final Hessian 2.0 (`sofastack/sofa-hessian@master`, same file).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dialect {
-    /// SOFA's 3.x, the Caucho 3.1.3 draft: class definitions start with `O`, lists and maps end with `z`.
+    /// The Caucho 3.1.3 draft, used by SOFA Hessian 3.x. Class definitions start with `O`, and
+    /// lists and maps end with `z`.
     Draft,
     /// Hessian 2.0 as published: class definitions start with `C`, variable lists and maps end with `Z`.
     Final,
@@ -74,13 +76,13 @@ pub(crate) mod last {
 }
 
 impl Dialect {
-    /// What a value's leading tag says about a body whose dialect is not settled yet; `None` when both dialects give
-    /// the tag the same meaning.
+    /// Detects the dialect from a value's first tag. Returns `None` if the tag means the same in
+    /// both dialects.
     ///
-    /// Before anything was settled no container was read (each of them settles), so no back reference, no type
-    /// reference and no object can come: `J`, `K`, `R` must be the final version's dates and string chunk, `p`-`v`
-    /// its short typed lists. What stays ambiguous (`b`, `d`, `g`-`k`, `o`, `s`, `w`) is the draft: undecided means
-    /// draft.
+    /// Every container determines the dialect, so none has been read yet, and the tag cannot be a
+    /// back reference, a type reference or an object. `J`, `K` and `R` must therefore be the final
+    /// dialect's dates and string chunk, and `p`-`v` its short typed lists. Tags that remain
+    /// ambiguous (`b`, `d`, `g`-`k`, `o`, `s`, `w`) default to the draft.
     pub(crate) fn of_first_tag(tag: u8, following: Option<u8>) -> Option<Dialect> {
         match tag {
             0x00..=0x2f | 0x38..=0x3f | 0x80..=0xff => None,
@@ -92,15 +94,15 @@ impl Dialect {
             | tag::DOUBLE
             | tag::STRING
             | tag::BYTES => None,
-            // The draft marks a list's type with `t` and its length with `n` or `l`; the final version follows with
-            // the bare string of the type.
+            // The draft marks a list's type with `t` and its length with `n` or `l`. In the final
+            // dialect, the type follows as a plain string.
             tag::LIST => match following {
                 Some(0x00..=0x1f | 0x30..=0x33 | tag::STRING | last::STRING_CHUNK) => {
                     Some(Dialect::Final)
                 }
                 _ => Some(Dialect::Draft),
             },
-            // A draft map without a type is just as common as a final one with a type: undecided means draft.
+            // An untyped draft map is as common as a typed final map, so default to the draft.
             tag::MAP => Some(Dialect::Draft),
             0x30..=0x37 | last::BYTES_CHUNK | last::CLASS | last::MAP_UNTYPED => {
                 Some(Dialect::Final)

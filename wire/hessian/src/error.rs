@@ -1,36 +1,37 @@
-//! What can be wrong with bytes. Writing cannot fail.
+//! Decoding errors. Encoding cannot fail.
 
-/// Result of reading.
+/// Result of a decoding operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why bytes could not be read. Every variant carries the offset of the byte that was wrong.
+/// Error from decoding Hessian. Every variant contains the byte offset of the problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-// A whole word as tag keeps the fields aligned: results are moved word by word, which reading feels (5 %).
+// A word-sized discriminant keeps the fields aligned, so results are moved word by word. This
+// speeds up decoding by 5 %.
 #[repr(u64)]
 pub enum Error {
     /// The input ended inside a value.
-    #[error("input ends at byte {offset}, {needed} more needed")]
+    #[error("unexpected end of input at byte {offset}: {needed} more bytes needed")]
     Eof {
-        /// Where the input was expected to go on.
+        /// Byte offset at which the input ends.
         offset: usize,
-        /// Bytes missing at least.
+        /// Minimum number of missing bytes.
         needed: usize,
     },
-    /// A tag that does not start what was expected.
-    #[error("byte {offset}: tag 0x{tag:02x} where {expected} was expected")]
+    /// A tag does not start a value of the expected type.
+    #[error("byte {offset}: expected {expected}, found tag 0x{tag:02x}")]
     Tag {
-        /// Where the tag is.
+        /// Byte offset of the tag.
         offset: usize,
-        /// The tag.
+        /// The tag that was found.
         tag: u8,
-        /// What would have been right.
+        /// Description of the expected value.
         expected: &'static str,
     },
-    /// A negative length, or one that the bytes left cannot hold.
-    #[error("byte {offset}: length {length} with {left} bytes left")]
+    /// A length is negative or exceeds the remaining input.
+    #[error("byte {offset}: invalid length {length} with {left} bytes left")]
     Length {
-        /// Where the length is.
+        /// Byte offset of the length.
         offset: usize,
         /// The declared length.
         length: i64,
@@ -40,65 +41,66 @@ pub enum Error {
     /// A string that is not UTF-8 or CESU-8.
     #[error("byte {offset}: string is not UTF-8")]
     Utf8 {
-        /// Where the bad sequence is.
+        /// Byte offset of the invalid sequence.
         offset: usize,
     },
-    /// A lone surrogate where Rust text or a name was wanted (only [`Value`](crate::Value) keeps those).
+    /// A string or name contains a lone surrogate. Only [`Value`](crate::Value) can represent such
+    /// strings.
     #[error("byte {offset}: lone surrogate in a string; read it as a Value to keep it")]
     Surrogate {
-        /// Where the string is.
+        /// Byte offset of the string.
         offset: usize,
     },
-    /// A name written in several chunks: no Java class or field needs more than one.
+    /// A class or field name spans several chunks, which no valid Java name needs.
     #[error("byte {offset}: class or field name in more than one chunk")]
     Name {
-        /// Where the name is.
+        /// Byte offset of the name.
         offset: usize,
     },
-    /// An object of a class that was not defined before.
-    #[error("byte {offset}: object of class number {index}, {count} are defined")]
+    /// An object refers to an undefined class.
+    #[error("byte {offset}: class index {index} is out of range ({count} classes defined)")]
     ClassIndex {
-        /// Where the object is.
+        /// Byte offset of the object.
         offset: usize,
-        /// The number used.
+        /// The invalid class index.
         index: i64,
-        /// Classes defined so far.
+        /// Number of classes defined so far.
         count: usize,
     },
-    /// A type reference to a type that was not named before.
-    #[error("byte {offset}: type number {index}, {count} are known")]
+    /// A type reference refers to an undefined type.
+    #[error("byte {offset}: type index {index} is out of range ({count} types defined)")]
     TypeIndex {
-        /// Where the reference is.
+        /// Byte offset of the reference.
         offset: usize,
-        /// The number used.
+        /// The invalid type index.
         index: i64,
-        /// Types named so far.
+        /// Number of types defined so far.
         count: usize,
     },
-    /// A back reference to a container that was not read before.
-    #[error("byte {offset}: reference to container {index}, {count} were read")]
+    /// A back reference refers to a container that has not been read.
+    #[error("byte {offset}: back reference {index} is out of range ({count} containers read)")]
     Reference {
-        /// Where the reference is.
+        /// Byte offset of the reference.
         offset: usize,
-        /// The number used.
+        /// The invalid reference number.
         index: i64,
-        /// Containers so far.
+        /// Number of containers read so far.
         count: usize,
     },
-    /// A back reference to a container that is still being read, where only `Value` and `Shared` can hold a cycle.
+    /// A back reference forms a cycle, which only `Value` and `Shared` can represent.
     #[error(
         "byte {offset}: cycle through the container at byte {target}; read it as Value or Shared"
     )]
     Cycle {
-        /// Where the reference is.
+        /// Byte offset of the reference.
         offset: usize,
-        /// Where the container starts.
+        /// Byte offset of the referenced container.
         target: usize,
     },
-    /// An object of another class than the Rust type stands for.
-    #[error("byte {offset}: class {found} where {expected} was expected")]
+    /// An object's class does not match the Rust type.
+    #[error("byte {offset}: expected {expected}, found class {found}")]
     Class {
-        /// Where the object is.
+        /// Byte offset of the object.
         offset: usize,
         /// The class (or classes) of the Rust type.
         expected: &'static str,
@@ -108,67 +110,68 @@ pub enum Error {
     /// A class name on the deny list.
     #[error("byte {offset}: class {class} is denied")]
     Denied {
-        /// Where the name is.
+        /// Byte offset of the class name.
         offset: usize,
-        /// The name.
+        /// The denied class name.
         class: Box<str>,
     },
-    /// Containers nested too deep.
+    /// Containers are nested deeper than the limit.
     #[error("byte {offset}: nested deeper than {depth_max}")]
     Depth {
-        /// Where the container starts.
+        /// Byte offset of the container.
         offset: usize,
-        /// [`Limits::depth_max`](crate::Limits::depth_max).
+        /// The configured [`Limits::depth_max`](crate::Limits::depth_max).
         depth_max: u32,
     },
     /// Too many elements, counting those read again through back references.
     #[error("byte {offset}: more than {elements_max} elements")]
     Elements {
-        /// Where the budget ran out.
+        /// Byte offset at which the limit was exceeded.
         offset: usize,
-        /// [`Limits::elements_max`](crate::Limits::elements_max).
+        /// The configured [`Limits::elements_max`](crate::Limits::elements_max).
         elements_max: u32,
     },
-    /// A number that the wanted type cannot hold without loss.
+    /// A number does not convert to the target type without loss.
     #[error("byte {offset}: number does not fit {wanted}")]
     Range {
-        /// Where the number is.
+        /// Byte offset of the number.
         offset: usize,
-        /// The wanted type.
+        /// Name of the target type.
         wanted: &'static str,
     },
-    /// Null where the Rust type has no value for it.
-    #[error("byte {offset}: null where {expected} was expected; make the field an Option")]
+    /// A value is null, but the Rust type cannot represent null.
+    #[error("byte {offset}: expected {expected}, found null; make the field an Option")]
     Null {
-        /// Where the null is.
+        /// Byte offset of the null.
         offset: usize,
         /// The Rust type's class.
         expected: &'static str,
     },
     /// A field that is missing and whose type has no default.
-    #[error("byte {offset}: {class} without field {field}, which has no default")]
+    #[error("byte {offset}: {class} is missing the field {field}, which has no default")]
     Missing {
-        /// Where the object ended.
+        /// Byte offset of the end of the object.
         offset: usize,
-        /// The class.
+        /// Name of the Java class.
         class: &'static str,
-        /// The field.
+        /// Name of the missing field.
         field: &'static str,
     },
-    /// A value of the right shape and the wrong content: an unknown enum constant, a date that does not exist.
-    #[error("byte {offset}: {text:?} is no {wanted}")]
+    /// A well-formed value has invalid content, such as an unknown enum constant or a date that
+    /// does not exist.
+    #[error("byte {offset}: {text:?} is not a valid {wanted}")]
     Invalid {
-        /// Where the value is.
+        /// Byte offset of the value.
         offset: usize,
-        /// What it should have been.
+        /// Name of the expected type.
         wanted: &'static str,
-        /// What it was.
+        /// The invalid value as a string.
         text: Box<str>,
     },
 }
 
 impl Error {
-    /// Offset of the byte that was wrong, counted from the start of the decoder's input.
+    /// Returns the byte offset of the problem, from the start of the decoder's input.
     pub fn offset(&self) -> usize {
         match *self {
             Error::Eof { offset, .. }

@@ -1,22 +1,24 @@
-//! The Java type of a Rust type, as it stands in a method signature.
+//! Java type names of Rust types, as used in method signatures.
 
 use std::borrow::Cow;
 
-/// Names the Java type a Rust type stands for.
+/// Provides the name of the Java type that a Rust type represents.
 ///
 /// SOFARPC sends these names as the `methodArgSigs` of a request
-/// (`sofastack/sofa-rpc:core-impl/codec-api/.../SofaRequest`): `int`, `java.lang.String`, `java.util.List`.
+/// (`sofastack/sofa-rpc:core-impl/codec-api/.../SofaRequest`), for example `int`, `java.lang.String` or `java.util.List`.
 pub trait JavaType {
-    /// `int`, `java.util.List`, `[Ljava.lang.String;`, `com.diwan.bench.Order`.
+    /// Returns the Java type name, such as `int`, `java.util.List`, `[Ljava.lang.String;` or
+    /// `com.diwan.bench.Order`.
     fn java_type() -> Cow<'static, str>;
 
-    /// The type as an object: `java.lang.Integer` for `int`. This is what `Option<i32>` stands for.
+    /// Returns the name of the boxed type, such as `java.lang.Integer` for `int`. `Option<T>` uses
+    /// this name.
     fn java_boxed() -> Cow<'static, str> {
         Self::java_type()
     }
 }
 
-/// The Java type of an array whose elements are of a type: `[I` for `int`, `[Ljava.lang.String;` for
+/// Returns the Java type name of an array of `element`: `[I` for `int`, `[Ljava.lang.String;` for
 /// `java.lang.String`, `[[I` for `[I` (`sofastack/sofa-rpc:core/common/.../ClassTypeUtils.java`).
 pub fn array_of(element: &str) -> String {
     match element {
@@ -33,8 +35,9 @@ pub fn array_of(element: &str) -> String {
     }
 }
 
-/// The Java type that an array's type says its elements have, the way back of [`array_of`]: `int` for `[I`, `[I` for
-/// `[[I`; `None` for a type that is no array.
+/// Returns the element type of an array type, or `None` if the type is not an array.
+///
+/// This is the inverse of [`array_of`]: it returns `int` for `[I`, and `[I` for `[[I`.
 pub fn element_of(array: &str) -> Option<&str> {
     Some(match array.strip_prefix('[')? {
         "Z" => "boolean",
@@ -52,8 +55,8 @@ pub fn element_of(array: &str) -> Option<&str> {
     })
 }
 
-/// The class that an array of elements of this Java type has on the wire: `[int`, `[string`, `[com.x.Y`, `[[int`
-/// (`ArraySerializer.getArrayType`, `BasicSerializer`).
+/// Returns the Hessian class name of an array of `element`, such as `[int`, `[string`, `[com.x.Y`
+/// or `[[int` (`ArraySerializer.getArrayType`, `BasicSerializer`).
 pub fn array_class(element: &str) -> String {
     match element {
         "java.lang.String" => "[string".into(),

@@ -1,8 +1,9 @@
-//! Hessian serialization in both dialects: SOFA's 3.x draft and the final Hessian 2.0.
+//! Hessian serialization in two dialects: the draft used by SOFA Hessian 3.x, and the final Hessian
+//! 2.0.
 //!
-//! [`Encoder`] and [`Decoder`] write and read values one by one; [`Encode`] and [`Decode`] do it for Rust types, most
-//! of them through `#[derive(Hessian)]`; [`Value`] holds anything the wire can carry. The crate knows no protocol
-//! around the values and never constructs a class by its name.
+//! Start with `#[derive(Hessian)]`, which implements [`Encode`] and [`Decode`] for a Rust type.
+//! [`Encoder`] and [`Decoder`] write and read individual values. [`Value`] represents any Hessian
+//! value. The crate is independent of any RPC protocol, and never instantiates a class by name.
 //!
 //! ```
 //! use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Hessian};

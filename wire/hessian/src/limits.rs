@@ -1,13 +1,17 @@
-//! Bounds a reader keeps whatever the bytes claim.
+//! Limits that a decoder enforces on untrusted input.
 
-/// What one [`Decoder`](crate::Decoder) accepts at most.
+/// Resource limits of a [`Decoder`](crate::Decoder).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Containers (lists, maps, objects) inside each other. Values and skipping take no stack for them; a derived
-    /// struct that holds itself recurses, by about its own size a level and several times that without optimisation.
+    /// Maximum nesting depth of lists, maps and objects.
+    ///
+    /// Decoding a `Value` and skipping do not recurse. A recursive derived struct uses about its
+    /// own size in stack per level, and several times that in unoptimised builds.
     pub depth_max: u32,
-    /// List items, map entries and object fields of the whole input. What is read a second time through a back
-    /// reference counts again (its strings and bytes too, eight bytes an element), which is what stops reference bombs.
+    /// Maximum total number of list items, map entries and object fields.
+    ///
+    /// Data that is decoded again through a back reference counts again, and its strings and byte
+    /// arrays count one element per eight bytes. This prevents reference bombs.
     pub elements_max: u32,
 }
 

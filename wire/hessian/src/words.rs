@@ -1,12 +1,13 @@
-//! ASCII and UTF-8 by whole words instead of byte by byte.
+//! ASCII and UTF-8 scanning that processes a machine word at a time.
 
-/// The bit that no ASCII byte has, of each byte.
+/// Mask of the high bit of each of eight bytes. No ASCII byte has that bit set.
 const HIGH: u64 = 0x8080_8080_8080_8080;
 
-/// The same of sixteen bytes.
+/// Mask of the high bit of each of sixteen bytes.
 const HIGH16: u128 = u128::from_ne_bytes([0x80; 16]);
 
-/// Whether all bytes are ASCII. Short slices, which names and most strings are, take two overlapping loads.
+/// Returns whether all bytes are ASCII. Short slices, the common case, need only two overlapping
+/// loads.
 #[inline]
 pub(crate) fn is_ascii(bytes: &[u8]) -> bool {
     fn ends<const N: usize>(bytes: &[u8]) -> Option<(&[u8; N], &[u8; N])> {
@@ -25,7 +26,7 @@ pub(crate) fn is_ascii(bytes: &[u8]) -> bool {
     }
 }
 
-/// ASCII bytes at the start.
+/// Returns the length of the ASCII prefix.
 pub(crate) fn ascii_len(bytes: &[u8]) -> usize {
     let mut at = 0;
     while let Some(block) = bytes[at..].first_chunk::<32>() {
@@ -52,19 +53,19 @@ pub(crate) fn ascii_len(bytes: &[u8]) -> usize {
     at + rest.take_while(|byte| byte.is_ascii()).count()
 }
 
-/// How many of eight bytes continue a character rather than start one.
+/// Counts the UTF-8 continuation bytes in a word.
 #[inline]
 pub(crate) fn continuations(word: u64) -> usize {
     count(word & !(word << 1) & HIGH)
 }
 
-/// How many of eight bytes start a character beyond the BMP, which takes four (0xf0 and above).
+/// Counts the lead bytes of four-byte UTF-8 sequences (0xf0 and above) in a word.
 #[inline]
 pub(crate) fn beyond_bmp(word: u64) -> usize {
     count(word & word << 1 & word << 2 & word << 3 & HIGH)
 }
 
-/// How many high bits there are. Eight fit a byte, so the sum is in the highest one.
+/// Counts the set high bits in a word. The multiplication sums all bytes into the top byte.
 #[inline]
 fn count(high_bits: u64) -> usize {
     ((high_bits >> 7).wrapping_mul(0x0101_0101_0101_0101) >> 56) as usize

@@ -1,4 +1,5 @@
-//! Input nobody well-meaning sends: every case ends in a typed error with its offset, in bounded memory and time.
+//! Tests of malicious input. Each case must fail with a typed error and an offset, in bounded
+//! memory and time.
 
 use diwan_hessian::{
     Decode, Decoder, DenyList, Dialect, Encode, Encoder, Error, Hessian, JavaMap, Limits, Shared,
@@ -37,7 +38,7 @@ struct Node {
     value: i32,
 }
 
-/// The same class with identity.
+/// `com.x.Node`, decoded with object identity.
 #[derive(Debug, Hessian)]
 #[hessian(class = "com.x.Node")]
 struct SharedNode {
@@ -45,7 +46,7 @@ struct SharedNode {
     value: i32,
 }
 
-/// A list of nothing but lists.
+/// A list whose items are all lists.
 #[derive(Debug)]
 struct Nested(#[expect(dead_code, reason = "only its depth matters")] Vec<Nested>);
 
@@ -96,7 +97,8 @@ fn nesting_100_000_deep() {
     ));
 }
 
-/// A value built in memory may be deeper than any reader allows; writing, comparing, printing and dropping it are fine.
+/// A value built in memory may exceed the decoder's depth limit. Encoding, comparing, printing and
+/// dropping it must not overflow the stack.
 #[test]
 fn deep_values_cost_no_stack() {
     let mut b = diwan_hessian::Builder::new();
@@ -116,7 +118,7 @@ fn deep_values_cost_no_stack() {
 
 #[test]
 fn cycles() {
-    // A node whose next is the node itself.
+    // A node whose `next` field refers to the node itself.
     let draft = bytes(&[NODE_DRAFT, b"o\x90\x4a\x00\x91"]);
     let last = bytes(&[NODE_FINAL, b"\x60Q\x90\x91"]);
     for (dialect, input) in [(DRAFT, draft), (FINAL, last)] {
@@ -142,7 +144,7 @@ fn cycles() {
             Shared::<SharedNode>::decode(&mut decoder(dialect, &input)).expect("identity is kept");
         let next = node.get().expect("finished").next.clone().expect("a next");
         assert!(next.ptr_eq(&node) && next.is_weak());
-        // Nothing keeps the cycle alive.
+        // Dropping the only strong reference frees the cycle.
         drop(node);
         assert!(next.get().is_none());
     }
@@ -170,7 +172,8 @@ fn cycles() {
     ));
 }
 
-/// Each list holds the one before twice: 2^n elements in 3n bytes when references are read again.
+/// Each list refers to the previous one twice, so 3n bytes expand to 2^n elements when references
+/// are followed.
 #[test]
 fn reference_bomb() {
     let mut input = vec![0x58, 0xc8, 100]; // untyped list of 100
@@ -178,7 +181,7 @@ fn reference_bomb() {
     for number in 1..100 {
         let mut reference = vec![b'Q'];
         Encoder::new(Dialect::Final, &mut reference).value(&{ number });
-        input.push(0x7a); // container `number + 1`: the one before, twice
+        input.push(0x7a); // container `number + 1`: two references to the previous one
         input.extend(reference.repeat(2));
     }
     #[derive(Debug)]
@@ -194,7 +197,7 @@ fn reference_bomb() {
             unreachable!("lists are read by `Lists`")
         }
     }
-    /// Lists all the way down, numbers as leaves.
+    /// Decodes nested lists with numbers at the deepest level.
     fn read(d: &mut Decoder<'_>, level: u32) -> diwan_hessian::Result<Bomb> {
         let Some(mut head) = d.list_begin()? else {
             return Ok(Bomb::Leaf);
@@ -237,7 +240,7 @@ fn reference_bomb() {
         "{error:?}"
     );
 
-    // As a value it is what it is: 101 lists.
+    // A `Value` shares the references, so it contains only 101 lists.
     let value = decoder(FINAL, &input)
         .value()
         .expect("references are shared, not copied");
@@ -247,7 +250,7 @@ fn reference_bomb() {
         .expect("references are not followed");
 }
 
-/// A large string behind a reference that is repeated: the element budget counts its bytes too.
+/// Repeated references to a large string must count its bytes against the element budget.
 #[test]
 fn repeated_string_bomb() {
     #[derive(Debug, Hessian)]
@@ -305,7 +308,7 @@ fn lying_lengths() {
         value_error(DRAFT, b"V\x6e\x01\x90\x91z"),
         Error::Tag { offset: 4, .. }
     ));
-    // Half a million fields, declared and there, none of which an object has bytes for.
+    // A class with 65,535 valid field names, and an object that is truncated.
     let mut input = b"C\x07com.x.A\xd4\xff\xff".to_vec();
     input.extend(b"\x00".repeat(0xffff));
     input.extend(b"\x60\x91");
@@ -403,7 +406,8 @@ fn numbers_of_what_was_never_read() {
     ));
 }
 
-/// Classes that make Java readers run code are data here, errors for typed readers, and refused where a list says so.
+/// Java deserialization gadgets are plain data in a `Value`, an error for typed decoding, and
+/// rejected by a deny list.
 #[test]
 fn gadget_class_names() {
     let gadgets = [
@@ -481,9 +485,9 @@ fn bad_text() {
     for (input, at) in [
         (&b"\x01\x80"[..], 1),                // continuation first
         (b"\x01\xc0\x80", 1),                 // overlong NUL
-        (b"\x01\xff", 1),                     // no lead at all
-        (b"\x03ab\xe4", 3),                   // cut off
-        (b"\x01\xf0\x9f\x98", 1),             // cut off beyond the basic plane
+        (b"\x01\xff", 1),                     // invalid lead byte
+        (b"\x03ab\xe4", 3),                   // truncated
+        (b"\x01\xf0\x9f\x98", 1),             // truncated four-byte sequence
         (b"\x01\xe4\xb8\x20", 1),             // bad continuation
         (b"\x02\xed\xa0\xbd\xed\xb8\x20", 4), // bad continuation in a pair
         (b"\x01\xe0\x80\x80", 1),             // overlong
@@ -501,7 +505,7 @@ fn bad_text() {
             "{input:x?}: {error}"
         );
     }
-    // A lone surrogate is a value, but no Rust string.
+    // A lone surrogate is valid in a `Value`, but not in a Rust string.
     let lone = b"\x03a\xed\xa0\xbdb";
     let value = decoder(DRAFT, lone).value().expect("kept");
     assert_eq!(value.describe(), r#""a\ud83db""#);
@@ -509,17 +513,17 @@ fn bad_text() {
         typed_error::<String>(DRAFT, lone),
         Error::Surrogate { offset: 0 }
     );
-    // Nor is it a name.
+    // A lone surrogate is not valid in a name.
     assert!(matches!(
         value_error(FINAL, b"C\x01\xed\xa0\xbd\x90\x60"),
         Error::Surrogate { .. }
     ));
-    // A name in two chunks would be one that no class file can hold.
+    // A name that needs two chunks is too long for a class file.
     assert!(matches!(
         value_error(FINAL, b"CR\x00\x01a\x01b\x90\x60"),
         Error::Name { .. }
     ));
-    // A pair is fine in both.
+    // A surrogate pair is valid in both strings and names.
     assert_eq!(
         decoder(DRAFT, b"\x02\xed\xa0\xbd\xed\xb8\x80")
             .str()
@@ -560,7 +564,7 @@ fn numbers_out_of_range() {
     ));
 }
 
-/// Two hundred thousand definitions of one class, or definitions without an object behind them, are only bytes.
+/// 200,000 class definitions without an object fail with an ordinary end-of-input error.
 #[test]
 fn definitions_without_end() {
     let input = b"C\x01x\x90".repeat(200_000);
@@ -572,7 +576,7 @@ fn definitions_without_end() {
     ));
 }
 
-/// A map keyed by itself, a throwable caused by a cycle of others.
+/// Tests a map that is its own key, and a throwable whose causes form a cycle.
 #[test]
 fn odd_graphs() {
     assert!(matches!(
@@ -584,17 +588,17 @@ fn odd_graphs() {
         typed_error::<Throwable>(FINAL, &input),
         Error::Cycle { .. }
     ));
-    // Its own cause is none.
+    // A throwable that is its own cause has no cause.
     input.truncate(input.len() - 3);
     input.extend(b"Q\x90");
     let throwable = Throwable::decode(&mut decoder(FINAL, &input)).expect("a throwable");
     assert_eq!((throwable.class.as_str(), throwable.cause), ("E", None));
 }
 
-/// The whole list above in one go is quick: nothing in it is quadratic.
+/// Large flat inputs must take linear time.
 #[test]
 fn large_and_flat_is_linear() {
-    // A million empty lists, each a container of its own, in a megabyte.
+    // One megabyte that holds a million empty lists, each a separate container.
     let mut input = b"X\xd4".to_vec();
     input.splice(1.., [b'I', 0x00, 0x0f, 0x42, 0x40]);
     input.extend(b"\x78".repeat(1_000_000));
@@ -603,7 +607,7 @@ fn large_and_flat_is_linear() {
     let mut again = Vec::new();
     value.encode(&mut Encoder::new(Dialect::Final, &mut again));
     assert_eq!(again, input);
-    // Ten million are more than the default allows.
+    // Ten million elements exceed the default limit.
     let mut input = vec![b'X', b'I', 0x00, 0x98, 0x96, 0x80];
     input.extend(b"\x90".repeat(10_000_000));
     assert!(matches!(

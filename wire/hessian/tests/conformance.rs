@@ -1,21 +1,23 @@
-//! Every file of a public conformance collection (bodies that Java writers made, used by `node-modules/hessian.js`,
-//! `test/fixtures/v2`) decodes and is written again byte for byte.
+//! Checks that every file of a public conformance collection decodes and re-encodes to the same
+//! bytes. The files were written by Java and are used by `node-modules/hessian.js`
+//! (`test/fixtures/v2`).
 //!
-//! The files are not part of this repository: they are read from the directory in
+//! The files are not part of this repository. They are read from the directory in
 //! `HESSIAN_CONFORMANCE`.
 
 use std::{env, fs};
 
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
 
-/// Files that are not what a final writer of today makes, each with its reason.
+/// Files that a current encoder of the final dialect would write differently, each with the reason.
 const EXCEPTIONS: &[(&str, Written)] = &[
     // Class definition `O`, object `o`, reference `J`: the draft.
     ("map/car2.bin", Written::InDraft),
     // Non-final chunk `s` (0x73): the draft.
     ("string/large_string_chars.bin", Written::InDraft),
     ("string/large_string_chars_65536.bin", Written::InDraft),
-    // 32 characters as `S 0020`, the form before 0x30..0x33 existed; decodes, is written shorter.
+    // 32 characters encoded as `S 0020`, which predates the tags 0x30..0x33. Re-encoding is
+    // shorter.
     (
         "string/01234567890123456789012345678901.bin",
         Written::Shorter,
@@ -77,7 +79,7 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
     println!("{} files, {} exceptions", files.len(), EXCEPTIONS.len());
 }
 
-/// Skipping ends where reading does, and a reader that was not told the dialect finds it out where the first tag tells.
+/// Skipping consumes each file completely.
 #[test]
 #[ignore = "needs HESSIAN_CONFORMANCE"]
 fn every_file_can_be_skipped() {
@@ -96,7 +98,7 @@ fn every_file_can_be_skipped() {
     }
 }
 
-/// The relative name and the content of every file in the collection.
+/// Returns the relative name and the content of every file in the collection.
 fn files() -> Vec<(String, Vec<u8>)> {
     let root = env::var_os("HESSIAN_CONFORMANCE").expect("HESSIAN_CONFORMANCE is set");
     let folders = fs::read_dir(&root).expect("a readable directory");

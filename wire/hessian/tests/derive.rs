@@ -1,4 +1,5 @@
-//! What `#[derive(Hessian)]` makes: names, order, defaults, enums, inheritance, identity, exceptions.
+//! Tests of `#[derive(Hessian)]`: names, field order, defaults, enums, inheritance, identity and
+//! exceptions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -54,7 +55,7 @@ fn item() -> Item {
     }
 }
 
-/// Names are camel case unless renamed; primitives and `java.lang` come first as Java's writer has them.
+/// Names are camel case unless renamed. Primitive and `java.lang` fields come first, as in Java.
 #[test]
 fn fields_by_name_in_the_order_of_java() {
     for dialect in BOTH {
@@ -65,7 +66,8 @@ fn fields_by_name_in_the_order_of_java() {
     }
 }
 
-/// Whatever order and fields a sender has: unknown ones are skipped, missing ones default, null is zero.
+/// Fields may arrive in any order. Unknown fields are skipped, missing ones get defaults, and null
+/// is zero.
 #[test]
 fn senders_with_other_fields() {
     let sent = Value::object(
@@ -156,7 +158,8 @@ impl<'de> Decode<'de> for Count {
     }
 }
 
-/// `Default` where the type has it, an error that names the field where not.
+/// A missing field uses `Default` if its type has one, and is otherwise an error that names the
+/// field.
 #[test]
 fn missing_fields() {
     let part = Value::object("com.x.Part", [("id", Value::int(1))]);
@@ -217,7 +220,7 @@ fn java_enums() {
                 .contains(r#"{"name"="DARK_RED"},O"hessian.Main$Color"{"name"="off_white"}"#)
         );
         assert_eq!(read::<Vec<Color>>(dialect, &bytes), Ok(all));
-        // A constant with a body has a class of its own.
+        // An enum constant with a body has its own Java class.
         let body = Value::object("hessian.Main$Color$1", [("name", Value::str("RED"))]);
         assert_eq!(
             read::<Color>(dialect, &write(dialect, &body)),
@@ -269,7 +272,8 @@ enum Anything {
     Other(Value<'static>),
 }
 
-/// A field of an interface: the class name picks the variant, behind a definition or a reference as well.
+/// The class name selects the variant, including after a class definition or through a back
+/// reference.
 #[test]
 fn enums_of_classes() {
     let circle = Shape::Circle(Circle { radius: 1.5 });
@@ -339,7 +343,8 @@ struct Admin {
     note: String,
 }
 
-/// Java's order: primitives of all levels before everything else, the subclass first (`JavaSerializer.introspect`).
+/// Java writes the primitive fields of all levels first, and subclass fields before inherited ones
+/// (`JavaSerializer.introspect`).
 #[test]
 fn superclasses_are_flattened() {
     let admin = Admin {
@@ -418,7 +423,8 @@ struct Tree {
     right: Option<Shared<Tree>>,
 }
 
-/// One object behind two fields stays one; a child's parent becomes a weak edge.
+/// An object referenced by two fields stays one object, and a child's parent reference becomes
+/// weak.
 #[test]
 fn shared_objects_keep_their_identity() {
     for dialect in BOTH {
@@ -461,7 +467,7 @@ fn shared_objects_keep_their_identity() {
     }
 }
 
-/// What shares an address after the first owner is gone is not the same object.
+/// A new value that reuses the address of a dropped one must not be encoded as a back reference.
 #[test]
 fn writers_keep_shared_objects_alive() {
     let mut bytes = Vec::new();
@@ -473,7 +479,7 @@ fn writers_keep_shared_objects_alive() {
     e.list_end();
     let back: Vec<Vec<i32>> = read(Dialect::Final, &bytes).expect("lists");
     assert_eq!(back, (0..50).map(|index| vec![index]).collect::<Vec<_>>());
-    // Text takes no number: the second time it is written again.
+    // Strings have no reference number, so the second occurrence is written in full.
     let text = Shared::new("text".to_string());
     assert_eq!(
         write(Dialect::Final, &vec![text.clone(), text]),
@@ -535,7 +541,7 @@ fn business_exceptions() {
             Ok(exception.clone())
         );
 
-        // The same bytes as an exception of any class.
+        // The same bytes also decode as a generic `Throwable`.
         let any: Throwable = read(dialect, &bytes).expect("a throwable");
         assert_eq!(any.to_string(), "com.x.OrderException: no stock");
         assert_eq!(any.stack, std::slice::from_ref(&frame));
@@ -584,7 +590,7 @@ fn signatures() {
     }
 }
 
-/// References that typed readers meet are read again from where their target stands.
+/// Typed decoding follows a back reference and decodes its target again.
 #[test]
 fn references_into_what_was_read_or_skipped() {
     #[derive(Debug, PartialEq, Hessian)]
@@ -598,7 +604,7 @@ fn references_into_what_was_read_or_skipped() {
         let (key, one) = (b.str("k"), b.int(1));
         let map = b.map(Some("java.util.TreeMap"), &[(key, one)]);
         let list = b.list(Some("java.util.LinkedList"), &[map, map]);
-        // `first` is no field of `Pair`: it is skipped, and `second` and `third` refer into it.
+        // `Pair` has no field `first`, so it is skipped, but `second` and `third` refer into it.
         let pair = b.object(
             "com.x.Pair",
             &[("first", list), ("second", list), ("third", map)],
@@ -615,7 +621,8 @@ fn references_into_what_was_read_or_skipped() {
     }
 }
 
-/// Two arguments of a call, the second a list of the first: identity holds however they are read.
+/// The second argument of a call is a list that contains the first. Identity is preserved when they
+/// are decoded separately.
 #[test]
 fn values_read_one_by_one_keep_their_identity() {
     for dialect in BOTH {
@@ -650,7 +657,7 @@ fn values_travel_between_threads() {
     fn sends<T: Send>() {}
     sends::<Encoder<'_>>();
     sends::<Decoder<'_>>();
-    // Arguments of a call are a list of whatever can be written.
+    // `Encode` is object safe, so call arguments can be a list of trait objects.
     let arguments: Vec<Box<dyn Encode>> = vec![Box::new(1), Box::new("a"), Box::new(item())];
     let mut bytes = Vec::new();
     let mut e = Encoder::new(Dialect::Final, &mut bytes);
@@ -660,7 +667,8 @@ fn values_travel_between_threads() {
     assert!(bytes.starts_with(b"\x91\x01aC"));
 }
 
-/// A map of the class, or of none, stands for an object: its keys are the names of the fields. So Java has it.
+/// As in Java, a map that is untyped or has the right class decodes as an object, with its keys as
+/// field names.
 #[test]
 fn a_map_stands_for_an_object() {
     for dialect in BOTH {
@@ -683,7 +691,7 @@ fn a_map_stands_for_an_object() {
         let circle = Circle { radius: 1.5 };
         assert_eq!(read::<Circle>(dialect, &bytes(&[0, 0])), Ok(circle.clone()));
         assert_eq!(read::<Circle>(dialect, &bytes(&[1])), Ok(circle.clone()));
-        // The second and third are back references, and the type's name is not said again.
+        // The second and third items are back references, so the type name is not repeated.
         assert_eq!(
             read::<Vec<Circle>>(dialect, &bytes(&[0])),
             Ok(vec![circle.clone(); 3])
@@ -707,7 +715,7 @@ fn a_map_stands_for_an_object() {
     }
 }
 
-/// What is declared and what Java really sends are two: the serializer looks at the class of the value.
+/// Java serializes a value by its runtime class, which may be a subclass of the declared type.
 #[test]
 fn subclasses_come_as_what_was_declared() {
     fn object(class: &str, fields: &[(&str, &[u8])]) -> Vec<u8> {
@@ -730,7 +738,8 @@ fn subclasses_come_as_what_was_declared() {
             read(Dialect::Draft, &bytes),
             Ok(Some(Date(1_600_000_000_123)))
         );
-        // As a list that has it twice: the second time by a reference, and the class is known.
+        // A list with the date, a back reference to it, and another object of the already defined
+        // class.
         let mut list = vec![b'V', 0x6e, 3];
         list.extend(&bytes);
         list.extend([b'J', 1, b'o', 0x90]);
@@ -741,14 +750,17 @@ fn subclasses_come_as_what_was_declared() {
             Ok(vec![Date(1_600_000_000_123); 3])
         );
     }
-    // As SOFARPC's client wrote it.
+    // Bytes recorded from SOFARPC's client.
     let recorded = b"O\xa2java.sql.Timestamp\x91\x05valueo\x90d\x00\x00\x01\x74\x87\x6e\x80\x7b";
     assert_eq!(read(Dialect::Draft, recorded), Ok(Date(1_600_000_000_123)));
     let other = object("com.x.Item", &[("url", b"N")]);
     let error = read::<Date>(Dialect::Draft, &other)
         .unwrap_err()
         .to_string();
-    assert!(error.contains("com.x.Item where java.util.Date"), "{error}");
+    assert!(
+        error.contains("expected java.util.Date, found class com.x.Item"),
+        "{error}"
+    );
     let error = read::<Date>(Dialect::Draft, b"\x01a").unwrap_err();
     assert!(error.to_string().contains("a date"), "{error}");
 
@@ -761,7 +773,7 @@ fn subclasses_come_as_what_was_declared() {
     assert_eq!(read(Dialect::Draft, &set), Ok(expected.to_vec()));
     let expected: std::collections::BTreeSet<String> = expected.into();
     assert_eq!(read(Dialect::Draft, &set), Ok(expected));
-    // `List.of("a")`: what it holds was never sent.
+    // Java serializes `List.of("a")` without its elements.
     let lost = object("java.util.CollSer", &[("tag", b"\x91")]);
     let error = read::<Vec<String>>(Dialect::Draft, &lost).unwrap_err();
     assert!(error.to_string().contains("java.util.CollSer"), "{error}");
@@ -775,7 +787,8 @@ fn subclasses_come_as_what_was_declared() {
     }
 }
 
-/// Four bytes of UTF-8 count twice for JavaScript's library and once for those of Go and Python.
+/// JavaScript's library counts a four-byte UTF-8 sequence as two length units, and Go's and
+/// Python's count it as one.
 #[test]
 fn text_beyond_the_basic_plane_is_read_however_it_is_counted() {
     let texts = ["😀", "😀a", "a😀b😀😀", "数😀据"];
@@ -789,7 +802,7 @@ fn text_beyond_the_basic_plane_is_read_however_it_is_counted() {
             assert_eq!(d.get::<i32>(), Ok(1));
             assert_eq!(d.get::<String>().as_deref(), Ok(text));
             assert!(d.is_empty());
-            // Within containers, which end behind it.
+            // The same string inside a list, followed by the list's end tag.
             let list = [vec![b'V', 0x6e, 2], string.clone(), string, vec![b'z']].concat();
             assert_eq!(read(Dialect::Draft, &list), Ok(vec![text.to_owned(); 2]));
             assert!(read::<Value<'_>>(Dialect::Draft, &list).is_ok());

@@ -1,5 +1,5 @@
-//! Which dialect a body is in: its first tag that tells decides, for the whole body and for what follows on the
-//! connection; until then it is the draft.
+//! Tests of dialect detection. The first tag that differs between the dialects decides for the
+//! whole body and for later bodies on the connection. The default is the draft.
 
 use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Value};
 
@@ -9,7 +9,7 @@ const FINAL: Option<Dialect> = Some(Dialect::Final);
 #[test]
 fn the_first_distinguishing_tag_decides() {
     let cases: &[(&[u8], Option<Dialect>, &str)] = &[
-        // The same in both.
+        // Tags that are identical in both dialects.
         (b"N", None, "N"),
         (b"T", None, "T"),
         (b"\x91", None, "i1"),
@@ -40,7 +40,7 @@ fn the_first_distinguishing_tag_decides() {
         (b"M\x01a\x91z", DRAFT, r#"M{"a"=i1}"#),
         (b"Mt\x00\x01Az", DRAFT, r#"M"A"{}"#),
         (b"H\x01a\x91Z", FINAL, r#"M{"a"=i1}"#),
-        // Scalars that one of the two has.
+        // Scalar tags that exist in only one dialect.
         (b"w\x00\x00\x00\x01", DRAFT, "l1"),
         (b"\x59\x00\x00\x00\x01", FINAL, "l1"),
         (b"\x67", DRAFT, "d0000000000000000"),
@@ -76,7 +76,7 @@ fn the_first_distinguishing_tag_decides() {
             (true, *dialect),
             "skip {bytes:x?}"
         );
-        // Told beforehand, the reader says the same.
+        // Specifying the dialect up front gives the same result.
         let mut d = Decoder::with(bytes, dialect.or(FINAL), Limits::default());
         assert_eq!(
             d.value().map(|value| value.describe()).as_deref(),
@@ -86,7 +86,8 @@ fn the_first_distinguishing_tag_decides() {
     }
 }
 
-/// The decision holds for every later value: `J` is a date in the one and a reference in the other.
+/// The detected dialect applies to all later values. `J` is a date in the final dialect and a
+/// reference in the draft.
 #[test]
 fn the_decision_is_kept() {
     let draft = b"\x91V\x6e\x00zJ\x00";
@@ -97,7 +98,7 @@ fn the_decision_is_kept() {
     assert!(values[0].root().ptr_eq(values[1].root()));
     assert_eq!(d.dialect(), DRAFT);
 
-    // The next body of the connection starts with what the last one said.
+    // The next body on the connection uses the dialect detected in the previous one.
     let next = b"\x6b\x3f\x00\x00\x00";
     assert_eq!(
         f64::decode(&mut Decoder::with(next, d.dialect(), Limits::default())),
@@ -114,7 +115,8 @@ fn the_decision_is_kept() {
     );
 }
 
-/// More classes and types than are searched one by one: numbers stay those of Java, once each.
+/// With more classes and types than the linear search covers, each is still defined once and
+/// numbered as in Java.
 #[test]
 fn many_classes_and_types() {
     for dialect in [Dialect::Draft, Dialect::Final] {

@@ -1,5 +1,5 @@
-//! The fuzz targets over a corpus and seeded damage of it. A failure names the seed; `HESSIAN_LONG` runs ten times as
-//! many.
+//! Runs the fuzz targets on a corpus and on seeded corruptions of it. A failure prints its seed.
+//! `HESSIAN_LONG` runs ten times as many seeds.
 
 use diwan_hessian::testing::{Random, fuzz_draft, fuzz_final, generate, mutate};
 use diwan_hessian::{Dialect, Encode, Encoder, Value};
@@ -21,7 +21,7 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
     }
 }
 
-/// Says which seed it was when a target panics.
+/// Guard that prints the seed if a target panics.
 struct Seed<'s>(&'s str, u64);
 
 impl Drop for Seed<'_> {
@@ -38,7 +38,7 @@ fn write(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
     bytes
 }
 
-/// What Java wrote and whole request frames, as they are and damaged, for the reader of either dialect.
+/// Runs both dialects on Java's output and on whole request frames, both intact and corrupted.
 #[test]
 fn corpus_and_its_damage() {
     let mut corpus: Vec<(String, Vec<u8>)> = Vec::new();
@@ -56,7 +56,7 @@ fn corpus_and_its_damage() {
         include_bytes!("golden/dubbo-order.bin")[16..].to_vec(),
     ));
     for (name, bytes) in &corpus {
-        // Long strings and bytes teach nothing after the first damage.
+        // Long strings and byte arrays gain little from many mutations.
         let times = if bytes.len() > 4096 { 4 } else { 60 };
         for seed in seeds(times) {
             let _seed = Seed(name, seed);

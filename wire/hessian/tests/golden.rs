@@ -1,5 +1,5 @@
-//! What Java writes, byte for byte: `golden/Golden.java` with hessian 3.5.5 (SOFARPC 5.14.3) and with hessian-lite
-//! 4.0.4 (Dubbo), on Java 17.
+//! Byte-for-byte comparison with Java 17's output from `golden/Golden.java`, using hessian 3.5.5
+//! (SOFARPC 5.14.3) and hessian-lite 4.0.4 (Dubbo).
 
 use std::fmt::Debug;
 
@@ -25,8 +25,10 @@ fn case(dialect: Dialect, name: &str) -> Vec<u8> {
         .1
 }
 
-/// Long `byte[]` of the final version: its chunks are what was left of the writer's buffer, which had 4,096 bytes in
-/// the writers of the conformance collection and has 8,192 in hessian-lite 4.
+/// Returns whether a case's chunking depends on Java's buffer size.
+///
+/// In the final dialect, a long `byte[]` is chunked by the space left in the buffer. That buffer
+/// had 4,096 bytes in the conformance collection and has 8,192 in hessian-lite 4.
 fn by_buffer(dialect: Dialect, name: &str) -> bool {
     dialect == Dialect::Final && ["bytes:4094", "bytes:32768", "bytes:32769"].contains(&name)
 }
@@ -62,7 +64,7 @@ fn values_are_written_as_java_writes_them() {
     }
 }
 
-/// Rust types write the very bytes, and read them.
+/// Rust types encode to exactly Java's bytes, and decode from them.
 #[test]
 fn typed_values_are_the_bytes_of_java() {
     fn check<T: Encode + for<'de> Decode<'de> + PartialEq + Debug>(name: &str, value: T) {
@@ -149,7 +151,7 @@ fn typed_values_are_the_bytes_of_java() {
     }
 }
 
-/// Where Java's field order or extra fields differ by version, reading is what counts.
+/// Only decoding is checked for types whose field order or fields vary between Java versions.
 #[test]
 fn typed_values_read_what_java_writes() {
     let date = LocalDate {
@@ -317,8 +319,8 @@ struct Numbers {
     c: char,
 }
 
-/// Declared as the Java classes declare them, the draft comes out as Java writes it; Dubbo's order is another, which a
-/// reader by name does not see.
+/// Structs declared like the Java classes encode to Java's bytes in the draft. Dubbo orders fields
+/// differently, which does not affect decoding by name.
 #[test]
 fn derived_structs() {
     let user = User {

@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program: it links once.
+//! The integration tests of this crate, built as one binary to save link time.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod bad_input;

@@ -1,4 +1,5 @@
-//! Properties of both dialects over arbitrary values and bytes (proptest prints what fails, shrunk, and its seed).
+//! Property tests of both dialects over arbitrary values and bytes. On failure, proptest prints the
+//! shrunk input and its seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +69,8 @@ struct Circle {
 #[hessian(class = "com.x.Dot")]
 struct Dot {}
 
-/// Any double but NaN, which equals nothing, and -0.0, which Java writes as 0.0.
+/// Generates any double except NaN, which is not equal to itself, and -0.0, which Java writes as
+/// 0.0.
 fn double() -> impl Strategy<Value = f64> {
     prop_oneof![
         any::<f64>(),
@@ -236,7 +238,8 @@ proptest! {
         for dialect in [Dialect::Draft, Dialect::Final] {
             let bytes = write(dialect, &value);
             prop_assert_eq!(&read::<Everything>(dialect, &bytes), &value);
-            // By way of a value the bytes are the same, and shared typed reading sees the same.
+            // A round trip through `Value` gives the same bytes, and decoding as `Shared` gives the
+            // same value.
             let any: Value<'static> = read(dialect, &bytes);
             prop_assert_eq!(&write(dialect, &any), &bytes);
             let shared: Shared<Everything> = read(dialect, &bytes);
@@ -270,7 +273,7 @@ proptest! {
             prop_assert_eq!(read::<i64>(dialect, &write(dialect, &(long >> shift))), long >> shift);
             prop_assert_eq!(read::<f64>(dialect, &write(dialect, &double)).to_bits(), double.to_bits());
             prop_assert_eq!(read::<Date>(dialect, &write(dialect, &Date(ms >> shift))), Date(ms >> shift));
-            // An int is read as a long and a double too, and back where nothing is lost.
+            // An int also decodes as a long or a double, and a whole double decodes as an int.
             prop_assert_eq!(read::<i64>(dialect, &write(dialect, &int)), i64::from(int));
             prop_assert_eq!(read::<f64>(dialect, &write(dialect, &int)), f64::from(int));
             prop_assert_eq!(read::<i32>(dialect, &write(dialect, &f64::from(int))), int);

@@ -1,9 +1,9 @@
-//! Random values by seed: every failure names the seed that repeats it.
+//! Tests with seeded random values. Every failure prints the seed that reproduces it.
 
 use diwan_hessian::testing::generate;
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits, Value};
 
-/// How many seeds, times ten with `HESSIAN_LONG` set.
+/// Returns the seeds to run: `count`, or ten times that if `HESSIAN_LONG` is set.
 fn seeds(count: u64) -> std::ops::Range<u64> {
     0..if std::env::var_os("HESSIAN_LONG").is_some() {
         count * 10
@@ -52,7 +52,8 @@ fn values_survive_both_dialects() {
     }
 }
 
-/// Values of one body share classes, types and references, whichever way they are read.
+/// Values of one body share classes, types and references, whether they are decoded together or
+/// separately.
 #[test]
 fn bodies_of_several_values_survive() {
     for seed in seeds(500) {
@@ -65,7 +66,8 @@ fn bodies_of_several_values_survive() {
         for dialect in [Dialect::Draft, Dialect::Final] {
             let mut bytes = Vec::new();
             let mut e = Encoder::new(dialect, &mut bytes);
-            // The first one twice: the second time it is a reference, if it is a container.
+            // The first value is encoded twice. If it is a container, the second occurrence is a
+            // back reference.
             values
                 .iter()
                 .chain([&values[0]])
@@ -82,7 +84,8 @@ fn bodies_of_several_values_survive() {
             back.iter().for_each(|value| value.encode(&mut e));
             assert_eq!(again, bytes, "seed {seed} {dialect:?}");
 
-            // One by one they are the same, and together they are written as the one body they were.
+            // Decoding the values separately gives equal values, which re-encode to the original
+            // body.
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
             let mut again = Vec::new();
             let mut e = Encoder::new(dialect, &mut again);

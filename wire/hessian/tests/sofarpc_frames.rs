@@ -41,7 +41,8 @@ fn values_read_and_write_the_bytes_of_java() {
         values.iter().for_each(|value| value.encode(&mut e));
         assert_eq!(bytes, content);
 
-        // One value at a time is the same, classes known from before included.
+        // Decoding one value at a time gives the same result, including for classes defined by an
+        // earlier value.
         let mut d = Decoder::new(content);
         let (request, argument) = (
             Value::decode(&mut d).unwrap(),
@@ -61,7 +62,7 @@ fn skipping_ends_where_reading_does() {
     }
 }
 
-/// What was skipped still defines classes and types for what follows.
+/// A skipped value still defines classes and types for later values.
 #[test]
 fn argument_reads_typed_after_a_skipped_request() {
     let mut d = Decoder::new(bolt_content(ORDER));

@@ -1,7 +1,7 @@
-//! Converts between JSON and the Java values that Hessian carries.
+//! Converts between JSON and Hessian-encoded Java values.
 //!
-//! JSON does not say whether `1` is an `int` or a `long`. [`Types`] holds what is known about an
-//! application's classes, and [`to_value`] uses it to choose.
+//! JSON does not distinguish an `int` from a `long`. [`Types`] describes an application's classes,
+//! and [`to_value`] uses it to choose the Java types.
 
 mod json;
 mod types;

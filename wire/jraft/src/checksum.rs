@@ -1,15 +1,17 @@
-//! The checksum that an entry may carry. JRaft's members write and verify it where they are told to
-//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/entity/{LogEntry,LogId,Checksum}.java and
-//! `RaftOptions.enableLogEntryChecksum`): the exclusive or of the entry's type and the CRC-64s of its place (index and term,
-//! eight bytes each, big-endian), of each member's name, and of its data unless that is empty.
+//! The optional checksum of a log entry.
+//!
+//! JRaft writes and verifies it if `RaftOptions.enableLogEntryChecksum` is set
+//! (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/entity/{LogEntry,LogId,Checksum}.java).
+//! It is the XOR of the entry's type and the CRC-64s of its log ID (index and term, eight
+//! big-endian bytes each), of each member's name, and of its data unless that is empty.
 
 use crate::entry::EntryMeta;
 
-/// CRC-64/ECMA-182 as JRaft has it: nothing is reflected, begins at 0, no final exclusive or
-/// (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/util/CRC64.java).
+/// Polynomial of JRaft's CRC-64/ECMA-182, which uses no reflection, an initial value of 0 and no
+/// final XOR (sofastack/sofa-jraft:jraft-core/src/main/java/com/alipay/sofa/jraft/util/CRC64.java).
 const POLYNOMIAL: u64 = 0x42f0_e1eb_a9ea_3693;
 
-/// `TABLES[n]` carries a byte over the n bytes that follow it, so that eight are looked up at once.
+/// Slicing-by-8 lookup tables. `TABLES[n]` holds the CRC of a byte followed by n zero bytes.
 static TABLES: [[u64; 256]; 8] = tables();
 
 const fn tables() -> [[u64; 256]; 8] {
@@ -39,7 +41,7 @@ const fn tables() -> [[u64; 256]; 8] {
     tables
 }
 
-/// JRaft's CRC-64 of `bytes`; 0 of none.
+/// Returns JRaft's CRC-64 of `bytes`, which is 0 for empty input.
 pub fn crc64(bytes: &[u8]) -> u64 {
     let (eights, rest) = bytes.as_chunks::<8>();
     let crc = eights.iter().fold(0, |crc: u64, eight| {
@@ -52,8 +54,8 @@ pub fn crc64(bytes: &[u8]) -> u64 {
     })
 }
 
-/// The checksum of the entry that stands at `index` and says `meta` and `data`. The names of members count as they are written:
-/// JRaft writes them as it hashes them.
+/// Returns the checksum of the entry at `index`. Member names are hashed exactly as they appear in
+/// `meta`, as in JRaft.
 pub fn entry_checksum(index: i64, meta: &EntryMeta, data: &[u8]) -> i64 {
     let mut place = [0; 16];
     place[..8].copy_from_slice(&index.to_be_bytes());
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
     use crate::entry::EntryType;
 
-    /// As CRC64.java has it: one byte at a time.
+    /// Reference implementation that processes one byte at a time, like CRC64.java.
     fn slow(bytes: &[u8]) -> u64 {
         bytes.iter().fold(0, |crc, byte| {
             (0..8).fold(crc ^ (u64::from(*byte) << 56), |crc, _| {
@@ -93,7 +95,7 @@ mod tests {
         }
     }
 
-    /// What JRaft's own CRC64.java says, put together as LogEntry.java does.
+    /// The expected values come from JRaft's CRC64.java, combined as in LogEntry.java.
     #[test]
     fn jrafts_checksums() {
         assert_eq!(crc64(b"123456789"), 0x6c40_df5f_0b49_7347);

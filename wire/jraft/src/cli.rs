@@ -1,8 +1,8 @@
-//! cli.proto: what JRaft's CliService asks.
+//! Messages of cli.proto, which JRaft's `CliService` uses.
 
 use crate::rpc::ErrorResponse;
 
-/// Adds a voter.
+/// Request to add a voter.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AddPeerRequest {
     #[prost(string, required, tag = "1")]
@@ -13,7 +13,7 @@ pub struct AddPeerRequest {
     pub peer_id: String,
 }
 
-/// Removes a voter.
+/// Request to remove a voter.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RemovePeerRequest {
     #[prost(string, required, tag = "1")]
@@ -24,7 +24,7 @@ pub struct RemovePeerRequest {
     pub peer_id: String,
 }
 
-/// Makes these the voters.
+/// Request to replace the set of voters.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ChangePeersRequest {
     #[prost(string, required, tag = "1")]
@@ -35,7 +35,8 @@ pub struct ChangePeersRequest {
     pub new_peers: Vec<String>,
 }
 
-/// The voters before and after: the answer to adding, removing and changing them (three messages of one shape).
+/// Response to adding, removing or replacing voters, with the voters before and after. The three
+/// JRaft messages have the same fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeersResponse {
     #[prost(string, repeated, tag = "1")]
@@ -46,7 +47,7 @@ pub struct PeersResponse {
     pub error_response: Option<ErrorResponse>,
 }
 
-/// Takes a snapshot now.
+/// Request to take a snapshot immediately.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotRequest {
     #[prost(string, required, tag = "1")]
@@ -55,7 +56,7 @@ pub struct SnapshotRequest {
     pub peer_id: Option<String>,
 }
 
-/// Manual recovery: these are the voters, whatever the log says.
+/// Request to force a new set of voters without consensus, for manual recovery.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ResetPeerRequest {
     #[prost(string, required, tag = "1")]
@@ -68,7 +69,7 @@ pub struct ResetPeerRequest {
     pub new_peers: Vec<String>,
 }
 
-/// Hands leadership on.
+/// Request to transfer leadership.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TransferLeaderRequest {
     #[prost(string, required, tag = "1")]
@@ -79,7 +80,7 @@ pub struct TransferLeaderRequest {
     pub peer_id: Option<String>,
 }
 
-/// Who leads?
+/// Request for the current leader of a group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetLeaderRequest {
     #[prost(string, required, tag = "1")]
@@ -88,7 +89,7 @@ pub struct GetLeaderRequest {
     pub peer_id: Option<String>,
 }
 
-/// The leader.
+/// Response with the current leader.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetLeaderResponse {
     #[prost(string, required, tag = "1")]
@@ -97,7 +98,7 @@ pub struct GetLeaderResponse {
     pub error_response: Option<ErrorResponse>,
 }
 
-/// Who are the members?
+/// Request for the members of a group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetPeersRequest {
     #[prost(string, required, tag = "1")]
@@ -108,7 +109,7 @@ pub struct GetPeersRequest {
     pub only_alive: Option<bool>,
 }
 
-/// The members.
+/// Response with the voters and learners of a group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetPeersResponse {
     #[prost(string, repeated, tag = "1")]
@@ -119,7 +120,7 @@ pub struct GetPeersResponse {
     pub error_response: Option<ErrorResponse>,
 }
 
-/// Adds, removes or sets learners (three messages of one shape).
+/// Request to add, remove or replace learners. The three JRaft messages have the same fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LearnersRequest {
     #[prost(string, required, tag = "1")]
@@ -130,7 +131,7 @@ pub struct LearnersRequest {
     pub learners: Vec<String>,
 }
 
-/// The learners before and after.
+/// Response with the learners before and after a change.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LearnersResponse {
     #[prost(string, repeated, tag = "1")]

@@ -1,6 +1,6 @@
-//! raft.proto and enum.proto.
+//! Messages of raft.proto and enum.proto.
 
-/// What an entry is (`EntryType`).
+/// Type of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum EntryType {
@@ -10,7 +10,7 @@ pub enum EntryType {
     Configuration = 3,
 }
 
-/// What a log entry says beside its data.
+/// Metadata of a log entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct EntryMeta {
     #[prost(int64, required, tag = "1")]
@@ -19,12 +19,14 @@ pub struct EntryMeta {
     pub kind: i32,
     #[prost(string, repeated, tag = "3")]
     pub peers: Vec<String>,
-    /// Bytes of the request's `data` that belong to this entry; entries follow each other in it.
+    /// Length of this entry's part of the request's `data`, which concatenates the data of all
+    /// entries.
     #[prost(int64, optional, tag = "4")]
     pub data_len: Option<i64>,
     #[prost(string, repeated, tag = "5")]
     pub old_peers: Vec<String>,
-    /// CRC-64 over type, term, index, members and data, where the leader was told to write it.
+    /// CRC-64 of the type, term, index, members and data. Present if the leader has checksums
+    /// enabled.
     #[prost(int64, optional, tag = "6")]
     pub checksum: Option<i64>,
     #[prost(string, repeated, tag = "7")]
@@ -33,7 +35,7 @@ pub struct EntryMeta {
     pub old_learners: Vec<String>,
 }
 
-/// What a snapshot holds.
+/// Metadata of a snapshot: its last entry and the membership at that point.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotMeta {
     #[prost(int64, required, tag = "1")]

@@ -1,16 +1,18 @@
-//! How many fields a message may have: an empty entry is two bytes in a frame and more than a hundred in memory, so that
-//! the length of a frame alone bounds nothing.
+//! A limit on the number of fields in a message.
+//!
+//! An empty entry takes two bytes in a frame but more than a hundred in memory, so the frame size
+//! alone does not bound memory.
 
 use bytes::Buf as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// Messages with more fields than this are refused. The largest list of snapshot files has fewer.
+/// Maximum number of fields in a message. The largest valid list of snapshot files has fewer.
 pub(crate) const FIELDS_MAX: usize = 400_000;
 
-/// Whether `content` has at most `FIELDS_MAX` fields, with those of the messages inside, which have one of the numbers
-/// `nested`. Damage is for the decoder to find.
+/// Returns whether `content` has at most `FIELDS_MAX` fields, including those of the nested
+/// messages with the field numbers `nested`. Corruption is left for the decoder to report.
 pub(crate) fn are_few(content: &[u8], nested: &[u32]) -> bool {
-    // A field has two bytes and more.
+    // Each field takes at least two bytes.
     if content.len() / 2 <= FIELDS_MAX {
         return true;
     }
@@ -61,7 +63,7 @@ mod tests {
         let entries = |count: usize| Bytes::from(b"\x3a\x00".repeat(count));
         assert!(Message::decode(APPEND, entries(FIELDS_MAX)).is_ok());
         assert!(Message::decode(APPEND, entries(FIELDS_MAX + 1)).is_err());
-        // As many names within one entry.
+        // The limit also applies to peer names inside a single entry.
         let mut names = b"\x3a\x82\xea\x30".to_vec();
         names.extend(b"\x1a\x00".repeat(FIELDS_MAX + 1));
         assert_eq!(names.len(), 4 + 800_002);

@@ -1,10 +1,12 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{Message, SnapshotFiles};
 
-/// Bytes up to the first zero are a class, the rest is content: whatever decodes encodes to the same message.
+/// Checks that every decodable message survives a round trip. The input is a class name, a zero
+/// byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
     let end = data
         .iter()
@@ -20,7 +22,7 @@ pub fn fuzz_messages(data: &[u8]) {
         assert_eq!(
             Message::decode(&data[..end], encoded.freeze()).as_ref(),
             Ok(&message),
-            "what was read is written"
+            "a decoded message must survive a round trip"
         );
     }
 }

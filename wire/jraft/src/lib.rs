@@ -1,9 +1,12 @@
-//! SOFAJRaft's messages as they lie in Bolt frames: a frame's class names the message, its content is the message in
-//! protocol buffers (proto2). [`Message`] is any of them; [`Message::decode`] reads the content of a frame and
-//! [`Message::encode`] writes it. Framing is `diwan-bolt`'s; what the messages mean is `diwan-raft`'s.
+//! SOFAJRaft's messages. Each is sent in a Bolt frame whose class name identifies the message and
+//! whose content is protobuf (proto2).
 //!
-//! Fields and numbers: sofastack/sofa-jraft:jraft-core/src/main/resources/{rpc,cli,raft,enum,local_file_meta}.proto.
-//! RheaKV's messages and the gRPC transport are not here.
+//! Start at [`Message`]: [`Message::decode`] parses a frame's content and [`Message::encode`]
+//! writes it. Framing is in `diwan-bolt`, and the Raft algorithm is in `diwan-raft`.
+//!
+//! Fields and numbers:
+//! sofastack/sofa-jraft:jraft-core/src/main/resources/{rpc,cli,raft,enum,local_file_meta}.proto.
+//! RheaKV's messages and the gRPC transport are not supported.
 
 mod checksum;
 mod cli;

@@ -1,4 +1,4 @@
-//! Any of the messages, and the class that names it in a frame.
+//! The enum of all JRaft messages, and their Bolt class names.
 
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
@@ -6,21 +6,21 @@ use prost::Message as _;
 use crate::fields::{self, FIELDS_MAX};
 use crate::{cli, rpc};
 
-/// The numbers of the fields that are messages: a snapshot's meta, an entry's, an error.
+/// Field numbers of nested messages: snapshot metadata, entry metadata and errors.
 const NESTED: [u32; 3] = [5, 7, 99];
 
-/// Why the content of a frame is not the message that its class names.
+/// Error from decoding the content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// No message of JRaft's has this class.
-    #[error("no message of JRaft's has the class `{0}`")]
+    /// The class name does not belong to a JRaft message.
+    #[error("unknown JRaft message class `{0}`")]
     UnknownClass(String),
-    /// The content is damaged.
-    #[error("the content of {class} is damaged: {what}")]
+    /// The content is not a valid message of its class.
+    #[error("malformed {class}: {what}")]
     Damaged {
-        /// The class.
+        /// Class name of the message.
         class: &'static str,
-        /// What the decoder says.
+        /// Description of the decoding failure.
         what: String,
     },
 }
@@ -34,16 +34,20 @@ macro_rules! messages {
         }
 
         impl Message {
-            /// The class that names this message in a frame.
+            /// Returns the Bolt class name of this message.
             pub fn class(&self) -> &'static str {
                 match self {
                     $(Self::$name(_) => $class,)*
                 }
             }
 
-            /// Reads the content of a frame with this class. Byte fields share `content`'s memory.
+            /// Decodes the content of a frame with this class name. Byte fields share memory with
+            /// `content`.
+            ///
             /// # Errors
-            /// The class is not JRaft's, or the content is not this message, or has absurdly many fields.
+            ///
+            /// Returns an error if the class is unknown, or if the content is malformed or has too
+            /// many fields.
             pub fn decode(class: &[u8], content: Bytes) -> Result<Self, DecodeError> {
                 let few = fields::are_few(&content, &NESTED);
                 match class {
@@ -61,13 +65,13 @@ macro_rules! messages {
                 }
             }
 
-            /// Appends the content of a frame.
+            /// Appends the encoded message, which is the content of a frame.
             pub fn encode(&self, out: &mut impl BufMut) {
-                // What is written to is growing: there is always room.
+                // Encoding fails only for lack of capacity, and callers pass growable buffers.
                 let written = match self {
                     $(Self::$name(message) => message.encode(out),)*
                 };
-                debug_assert!(written.is_ok(), "a growing buffer has room");
+                debug_assert!(written.is_ok(), "the output buffer must be growable");
             }
         }
     };

@@ -1,17 +1,17 @@
-//! rpc.proto: what members say to each other.
+//! Messages of rpc.proto, which members exchange with each other.
 
 use bytes::Bytes;
 
 use crate::entry::{EntryMeta, SnapshotMeta};
 
-/// A client sees whether a member answers; the answer is an [`ErrorResponse`] with code 0.
+/// Liveness check of a member. The response is an [`ErrorResponse`] with code 0.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PingRequest {
     #[prost(int64, required, tag = "1")]
     pub send_timestamp: i64,
 }
 
-/// How a request ended: code 0 is success.
+/// Status of a request. Code 0 means success.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ErrorResponse {
     #[prost(int32, required, tag = "1")]
@@ -26,7 +26,7 @@ pub struct ClusterIdentity {
     /// Random part of the cluster ID. It is absent while the sender has no ID.
     #[prost(fixed64, optional, tag = "1")]
     pub random: Option<u64>,
-    /// Creation time of the ID in milliseconds since 1970.
+    /// Creation time of the ID, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub created_ms: u64,
     /// Whether the ID can no longer change.
@@ -34,7 +34,7 @@ pub struct ClusterIdentity {
     pub is_final: bool,
 }
 
-/// A leader offers a snapshot.
+/// A leader's request that a follower download and install a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InstallSnapshotRequest {
     #[prost(string, required, tag = "1")]
@@ -47,14 +47,14 @@ pub struct InstallSnapshotRequest {
     pub term: i64,
     #[prost(message, optional, tag = "5")]
     pub meta: Option<SnapshotMeta>,
-    /// `remote://ip:port/reader`.
+    /// Location of the snapshot: `remote://ip:port/reader`.
     #[prost(string, required, tag = "6")]
     pub uri: String,
     #[prost(message, optional, tag = "1002")]
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// The snapshot is in place, or not.
+/// Response that reports whether the snapshot was installed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct InstallSnapshotResponse {
     #[prost(int64, required, tag = "1")]
@@ -67,7 +67,7 @@ pub struct InstallSnapshotResponse {
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// A leader asks a follower to stand at once.
+/// A leader's request that a follower start an election immediately.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TimeoutNowRequest {
     #[prost(string, required, tag = "1")]
@@ -82,7 +82,7 @@ pub struct TimeoutNowRequest {
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// The follower stands, or not.
+/// Response that reports whether the follower started an election.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TimeoutNowResponse {
     #[prost(int64, required, tag = "1")]
@@ -95,7 +95,7 @@ pub struct TimeoutNowResponse {
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// A candidate asks for a vote.
+/// A candidate's request for a vote or pre-vote.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestVoteRequest {
     #[prost(string, required, tag = "1")]
@@ -112,14 +112,15 @@ pub struct RequestVoteRequest {
     pub last_log_index: i64,
     #[prost(bool, required, tag = "7")]
     pub pre_vote: bool,
-    /// Diwan's own: the leader asked for this election. JRaft skips it.
+    /// Whether the election is part of a leadership transfer. This is a Diwan extension that JRaft
+    /// ignores.
     #[prost(bool, optional, tag = "100")]
     pub transfer: Option<bool>,
     #[prost(message, optional, tag = "1002")]
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// The vote.
+/// Response that reports whether the vote was granted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestVoteResponse {
     #[prost(int64, required, tag = "1")]
@@ -132,7 +133,7 @@ pub struct RequestVoteResponse {
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// What the Bolt header of an append request repeats.
+/// Fields of an AppendEntries request that are repeated in the Bolt header.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AppendEntriesRequestHeader {
     #[prost(string, required, tag = "1")]
@@ -143,7 +144,8 @@ pub struct AppendEntriesRequestHeader {
     pub peer_id: String,
 }
 
-/// A leader appends entries, probes (no entries, empty data) or tells that it lives (no entries, no data).
+/// A leader's request to append entries. Without entries, it is a probe if `data` is empty and a
+/// heartbeat if `data` is absent.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AppendEntriesRequest {
     #[prost(string, required, tag = "1")]
@@ -162,17 +164,18 @@ pub struct AppendEntriesRequest {
     pub entries: Vec<EntryMeta>,
     #[prost(int64, required, tag = "8")]
     pub committed_index: i64,
-    /// The data of all entries, one after the other.
+    /// The concatenated data of all entries.
     #[prost(bytes = "bytes", optional, tag = "9")]
     pub data: Option<Bytes>,
-    /// Between nodes of ours only, and not in the proto file: the follower may fall silent.
+    /// Whether the follower may become quiescent. This is a Diwan extension that is not in JRaft's
+    /// proto file.
     #[prost(bool, optional, tag = "1001")]
     pub quiesce: Option<bool>,
     #[prost(message, optional, tag = "1002")]
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// Whether the entries are in place.
+/// Response that reports whether the entries were appended.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AppendEntriesResponse {
     #[prost(int64, required, tag = "1")]
@@ -181,7 +184,8 @@ pub struct AppendEntriesResponse {
     pub success: bool,
     #[prost(int64, optional, tag = "3")]
     pub last_log_index: Option<i64>,
-    /// Between nodes of ours only, and not in the proto file: the follower has fallen silent.
+    /// Whether the follower has become quiescent. This is a Diwan extension that is not in JRaft's
+    /// proto file.
     #[prost(bool, optional, tag = "1001")]
     pub quiesced: Option<bool>,
     #[prost(message, optional, tag = "99")]
@@ -190,7 +194,7 @@ pub struct AppendEntriesResponse {
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// A follower pulls a piece of a snapshot file.
+/// A follower's request for a chunk of a snapshot file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetFileRequest {
     #[prost(int64, required, tag = "1")]
@@ -205,7 +209,7 @@ pub struct GetFileRequest {
     pub read_partly: Option<bool>,
 }
 
-/// The piece.
+/// Response with a chunk of a snapshot file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetFileResponse {
     #[prost(bool, required, tag = "1")]
@@ -218,7 +222,7 @@ pub struct GetFileResponse {
     pub error_response: Option<ErrorResponse>,
 }
 
-/// A member asks its leader up to where a linearizable read must have applied.
+/// A member's request for the index that it must apply before serving a linearizable read.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReadIndexRequest {
     #[prost(string, required, tag = "1")]
@@ -229,14 +233,14 @@ pub struct ReadIndexRequest {
     pub entries: Vec<Bytes>,
     #[prost(string, optional, tag = "4")]
     pub peer_id: Option<String>,
-    /// 0 asks a majority, 1 trusts the lease.
+    /// Read mode: 0 confirms leadership with a majority, and 1 relies on the leader's lease.
     #[prost(int32, optional, tag = "5")]
     pub read_only_options: Option<i32>,
     #[prost(message, optional, tag = "1002")]
     pub cluster: Option<ClusterIdentity>,
 }
 
-/// Up to there.
+/// Response with the read index.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReadIndexResponse {
     #[prost(int64, required, tag = "1")]

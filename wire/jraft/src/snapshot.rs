@@ -1,5 +1,5 @@
-//! The list of files in a snapshot, which a follower pulls first.
-//! (sofastack/sofa-jraft:jraft-core/src/main/resources/local_storage.proto, LocalSnapshotPbMeta)
+//! The list of files in a snapshot, which a follower downloads first
+//! (sofastack/sofa-jraft:jraft-core/src/main/resources/local_storage.proto, LocalSnapshotPbMeta).
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -7,16 +7,17 @@ use prost::Message as _;
 use crate::entry::SnapshotMeta;
 use crate::fields::{self, FIELDS_MAX};
 
-/// The name under which the list is pulled; in a directory of JRaft's it is a file with a head of its own.
+/// File name under which the list is requested. In JRaft's snapshot directory, this file has an
+/// additional header.
 pub const SNAPSHOT_META_FILE: &str = "__raft_snapshot_meta";
 
-/// More files than this are refused.
+/// Maximum number of files in a snapshot.
 const FILES_MAX: usize = 100_000;
 
-/// The numbers of the fields that are messages.
+/// Field numbers of nested messages.
 const NESTED: [u32; 2] = [1, 2];
 
-/// What is known of one file.
+/// Metadata of one snapshot file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LocalFileMeta {
     #[prost(bytes = "bytes", optional, tag = "1")]
@@ -39,7 +40,7 @@ pub struct FileEntry {
 /// All files of a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotFiles {
-    /// What the snapshot holds.
+    /// The snapshot's last entry and membership.
     #[prost(message, optional, tag = "1")]
     pub meta: Option<SnapshotMeta>,
     /// The files, without the list itself.
@@ -47,27 +48,29 @@ pub struct SnapshotFiles {
     pub files: Vec<FileEntry>,
 }
 
-/// Why a list of files was refused.
+/// Error from decoding or validating a list of snapshot files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    /// Not the message.
-    #[error("the list of snapshot files is damaged: {0}")]
+    /// The list is not a valid protobuf message.
+    #[error("malformed list of snapshot files: {0}")]
     Damaged(String),
-    /// It does not say what the snapshot holds.
-    #[error("the list of snapshot files does not say which entries the snapshot holds")]
+    /// The list lacks the snapshot's metadata.
+    #[error("the list of snapshot files has no snapshot metadata")]
     NoMeta,
-    /// A name that would lead out of the snapshot's directory, or stands twice.
-    #[error("`{0}` is no name of a snapshot file")]
+    /// A file name is a duplicate or would escape the snapshot's directory.
+    #[error("invalid or duplicate snapshot file name `{0}`")]
     Name(String),
     /// Too many files.
-    #[error("a snapshot of {0} files, {FILES_MAX} are the most")]
+    #[error("the snapshot has {0} files, which exceeds the maximum of {FILES_MAX}")]
     TooMany(usize),
 }
 
 impl SnapshotFiles {
-    /// Reads a list that was pulled from another member.
+    /// Decodes and validates a list received from another member.
+    ///
     /// # Errors
-    /// It is damaged, or names what must not be written.
+    ///
+    /// Returns an error if the list is malformed or contains an unsafe file name.
     pub fn read(content: Bytes) -> Result<Self, MetaError> {
         if !fields::are_few(&content, &NESTED) {
             return Err(MetaError::Damaged(format!("more than {FIELDS_MAX} fields")));
@@ -93,7 +96,7 @@ impl SnapshotFiles {
         Ok(files)
     }
 
-    /// The list as another member pulls it.
+    /// Encodes the list for another member to download.
     pub fn write(&self) -> Bytes {
         self.encode_to_vec().into()
     }

@@ -1,4 +1,4 @@
-//! Frames between members of a real JRaft group: read, and written again to the same bytes.
+//! Checks that frames recorded from a real JRaft group decode and re-encode to the same bytes.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;

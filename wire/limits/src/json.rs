@@ -10,7 +10,8 @@ struct Costs {
     colon: usize,
 }
 
-/// A `serde_json::Value` takes 72 bytes. Containers start with room for four and then double.
+/// Costs of a `serde_json::Value`, which takes 72 bytes. Containers start with a capacity of four
+/// and then double.
 const TREE: Costs = Costs {
     object: 400,
     array: 288,
@@ -18,7 +19,8 @@ const TREE: Costs = Costs {
     colon: 64,
 };
 
-/// Serde also reads a struct from an array, so both kinds of container cost the same.
+/// Costs of decoding into structs. Serde also reads a struct from an array, so both kinds of
+/// container cost the same.
 const TYPED: Costs = Costs {
     object: 256,
     array: 256,
@@ -52,15 +54,19 @@ pub fn json_tree_bytes(text: &[u8]) -> usize {
 }
 
 /// Checks JSON that will be decoded into a `serde_json::Value`.
+///
 /// # Errors
-/// The text has too many elements for its size.
+///
+/// Returns an error if the input has too many elements for its size.
 pub fn check_json(text: &[u8]) -> Result<(), TooManyElements> {
     check(text, TREE.object, || json_tree_bytes(text))
 }
 
 /// Checks JSON that will be decoded into structs that contain no `serde_json::Value`.
+///
 /// # Errors
-/// The text has too many elements for its size.
+///
+/// Returns an error if the input has too many elements for its size.
 pub fn check_typed_json(text: &[u8]) -> Result<(), TooManyElements> {
     check(text, TYPED.object, || estimate(text, &TYPED))
 }

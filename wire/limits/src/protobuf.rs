@@ -9,7 +9,7 @@ use crate::{TooManyElements, check};
 const TOP_LEVEL_COST: usize = 512;
 /// Estimated bytes of memory for a nested field.
 const NESTED_COST: usize = 128;
-/// No schema that is checked here has repeated fields below this depth.
+/// Maximum nesting depth to scan. No checked schema has repeated fields below this depth.
 const DEPTH_MAX: usize = 8;
 
 /// Checks a message before it is decoded. `opaque` is the path of field numbers to a `bytes` field
@@ -65,7 +65,7 @@ fn next_delimited<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
 }
 
 fn varint(rest: &mut &[u8]) -> Option<u64> {
-    // Every message ends here, and prost would allocate an error for it.
+    // This happens at the end of every message, so avoid the error that prost would allocate.
     if rest.is_empty() {
         return None;
     }

@@ -1,12 +1,12 @@
-//! How a password is proved without being told.
+//! Challenge-response password authentication.
 
 use ring::digest::{Algorithm, Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-/// How MariaDB does it, and MySQL up to 8.
+/// Name of the authentication plugin that MariaDB and MySQL before 8.0 use by default.
 pub const NATIVE: &str = "mysql_native_password";
-/// How MySQL does it from 8 on.
+/// Name of the authentication plugin that MySQL 8.0 and later use by default.
 pub const CACHING_SHA2: &str = "caching_sha2_password";
-/// Of a greeting's salt.
+/// Length of the salt in the server's handshake, in bytes.
 pub const SALT_BYTES: usize = 20;
 
 fn hash(algorithm: &'static Algorithm, parts: &[&[u8]]) -> Vec<u8> {
@@ -22,7 +22,8 @@ fn mixed(one: &[u8], other: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// What a client sends for a password; none if the way is not known. An empty password is proved by nothing.
+/// Returns a client's authentication response for a password, or `None` if the plugin is
+/// unsupported. The response for an empty password is empty.
 pub fn prove(plugin: &[u8], password: &[u8], salt: &[u8]) -> Option<Vec<u8>> {
     let (algorithm, is_native) = match plugin {
         b"mysql_native_password" => (&SHA1_FOR_LEGACY_USE_ONLY, true),
@@ -42,17 +43,17 @@ pub fn prove(plugin: &[u8], password: &[u8], salt: &[u8]) -> Option<Vec<u8>> {
     Some(mixed(&once, &salted))
 }
 
-/// Whether a client knows a password, by the way of [`NATIVE`].
+/// Verifies a client's authentication response for the [`NATIVE`] plugin.
 pub fn is_proved(password: &[u8], salt: &[u8], proof: &[u8]) -> bool {
     is_proved_by(NATIVE, password, salt, proof)
 }
 
-/// Whether a client knows a password, by one of the ways that [`prove`] knows.
+/// Verifies a client's authentication response for any plugin that [`prove`] supports.
 pub fn is_proved_by(plugin: &str, password: &[u8], salt: &[u8], proof: &[u8]) -> bool {
     let Some(expected) = prove(plugin.as_bytes(), password, salt) else {
         return false;
     };
-    // Whatever the first difference is, it takes as long.
+    // Compare in constant time.
     expected.len() == proof.len()
         && mixed(&expected, proof)
             .iter()

@@ -1,29 +1,40 @@
-//! COM_STMT_BULK_EXECUTE: many rows of parameters for one prepared statement.
-//! Source: mariadb-corporation/mariadb-connector-j:src/main/java/org/mariadb/jdbc/message/client/BulkExecutePacket.java
+//! MariaDB's COM_STMT_BULK_EXECUTE, which executes a prepared statement for many rows of
+//! parameters.
+//!
+//! Source:
+//! mariadb-corporation/mariadb-connector-j:src/main/java/org/mariadb/jdbc/message/client/BulkExecutePacket.java
 
 use crate::reader::{Malformed, Reader};
 use crate::{Kind, Parameter};
 
-/// Types stand before the rows. The only flag that needs no further capability.
+/// Flag indicating that parameter types precede the rows. It is the only flag that needs no
+/// additional capability.
 const WITH_TYPES: u64 = 128;
-/// Before each parameter.
+/// Indicator byte that precedes a parameter with a value.
 const VALUE: u8 = 0;
 const NULL: u8 = 1;
 
-/// The rows of such a packet, read one at a time: a NULL has one byte there, and many more once it is read.
+/// Reader for the rows of a bulk execute packet.
+///
+/// Rows are decoded one at a time, because a NULL takes one byte on the wire but much more in
+/// memory.
 #[derive(Clone)]
 pub struct Bulk<'a> {
-    /// Of all rows.
+    /// Type and unsigned flag of each parameter, shared by all rows.
     pub types: Vec<(u8, bool)>,
     reader: Reader<'a>,
 }
 
 impl<'a> Bulk<'a> {
-    /// Reads the head of a payload for a statement with `count` parameters. `before`: the types of the last time.
+    /// Parses the header of a payload for a statement with `count` parameters. `before` holds the
+    /// types from the previous execution.
+    ///
     /// # Errors
-    /// It is malformed, has no parameters, or has no types and there are none from before.
+    ///
+    /// Returns an error if the payload is malformed, the statement has no parameters, or no types
+    /// are available.
     pub fn read(payload: &'a [u8], count: usize, before: &[(u8, bool)]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("rows of values and NULLs", payload);
+        let mut reader = Reader::new("bulk execute", payload);
         reader.take(5)?;
         let types = match reader.number(2)? {
             0 => before.to_vec(),
@@ -37,9 +48,12 @@ impl<'a> Bulk<'a> {
         }
     }
 
-    /// The next row; None after the last one.
+    /// Returns the next row, or `None` after the last one.
+    ///
     /// # Errors
-    /// It is malformed, or asks for a column's default or present value, which no parameter can stand for.
+    ///
+    /// Returns an error if the row is malformed, or uses the DEFAULT or IGNORE indicator, which a
+    /// parameter cannot represent.
     pub fn row(&mut self) -> Result<Option<Vec<Parameter>>, Malformed> {
         if self.reader.is_empty() {
             return Ok(None);

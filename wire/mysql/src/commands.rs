@@ -3,32 +3,34 @@ use crate::packet::PAYLOAD_BYTES_MAX;
 const HEAD_BYTES: usize = 4;
 const CHANGE_USER: u8 = 17;
 
-/// How far what has come can be passed on.
+/// Result of scanning client data: the part that can be forwarded to the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Passage {
-    /// So many bytes. The others are too few to tell what they begin: they are to be shown again, with what follows them.
+    /// Number of bytes that can be forwarded. The caller must pass the remaining bytes in again,
+    /// together with the data that follows.
     pub bytes: usize,
-    /// The others begin COM_CHANGE_USER, which is not for the server: its users are not the clients'.
+    /// Whether the remaining bytes start a COM_CHANGE_USER. It must not be forwarded, because the
+    /// server's users differ from the proxy's.
     pub changes_user: bool,
 }
 
-/// Follows what a client sends, whose packets may begin and end anywhere in what is read, to find its commands.
+/// Tracks packet boundaries in a client's byte stream to detect the start of each command.
 #[derive(Debug, Default)]
 pub struct Commands {
-    /// Of a packet's payload, still to come.
+    /// Remaining payload bytes of the current packet.
     left: usize,
-    /// The packet before: its number and how long it was.
+    /// Sequence number and length of the previous packet.
     before: (u8, usize),
     commands: u64,
 }
 
 impl Commands {
-    /// Commands so far.
+    /// Returns the number of commands seen.
     pub fn count(&self) -> u64 {
         self.commands
     }
 
-    /// Looks at what comes next.
+    /// Scans the next bytes from the client.
     pub fn look(&mut self, bytes: &[u8]) -> Passage {
         let mut passage = Passage::default();
         loop {
@@ -42,7 +44,8 @@ impl Commands {
             let [low, middle, high, sequence] = *head;
             let length = usize::from(low) | usize::from(middle) << 8 | usize::from(high) << 16;
             let (number, before) = self.before;
-            // Numbers begin anew after 255: a file that is loaded has more packets, and ends with an empty one.
+            // Sequence numbers wrap after 255, so 0 does not always start a command. A `LOAD DATA`
+            // upload can have more packets, and ends with an empty one.
             let goes_on = before == PAYLOAD_BYTES_MAX || number == 255 && before > 0;
             if sequence == 0 && !goes_on && length > 0 {
                 match rest.first() {

@@ -3,92 +3,95 @@
 use crate::Command;
 use crate::reader::{Malformed, Reader, write_counted};
 
-/// A parameter as the client has sent it.
+/// A parameter of a prepared statement, as sent by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parameter {
-    /// MYSQL_TYPE_*
+    /// Column type code (`MYSQL_TYPE_*`).
     pub kind: u8,
-    /// Of a number.
+    /// Whether a numeric value is unsigned.
     pub is_unsigned: bool,
-    /// The value as it stands in the packet, texts with their length before them. None is NULL.
+    /// The value in wire format, including the length prefix of a string. `None` is NULL.
     pub value: Option<Vec<u8>>,
 }
 
-/// Types of values.
-/// Source: MariaDB/server:include/mysql.h.pp, enum_field_types
+/// Column type codes. Source: MariaDB/server:include/mysql.h.pp, enum_field_types
 pub struct Kind;
 
 impl Kind {
-    /// One byte.
+    /// One-byte integer.
     pub const TINY: u8 = 1;
-    /// Two bytes.
+    /// Two-byte integer.
     pub const SHORT: u8 = 2;
-    /// Four bytes.
+    /// Four-byte integer.
     pub const LONG: u8 = 3;
-    /// Four bytes with a point.
+    /// Four-byte floating-point number.
     pub const FLOAT: u8 = 4;
-    /// Eight bytes with a point.
+    /// Eight-byte floating-point number.
     pub const DOUBLE: u8 = 5;
-    /// Nothing.
+    /// NULL, which has no value bytes.
     pub const NULL: u8 = 6;
-    /// A moment.
+    /// `TIMESTAMP` value.
     pub const TIMESTAMP: u8 = 7;
-    /// Eight bytes.
+    /// Eight-byte integer.
     pub const LONGLONG: u8 = 8;
-    /// Four bytes, of which three count.
+    /// Three-byte integer, sent as four bytes.
     pub const INT24: u8 = 9;
-    /// A day.
+    /// Calendar date.
     pub const DATE: u8 = 10;
-    /// A span or a time of the day.
+    /// Duration or time of day.
     pub const TIME: u8 = 11;
-    /// A moment.
+    /// Date and time.
     pub const DATETIME: u8 = 12;
-    /// Two bytes.
+    /// Year, sent as two bytes.
     pub const YEAR: u8 = 13;
-    /// A text.
+    /// Variable-length string.
     pub const VAR_STRING: u8 = 253;
 
-    /// Whether a value has its length before it, and any bytes in it.
+    /// Returns whether values of this type are length-prefixed strings of arbitrary bytes.
     pub fn is_text(kind: u8) -> bool {
         !matches!(kind, Self::TINY..=Self::YEAR)
     }
 }
 
-/// COM_STMT_EXECUTE.
+/// A COM_STMT_EXECUTE request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execute {
-    /// Which statement.
+    /// ID of the prepared statement.
     pub statement: u32,
-    /// Whether rows are to wait for being fetched, and how.
+    /// Cursor type flags.
     pub flags: u8,
     /// The types of all parameters, if the client has sent them.
     pub types: Option<Vec<(u8, bool)>>,
-    /// One for each `?`.
+    /// One parameter for each `?` placeholder.
     pub parameters: Vec<Parameter>,
 }
 
-/// Which statement a packet is about whose command is one of the prepared ones.
+/// Returns the statement ID of a prepared statement command.
+///
 /// # Errors
-/// The packet is too short.
+///
+/// Returns an error if the packet is too short.
 pub fn read_statement(payload: &[u8]) -> Result<u32, Malformed> {
     let mut reader = Reader::new("prepared statement", payload);
     reader.take(1)?;
     Ok(reader.number(4)? as u32)
 }
 
-/// COM_STMT_FETCH.
+/// A COM_STMT_FETCH request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Whose cursor.
+    /// ID of the statement whose cursor is read.
     pub statement: u32,
-    /// How many at most.
+    /// Maximum number of rows to return.
     pub rows: u32,
 }
 
 impl Fetch {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is too short.
+    ///
+    /// Returns an error if the payload is too short.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("fetch", payload);
         reader.take(1)?;
@@ -106,20 +109,25 @@ impl Fetch {
 }
 
 impl Execute {
-    /// Among the flags: rows are to wait for [`Fetch`].
-    /// Source: MariaDB/server:include/mysql_com.h, CURSOR_TYPE_READ_ONLY
+    /// Flag that opens a cursor, whose rows are then read with [`Fetch`]. Source:
+    /// MariaDB/server:include/mysql_com.h, CURSOR_TYPE_READ_ONLY
     pub const CURSOR: u8 = 1;
 
-    /// Reads a payload. `long` has what was sent of each parameter by COM_STMT_SEND_LONG_DATA, and `before` the types of the last time.
+    /// Parses a payload.
+    ///
+    /// `long` holds each parameter's data from COM_STMT_SEND_LONG_DATA, and `before` the types from
+    /// the previous execution.
+    ///
     /// # Errors
-    /// It is malformed, or has no types and there are none from before.
+    ///
+    /// Returns an error if the payload is malformed or no types are available.
     pub fn read(
         payload: &[u8],
         long: &[Option<Vec<u8>>],
         before: &[(u8, bool)],
     ) -> Result<Self, Malformed> {
         let count = long.len();
-        let mut reader = Reader::new("execution of a statement", payload);
+        let mut reader = Reader::new("statement execution", payload);
         reader.take(1)?;
         let statement = reader.number(4)? as u32;
         let flags = reader.number(1)? as u8;
@@ -145,7 +153,7 @@ impl Execute {
         for (at, (&(kind, is_unsigned), long)) in current.iter().zip(long).enumerate() {
             let is_null = nulls[at / 8] >> (at % 8) & 1 != 0;
             let kind = match long {
-                // Whatever the client calls it, it is sent on as a text.
+                // Long data is forwarded as a string, regardless of the declared type.
                 Some(_) if !Kind::is_text(kind) => Kind::VAR_STRING,
                 _ => kind,
             };
@@ -172,7 +180,7 @@ impl Execute {
         })
     }
 
-    /// Writes a packet that runs a statement with these parameters, and asks for all rows at once.
+    /// Encodes a request that executes a statement with these parameters, without a cursor.
     pub fn write(statement: u32, parameters: &[&Parameter]) -> Vec<u8> {
         let mut out = vec![Command::STMT_EXECUTE];
         out.extend_from_slice(&statement.to_le_bytes());
@@ -197,23 +205,25 @@ impl Execute {
     }
 }
 
-/// What a server says of a statement that it has prepared.
+/// The server's response to COM_STMT_PREPARE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// Its number on this connection.
+    /// Statement ID, valid on this connection.
     pub statement: u32,
-    /// Columns of its rows.
+    /// Number of result columns.
     pub columns: u16,
-    /// How many `?` it has.
+    /// Number of `?` placeholders.
     pub parameters: u16,
-    /// How many warnings there are.
+    /// Number of warnings.
     pub warnings: u16,
 }
 
 impl Prepared {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is not a successful prepare response.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("prepared statement", payload);
         if reader.number(1)? != 0 {
@@ -279,7 +289,7 @@ mod tests {
         let read = Execute::read(&written, &[None, None, None, None], &[]).unwrap();
         assert_eq!((read.statement, &read.parameters[..]), (9, &all[..]));
 
-        // Later the types may be left out, and a text may have been sent before.
+        // Later executions may omit the types, and a string may have been sent as long data.
         let types = read.types.unwrap();
         let mut later = written[..11].to_vec();
         later.push(0);

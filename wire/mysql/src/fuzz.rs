@@ -6,9 +6,11 @@ use crate::{
     ServerError, read_column_count, read_text_row, write_text_row,
 };
 
-/// Whatever can be read can be written, and then reads the same.
+/// Checks that every packet that parses also survives a round trip.
+///
 /// # Panics
-/// It does not.
+///
+/// Panics if a round trip changes a packet.
 pub fn fuzz_all(data: &[u8]) {
     if let Ok(greeting) = Greeting::read(data) {
         assert_eq!(Greeting::read(&greeting.write()), Ok(greeting));
@@ -52,7 +54,7 @@ pub fn fuzz_all(data: &[u8]) {
     let _ = (Commands::default().look(data), PublicKey::read(data));
 }
 
-/// Packets as real programs send them.
+/// Returns seed packets modelled on real clients and servers.
 pub fn seeds() -> Vec<Vec<u8>> {
     let greeting = Greeting {
         version: b"5.5.5-10.11.19-MariaDB".to_vec(),

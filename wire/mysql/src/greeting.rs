@@ -1,13 +1,14 @@
 use crate::auth::{NATIVE, SALT_BYTES};
 use crate::reader::{Malformed, Reader};
 
-/// What a server and a client can do: a bit for each.
+/// Capability flags of clients and servers.
 pub struct Capabilities;
 
 impl Capabilities {
-    /// Unset by MariaDB: then four reserved bytes hold capabilities of its own.
+    /// Set by MySQL. MariaDB clears it to signal that four reserved bytes hold its extended
+    /// capabilities.
     pub const MYSQL: u32 = 1;
-    /// Rows that were found count as affected, changed or not.
+    /// Affected rows count matched rows rather than changed rows.
     pub const FOUND_ROWS: u32 = 1 << 1;
     /// Columns have two bytes of flags.
     pub const LONG_FLAG: u32 = 1 << 2;
@@ -19,63 +20,65 @@ impl Capabilities {
     pub const LOCAL_FILES: u32 = 1 << 7;
     /// `sql_mode` has IGNORE_SPACE.
     pub const IGNORE_SPACE: u32 = 1 << 8;
-    /// Both sides speak the protocol of 4.1.
+    /// The 4.1 protocol is supported.
     pub const PROTOCOL_41: u32 = 1 << 9;
-    /// TLS begins after the greeting.
+    /// TLS is negotiated after the server's handshake packet.
     pub const TLS: u32 = 1 << 11;
-    /// Answers tell whether a transaction is open.
+    /// Responses report whether a transaction is open.
     pub const TRANSACTIONS: u32 = 1 << 13;
-    /// The proof of a password has a length.
+    /// The authentication response has a length prefix.
     pub const SECURE_CONNECTION: u32 = 1 << 15;
-    /// Several statements may stand in one QUERY.
+    /// A query may contain several statements.
     pub const MULTI_STATEMENTS: u32 = 1 << 16;
-    /// A statement may have several answers.
+    /// A statement may return several result sets.
     pub const MULTI_RESULTS: u32 = 1 << 17;
-    /// So may a prepared one.
+    /// A prepared statement may return several result sets.
     pub const PREPARED_MULTI_RESULTS: u32 = 1 << 18;
-    /// The way to prove a password has a name.
+    /// Authentication plugins are negotiated by name.
     pub const PLUGIN_AUTH: u32 = 1 << 19;
-    /// The client says what it is.
+    /// The client sends connection attributes.
     pub const ATTRIBUTES: u32 = 1 << 20;
-    /// The length of that proof is one of several bytes.
+    /// The authentication response has a length-encoded prefix, which may span several bytes.
     pub const PLUGIN_AUTH_COUNTED: u32 = 1 << 21;
-    /// Answers tell what has changed in the session.
+    /// Responses report changes of session state.
     pub const SESSION_TRACK: u32 = 1 << 23;
-    /// Rows end with an OK packet.
+    /// Result sets end with an OK packet instead of an EOF packet.
     pub const DEPRECATE_EOF: u32 = 1 << 24;
-    /// Packets are compressed in another way.
+    /// Packets are compressed with zstd.
     pub const ZSTD: u32 = 1 << 26;
-    /// Among those of MariaDB's own: COM_STMT_BULK_EXECUTE.
+    /// MariaDB extended capability for COM_STMT_BULK_EXECUTE.
     pub const EXTENDED_BULK: u32 = 1 << 2;
 }
 
-/// A server's first packet.
+/// The server's initial handshake packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// Its version, as clients take it apart.
+    /// Server version string, which clients parse.
     pub version: Vec<u8>,
-    /// The connection's number, by which it can be killed.
+    /// Connection ID, as used by `KILL`.
     pub connection: u32,
-    /// What it can do.
+    /// The server's capability flags.
     pub capabilities: u32,
-    /// Its character set.
+    /// The server's default character set.
     pub charset: u8,
-    /// Whether it commits by itself, and so on.
+    /// Server status flags, such as autocommit.
     pub status: u16,
-    /// What MariaDB can do besides.
+    /// MariaDB's extended capability flags.
     pub extended: u32,
-    /// Proofs are made with it.
+    /// Random challenge for password authentication.
     pub salt: [u8; SALT_BYTES],
-    /// How a password is proved.
+    /// Name of the default authentication plugin.
     pub plugin: Vec<u8>,
 }
 
 const VERSION: u64 = 10;
 
 impl Greeting {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is not a handshake packet.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("greeting", payload);
         if reader.number(1)? != VERSION {
@@ -101,7 +104,7 @@ impl Greeting {
         let plugin = if reader.is_empty() {
             NATIVE.as_bytes()
         } else {
-            // Old servers leave the zero out.
+            // Old servers omit the terminating zero byte.
             reader.rest()
         };
         let plugin = plugin.split(|byte| *byte == 0).next().unwrap_or_default();

@@ -1,5 +1,8 @@
-//! MySQL's protocol as a proxy needs it: packets, greeting, login and how a password is proved.
-//! Source of the formats: <https://mariadb.com/kb/en/clientserver-protocol/>
+//! The parts of the MySQL protocol that a proxy needs: packets, the handshake, authentication,
+//! commands and responses.
+//!
+//! Start at `Greeting` and `Login`. Source of the formats:
+//! <https://mariadb.com/kb/en/clientserver-protocol/>
 
 pub mod auth;
 mod bulk;

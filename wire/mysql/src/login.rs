@@ -5,33 +5,36 @@ const TLS_WISH_BYTES: usize = 32;
 const COM_CHANGE_USER: u8 = 17;
 const UTF8MB4: u16 = 45;
 
-/// A client's answer to the greeting.
+/// The client's handshake response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
-    /// What it can do, and wants.
+    /// Capability flags that the client requests.
     pub capabilities: u32,
-    /// The longest packet that it takes.
+    /// Maximum packet size that the client accepts.
     pub packet_bytes_max: u32,
-    /// Its character set.
+    /// The client's character set.
     pub charset: u8,
-    /// What it can do of what only MariaDB can.
+    /// MariaDB extended capability flags that the client requests.
     pub extended: u32,
-    /// Who.
+    /// User name.
     pub user: Vec<u8>,
-    /// That it knows the password.
+    /// Authentication response, derived from the password and the salt.
     pub proof: Vec<u8>,
-    /// Where it wants to work; empty for nowhere.
+    /// Initial database, or empty for none.
     pub database: Vec<u8>,
-    /// How the proof was made; empty if it does not say.
+    /// Name of the authentication plugin, or empty if unspecified.
     pub plugin: Vec<u8>,
-    /// What it says of itself, as it is.
+    /// Connection attributes in wire format.
     pub attributes: Vec<u8>,
 }
 
 impl Login {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet, or the wish for TLS, which ends behind the first fields.
+    ///
+    /// Returns an error if the payload is not a handshake response. That includes an SSL request,
+    /// which has only the leading fields.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("login", payload);
         let capabilities = reader.number(4)? as u32;
@@ -79,21 +82,22 @@ impl Login {
         })
     }
 
-    /// Whether a payload is the wish for TLS: the fields before the user's name, and no more.
+    /// Returns whether a payload is an SSL request, which contains only the fields before the user
+    /// name.
     pub fn is_tls_wish(payload: &[u8]) -> bool {
         let low = [payload.first(), payload.get(1)].map(|byte| byte.copied().unwrap_or(0));
         payload.len() == TLS_WISH_BYTES
             && u32::from(u16::from_le_bytes(low)) & Capabilities::TLS != 0
     }
 
-    /// Writes the wish for TLS that comes before this login.
+    /// Encodes the SSL request that precedes this handshake response.
     pub fn write_tls_wish(&self) -> Vec<u8> {
         let mut wish = self.write();
         wish.truncate(TLS_WISH_BYTES);
         wish
     }
 
-    /// Writes the payload. Its capabilities follow from what is there.
+    /// Encodes the payload, setting the capability flags to match the fields that are present.
     pub fn write(&self) -> Vec<u8> {
         let mut capabilities = self.capabilities
             | Capabilities::PROTOCOL_41
@@ -130,27 +134,30 @@ impl Login {
     }
 }
 
-/// COM_CHANGE_USER: who the client wants to be from now on. Its proof is left out, because it is asked for again.
+/// A COM_CHANGE_USER request. Its authentication response is omitted, because the proxy challenges
+/// the client again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeUser {
-    /// Who.
+    /// Name of the new user.
     pub user: Vec<u8>,
-    /// Where it wants to work; empty for nowhere.
+    /// Initial database, or empty for none.
     pub database: Vec<u8>,
-    /// Its character set, if it says.
+    /// The client's character set, if specified.
     pub charset: Option<u16>,
-    /// How it can prove its password; empty if it does not say.
+    /// Name of the authentication plugin, or empty if unspecified.
     pub plugin: Vec<u8>,
-    /// What it says of itself, with the length before it.
+    /// Connection attributes, including their length prefix.
     pub attributes: Vec<u8>,
 }
 
 impl ChangeUser {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is malformed.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("change of the user", payload);
+        let mut reader = Reader::new("change user", payload);
         reader.take(1)?;
         let user = reader.until_zero()?.to_vec();
         let length = reader.number(1)?;
@@ -175,12 +182,13 @@ impl ChangeUser {
         })
     }
 
-    /// Writes the payload, with a proof made in its way with the greeting's salt.
+    /// Encodes the payload. `proof` must have been computed with `plugin` and the salt of the
+    /// server's handshake.
     pub fn write(&self, proof: &[u8], plugin: &[u8]) -> Vec<u8> {
         let mut out = vec![COM_CHANGE_USER];
         out.extend_from_slice(&self.user);
         out.push(0);
-        // A proof has 32 bytes at most.
+        // An authentication response has at most 32 bytes.
         out.push(proof.len() as u8);
         out.extend_from_slice(proof);
         out.extend_from_slice(&self.database);

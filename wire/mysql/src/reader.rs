@@ -1,16 +1,16 @@
 use crate::execute::Kind;
 
-/// A packet that is not what it should be.
+/// Error for a malformed packet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: malformed at byte {offset}")]
 pub struct Malformed {
-    /// Which packet.
+    /// Name of the expected packet type.
     pub what: &'static str,
-    /// Where that shows.
+    /// Byte offset at which parsing failed.
     pub offset: usize,
 }
 
-/// Reads a payload from front to back.
+/// Sequential reader of a payload.
 #[derive(Clone)]
 pub(crate) struct Reader<'a> {
     what: &'static str,
@@ -41,7 +41,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number of up to eight bytes, the lowest first.
+    /// Reads a little-endian integer of up to eight bytes.
     pub(crate) fn number(&mut self, bytes: usize) -> Result<u64, Malformed> {
         let taken = self.take(bytes)?.iter().rev();
         Ok(taken.fold(0, |number, byte| number << 8 | u64::from(*byte)))
@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
         Ok(&rest[..length])
     }
 
-    /// A number that takes as many bytes as it needs.
+    /// Reads a length-encoded integer.
     pub(crate) fn counted_number(&mut self) -> Result<u64, Malformed> {
         match self.number(1)? {
             number @ 0..=250 => Ok(number),
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Bytes behind their length.
+    /// Reads a length-encoded byte string.
     pub(crate) fn counted(&mut self) -> Result<&'a [u8], Malformed> {
         match usize::try_from(self.counted_number()?) {
             Ok(length) => self.take(length),
@@ -75,13 +75,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The types of so many parameters, each with whether it is unsigned.
+    /// Reads the type and the unsigned flag of `count` parameters.
     pub(crate) fn types(&mut self, count: usize) -> Result<Vec<(u8, bool)>, Malformed> {
         let pairs = self.take(count * 2)?.chunks_exact(2);
         Ok(pairs.map(|pair| (pair[0], pair[1] & 0x80 != 0)).collect())
     }
 
-    /// A parameter's value with the length that may stand before it.
+    /// Reads a parameter's value, including its length prefix if it has one.
     pub(crate) fn value(&mut self, kind: u8) -> Result<&'a [u8], Malformed> {
         let begin = self.at;
         match kind {
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes a number in as many bytes as it needs.
+/// Writes a length-encoded integer.
 pub(crate) fn write_number(out: &mut Vec<u8>, number: u64) {
     let bytes = number.to_le_bytes();
     match number {
@@ -140,7 +140,7 @@ pub(crate) fn write_number(out: &mut Vec<u8>, number: u64) {
     }
 }
 
-/// Writes bytes behind their length.
+/// Writes a length-encoded byte string.
 pub fn write_counted(out: &mut Vec<u8>, bytes: &[u8]) {
     write_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

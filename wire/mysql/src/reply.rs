@@ -1,30 +1,32 @@
 use crate::auth::SALT_BYTES;
 use crate::reader::{Malformed, Reader};
 
-/// What a server says while a client logs in.
+/// A server's packet during authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// It is in.
+    /// Authentication succeeded.
     Ok,
-    /// It is not: the error's number, and what is said of it.
+    /// Authentication failed, with an error number and message.
     Error(u16, String),
-    /// The password is to be proved in another way.
+    /// The server requests a different authentication plugin.
     Switch {
-        /// Which one.
+        /// Name of the plugin.
         plugin: Vec<u8>,
-        /// With this.
+        /// Salt to use with the plugin.
         salt: Vec<u8>,
     },
-    /// Something that belongs to the way in use.
+    /// Additional data for the current authentication plugin.
     More(Vec<u8>),
 }
 
 impl Reply {
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is not an authentication response.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("reply to a login", payload);
+        let mut reader = Reader::new("authentication response", payload);
         Ok(match reader.number(1)? {
             0x00 => Self::Ok,
             0x01 => Self::More(reader.rest().to_vec()),
@@ -37,7 +39,7 @@ impl Reply {
             0xff => {
                 let number = reader.number(2)? as u16;
                 let text = String::from_utf8_lossy(reader.rest());
-                // `#HY000` stands before the text.
+                // Strip the SQL state, such as `#HY000`, that precedes the message.
                 let text = match text.strip_prefix('#') {
                     Some(text) => text.get(5..).unwrap_or_default().to_owned(),
                     None => text.into_owned(),

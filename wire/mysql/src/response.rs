@@ -1,67 +1,69 @@
-//! What a server answers to commands.
+//! The server's responses to commands.
 
 use crate::reader::{Malformed, Reader, write_counted, write_number};
 
-/// The status that ends each answer: a bit for each.
-/// Source: MariaDB/server:include/mysql_com.h, SERVER_STATUS_*
+/// Server status flags, sent at the end of each response. Source:
+/// MariaDB/server:include/mysql_com.h, SERVER_STATUS_*
 pub struct Status;
 
 impl Status {
     /// A transaction is open.
     pub const IN_TRANSACTION: u16 = 1;
-    /// Statements commit by themselves.
+    /// Autocommit is enabled.
     pub const AUTOCOMMIT: u16 = 1 << 1;
-    /// Another answer to the same command follows.
+    /// Another result of the same command follows.
     pub const MORE_RESULTS: u16 = 1 << 3;
-    /// Rows wait to be fetched.
+    /// A cursor is open.
     pub const CURSOR_EXISTS: u16 = 1 << 6;
-    /// There are no more to be fetched.
+    /// The cursor has no more rows.
     pub const LAST_ROW_SENT: u16 = 1 << 7;
     /// `sql_mode` has NO_BACKSLASH_ESCAPES.
     pub const NO_BACKSLASH_ESCAPES: u16 = 1 << 9;
-    /// The open transaction only reads.
+    /// The open transaction is read-only.
     pub const READ_ONLY: u16 = 1 << 13;
-    /// The packet tells what has changed in the session.
+    /// The packet contains session state changes.
     pub const STATE_CHANGED: u16 = 1 << 14;
-    /// `sql_mode` has ANSI_QUOTES. Only MariaDB says so.
+    /// `sql_mode` has ANSI_QUOTES. Only MariaDB sets this flag.
     pub const ANSI_QUOTES: u16 = 1 << 15;
 }
 
-/// What has changed in a session.
+/// A change of session state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A system variable has a new value.
     Variable(Vec<u8>, Vec<u8>),
-    /// Another database is in use.
+    /// The default database has changed.
     Schema(Vec<u8>),
-    /// What the open transaction has done: a letter or `_` in each of eight places.
+    /// State of the open transaction, as eight characters that are each a letter or `_`.
     Transaction(Vec<u8>),
-    /// Something else: its number and data.
+    /// Any other change, with its type code and data.
     Other(u8, Vec<u8>),
 }
 
 impl Change {
-    /// Whether the open transaction may have changed rows, or locked some: `w` for tables without transactions, `W` for others.
+    /// Returns whether the open transaction may have changed or locked rows. `w` marks a write to a
+    /// non-transactional table, and `W` to a transactional one.
+    ///
     /// Source: MariaDB/server:sql/session_tracker.cc, Transaction_state_tracker::store
     pub fn has_written(state: &[u8]) -> bool {
         state.contains(&b'w') || state.contains(&b'W')
     }
 }
 
-/// A command is done: an OK packet, or the one that ends rows.
+/// An OK packet, which completes a command or terminates a result set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Done {
-    /// Rows that were changed.
+    /// Number of affected rows.
     pub affected_rows: u64,
     /// The first generated key.
     pub insert_id: u64,
-    /// Bits of [`Status`].
+    /// Server status flags; see [`Status`].
     pub status: u16,
-    /// How many warnings there are.
+    /// Number of warnings.
     pub warnings: u16,
-    /// For people.
+    /// Human-readable status message.
     pub info: Vec<u8>,
-    /// What has changed in the session.
+    /// Changes of session state.
     pub changes: Vec<Change>,
 }
 
@@ -70,14 +72,17 @@ const SCHEMA: u8 = 1;
 const TRANSACTION: u8 = 5;
 
 impl Done {
-    /// Whether a packet that may also be a row is the end of rows. Only for connections that have agreed on DEPRECATE_EOF.
+    /// Returns whether a packet terminates a result set rather than being a row. Valid only if
+    /// DEPRECATE_EOF was negotiated.
     pub fn ends_rows(payload: &[u8]) -> bool {
         payload.first() == Some(&0xfe) && payload.len() < crate::PAYLOAD_BYTES_MAX
     }
 
-    /// Reads the payload of a connection that has agreed on SESSION_TRACK.
+    /// Parses a payload from a connection that negotiated SESSION_TRACK.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is not an OK packet.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("OK packet", payload);
         if !matches!(reader.number(1)?, 0x00 | 0xfe) {
@@ -122,8 +127,10 @@ impl Done {
         Ok(done)
     }
 
-    /// Writes an OK packet, or with `ends_rows` the end of rows as those clients want it that have agreed on DEPRECATE_EOF.
-    /// `tracks` says whether the client has agreed on SESSION_TRACK.
+    /// Encodes an OK packet.
+    ///
+    /// With `ends_rows`, it terminates a result set for a client that negotiated DEPRECATE_EOF.
+    /// `tracks` specifies whether the client negotiated SESSION_TRACK.
     pub fn write(&self, ends_rows: bool, tracks: bool) -> Vec<u8> {
         let mut out = vec![if ends_rows { 0xfe } else { 0x00 }];
         write_number(&mut out, self.affected_rows);
@@ -170,7 +177,8 @@ impl Done {
         out
     }
 
-    /// Writes the end of columns or rows for a client that has not agreed on DEPRECATE_EOF.
+    /// Encodes the EOF packet that follows columns or rows, for a client that did not negotiate
+    /// DEPRECATE_EOF.
     pub fn write_eof(&self) -> Vec<u8> {
         let [low, high] = self.warnings.to_le_bytes();
         let status = (self.status & !Status::STATE_CHANGED).to_le_bytes();
@@ -178,20 +186,20 @@ impl Done {
     }
 }
 
-/// An error that a server tells.
+/// An error packet from a server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{number} ({}): {}", String::from_utf8_lossy(.state), String::from_utf8_lossy(.text))]
 pub struct ServerError {
-    /// MySQL's number of it.
+    /// MySQL error number.
     pub number: u16,
     /// The SQL state.
     pub state: [u8; 5],
-    /// What is said, in the connection's character set.
+    /// Error message, in the connection's character set.
     pub text: Vec<u8>,
 }
 
 impl ServerError {
-    /// An error of the proxy's own.
+    /// Creates an error that originates in the proxy.
     pub fn new(number: u16, state: &[u8; 5], text: impl Into<String>) -> Self {
         Self {
             number,
@@ -200,9 +208,11 @@ impl ServerError {
         }
     }
 
-    /// Reads a payload.
+    /// Parses a payload.
+    ///
     /// # Errors
-    /// It is another packet.
+    ///
+    /// Returns an error if the payload is not an error packet.
     pub fn read(payload: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("error packet", payload);
         if reader.number(1)? != 0xff {
@@ -234,9 +244,11 @@ impl ServerError {
     }
 }
 
-/// The values of a row as COM_QUERY gets them. None is NULL.
+/// Parses a row of the text protocol. `None` is NULL.
+///
 /// # Errors
-/// It is another packet.
+///
+/// Returns an error if the payload is not a valid row.
 pub fn read_text_row(payload: &[u8]) -> Result<Vec<Option<&[u8]>>, Malformed> {
     let mut reader = Reader::new("row", payload);
     let mut values = Vec::new();
@@ -251,7 +263,7 @@ pub fn read_text_row(payload: &[u8]) -> Result<Vec<Option<&[u8]>>, Malformed> {
     Ok(values)
 }
 
-/// Writes a row as COM_QUERY gets it.
+/// Encodes a row of the text protocol.
 pub fn write_text_row(values: &[Option<&[u8]>]) -> Vec<u8> {
     let mut out = Vec::new();
     for value in values {
@@ -263,9 +275,11 @@ pub fn write_text_row(values: &[Option<&[u8]>]) -> Vec<u8> {
     out
 }
 
-/// How many columns an answer has that begins with this payload.
+/// Parses the column count that starts a result set.
+///
 /// # Errors
-/// It is another packet.
+///
+/// Returns an error if the payload is not a valid column count.
 pub fn read_column_count(payload: &[u8]) -> Result<usize, Malformed> {
     let mut reader = Reader::new("number of columns", payload);
     let count = reader.counted_number()?;
@@ -275,7 +289,7 @@ pub fn read_column_count(payload: &[u8]) -> Result<usize, Malformed> {
     }
 }
 
-/// Writes how many columns follow.
+/// Encodes the column count that starts a result set.
 pub fn write_column_count(count: usize) -> Vec<u8> {
     let mut out = Vec::new();
     write_number(&mut out, count as u64);
@@ -286,7 +300,7 @@ pub fn write_column_count(count: usize) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// What MariaDB 10.11.19 sends to a client with SESSION_TRACK.
+    /// Tests with packets that MariaDB 10.11.19 sends to a client with SESSION_TRACK.
     #[test]
     fn answers_of_mariadb_are_read_and_written() {
         let set = b"\x00\x00\x00\x02@\x00\x00\x00\x1e\x00\x1c\x0ctx_isolation\x0eREAD-COMMITTED";

@@ -1,8 +1,8 @@
-//! A password for a server without TLS, encrypted with that server's public key, as `caching_sha2_password` wants it.
-//! Source: mysql/mysql-server:sql-common/client_authentication.cc
+//! RSA encryption of a password with the server's public key, which `caching_sha2_password`
+//! requires without TLS. Source: mysql/mysql-server:sql-common/client_authentication.cc
 //!
-//! The scheme is RSA-OAEP with SHA-1 (RFC 8017, 7.1.1). `ring` has no RSA encryption, so this module
-//! applies the padding and leaves the constant-time arithmetic to `crypto-bigint`.
+//! The scheme is RSA-OAEP with SHA-1 (RFC 8017, 7.1.1). `ring` has no RSA encryption, so this
+//! module applies the padding and leaves the constant-time arithmetic to `crypto-bigint`.
 
 use crypto_bigint::modular::{BoxedMontyForm, BoxedMontyParams};
 use crypto_bigint::{BoxedUint, Odd};
@@ -26,13 +26,13 @@ pub struct PublicKey {
 /// A public key cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// It cannot be decoded, or is of another algorithm.
+    /// The key cannot be decoded, or is not an RSA key.
     #[error("not a PEM file with an RSA `PUBLIC KEY`")]
     Malformed,
-    /// Its modulus has this number of bits.
+    /// The modulus has an unsupported number of bits.
     #[error("the RSA key has {0} bits, but must have {KEY_BITS_MIN} to {KEY_BITS_MAX}")]
     Size(usize),
-    /// Its exponent would not hide the password.
+    /// The exponent is insecure.
     #[error("the RSA key has the exponent {0}, but it must be odd and at least 3")]
     Exponent(u32),
 }
@@ -77,7 +77,8 @@ impl PublicKey {
         Ok(Self { modulus, exponent })
     }
 
-    /// Encrypts a password for the server that has sent `salt`; `seed` is random. None: the password is too long for this key.
+    /// Encrypts a password for the server that sent `salt`. `seed` must be random. Returns `None`
+    /// if the password is too long for this key.
     pub fn encrypt(
         &self,
         password: &[u8],
@@ -99,7 +100,7 @@ impl PublicKey {
         mask(&mut block, seed);
         let mut masked_seed = seed.to_vec();
         mask(&mut masked_seed, &block);
-        // The zero before them makes the number one below the modulus.
+        // The leading zero byte keeps the number smaller than the modulus.
         let padded = [vec![0], masked_seed, block].concat();
         let padded = BoxedUint::from_be_slice(&padded, self.modulus.bits_precision()).ok()?;
         let parameters = BoxedMontyParams::new_vartime(self.modulus.clone());

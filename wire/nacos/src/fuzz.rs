@@ -1,13 +1,15 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use prost::Message as _;
 
 use crate::{Parameters, Payload, Request, read_listening, write_changed};
 
-/// A message over gRPC, or the text of a long poll: what is read is written as it was.
+/// Parses the input as a gRPC payload and as a long-poll body, and checks that a payload survives a
+/// round trip.
 pub fn fuzz_messages(data: &[u8]) {
     if let Ok(payload) = Payload::decode(data) {
-        // What it is, or why it is nothing.
+        // Parsing may fail, but must not panic.
         let _ = Request::read(&payload);
         assert_eq!(Payload::decode(&payload.encode_to_vec()[..]), Ok(payload));
     }
@@ -20,7 +22,7 @@ pub fn fuzz_messages(data: &[u8]) {
     }
 }
 
-/// What clients say.
+/// Returns typical client requests as the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let said = [
         (

@@ -1,7 +1,10 @@
-//! The messages of Nacos' clients: a [`Payload`] over gRPC, whose body is JSON of the class that it names, and the key lists of the
-//! long polls over HTTP. Pure functions over bytes.
+//! The messages of Nacos clients, without I/O.
 //!
-//! Source, where nothing else is said: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/{config,naming,remote}.
+//! Start at [`Payload`], the gRPC message, whose body is JSON of the class that it names. The crate
+//! also parses HTTP parameters and the key lists of HTTP long polls.
+//!
+//! Source, unless stated otherwise:
+//! alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/{config,naming,remote}.
 
 pub mod fuzz;
 mod listening;

@@ -1,33 +1,35 @@
-//! The lists of keys of the long polls over HTTP: `dataId^2group^2md5[^2tenant]^1`, where ^1 and ^2 are the characters 1 and 2.
+//! Key lists of HTTP long polls: `dataId^2group^2md5[^2tenant]^1`, where ^1 and ^2 are the control
+//! characters 1 and 2.
+//!
 //! Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/utils/MD5Util.java
 
 const LINE: char = '\u{1}';
 const WORD: char = '\u{2}';
-/// As many as the original takes.
+/// Maximum number of keys in a list, the same as in Nacos.
 const KEYS_MAX: usize = 10_000;
 
-/// A configuration that a client holds.
+/// A configuration that a client listens to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenedKey {
-    /// Its name.
+    /// Data ID of the configuration.
     pub data_id: String,
-    /// Its group.
+    /// Group of the configuration.
     pub group: String,
-    /// MD5 of the value that the client has; empty for none.
+    /// MD5 of the client's content, or empty if it has none.
     pub md5: String,
-    /// Its namespace, if the client writes one.
+    /// Namespace of the configuration, if the client sent one.
     pub tenant: Option<String>,
 }
 
-/// Why a list is none.
+/// Error from parsing a key list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListeningError {
-    /// A key has not three or four parts.
-    #[error("key {number}: {parts} parts, should be dataId, group, md5 and the tenant")]
+    /// A key does not have three or four parts.
+    #[error("key {number} has {parts} parts; expected dataId, group, md5 and an optional tenant")]
     Parts {
-        /// Which one, from 1 on.
+        /// Position of the key in the list, starting at 1.
         number: usize,
-        /// How many there are.
+        /// Number of parts found.
         parts: usize,
     },
     /// Too many keys.
@@ -35,9 +37,11 @@ pub enum ListeningError {
     TooMany,
 }
 
-/// Reads a list; empty lines in it are none.
+/// Parses a key list, skipping empty entries.
+///
 /// # Errors
-/// A key has no form, or there are too many.
+///
+/// Returns an error if a key is malformed or there are too many keys.
 pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
     let mut keys = Vec::new();
     for (number, line) in text.split(LINE).enumerate() {
@@ -70,7 +74,7 @@ pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
     Ok(keys)
 }
 
-/// The keys that have changed, in the form in which they were asked for.
+/// Encodes the list of changed keys. A key includes its tenant only if the request did.
 pub fn write_changed<'a>(changed: impl IntoIterator<Item = &'a ListenedKey>) -> String {
     let mut text = String::new();
     for key in changed {

@@ -1,15 +1,15 @@
-//! How JSON of clients in many languages is read.
+//! Lenient JSON deserialization for Nacos clients in different languages.
 
 use serde::{Deserialize, Deserializer};
 
-/// Clients leave fields out or write null where they have nothing to say.
+/// Deserializes null as the default value, because clients may send null for unset fields.
 pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-/// Structs of fields that may be missing or null.
+/// Defines message structs whose fields may be missing or null.
 macro_rules! messages {
     ($($(#[$about:meta])* $name:ident { $($(#[$field_about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$about])*

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, stream};
 use multer::Multipart;
 
-/// RFC 2046 limits a boundary to 70 characters.
+/// Maximum length of a boundary, according to RFC 2046.
 const BOUNDARY_BYTES_MAX: usize = 70;
 
 /// One field or file of a multipart form.

@@ -6,33 +6,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::or_default;
 
-/// Where a service is reached.
+/// An instance of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Instance {
-    /// `ip#port#cluster#group@@service`; clients over gRPC leave it out, and Python's refuses null.
+    /// Instance ID: `ip#port#cluster#group@@service`. gRPC clients omit it, and the Python client
+    /// rejects null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
-    /// Its address.
+    /// IP address of the instance.
     #[serde(deserialize_with = "or_default")]
     pub ip: String,
-    /// Its port.
+    /// Port of the instance.
     pub port: u16,
-    /// How much of the calls it takes, beside 1.
+    /// Relative load-balancing weight. The default is 1.
     pub weight: f64,
-    /// Whether it can be called.
+    /// Whether the instance is healthy.
     pub healthy: bool,
-    /// Whether its operator wants it to be called.
+    /// Whether the instance may receive traffic. An operator can disable it.
     pub enabled: bool,
-    /// Whether it ends with its client.
+    /// Whether the instance is removed when its client disconnects.
     pub ephemeral: bool,
-    /// Which part of the service it belongs to.
+    /// Name of the Nacos cluster that the instance belongs to.
     #[serde(deserialize_with = "or_default")]
     pub cluster_name: String,
-    /// `group@@service`, once it is registered.
+    /// Grouped service name, `group@@service`. Set once the instance is registered.
     #[serde(deserialize_with = "or_default")]
     pub service_name: String,
-    /// What else it says.
+    /// Metadata of the instance.
     #[serde(deserialize_with = "or_default")]
     pub metadata: BTreeMap<String, Option<String>>,
 }
@@ -54,34 +55,35 @@ impl Default for Instance {
     }
 }
 
-/// A service with its instances, as clients are told.
+/// A service with its instances, as sent to clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceInfo {
-    /// Its name, without the group.
+    /// Service name, without the group.
     pub name: String,
-    /// Its group.
+    /// Group of the service.
     pub group_name: String,
-    /// The clusters that were asked for.
+    /// Clusters that the client requested.
     pub clusters: String,
-    /// How long clients believe it, if they ask from time to time.
+    /// Time for which a polling client caches the list, in milliseconds.
     pub cache_millis: u64,
-    /// Its instances.
+    /// Instances of the service.
     pub hosts: Vec<Instance>,
-    /// Grows with every change: clients drop what is not newer than what they have.
+    /// Version that increases with every change. Clients ignore a list that is not newer than their
+    /// own.
     pub last_ref_time: u64,
-    /// Not used.
+    /// Unused.
     pub checksum: String,
     /// Whether all instances are listed, and not only healthy ones.
     #[serde(rename = "allIPs")]
     pub all_ips: bool,
     /// Whether unhealthy instances are listed as healthy because there are too few others.
     pub reach_protection_threshold: bool,
-    /// Whether it is a service.
+    /// Whether the service information is valid.
     pub valid: bool,
 }
 
-/// A service's name with its group, as instances have it.
+/// Returns the grouped service name, `group@@service`.
 pub fn grouped_name(group: &str, service: &str) -> String {
     format!("{group}@@{service}")
 }

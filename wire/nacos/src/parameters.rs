@@ -1,4 +1,4 @@
-//! Parameters of HTTP requests, which Nacos' clients write into the address or into the body as they like.
+//! Parameters of HTTP requests, which Nacos clients send in either the query string or the body.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,10 @@ use crate::multipart;
 /// Maximum number of parameters in a body.
 const PARAMETERS_MAX: usize = 10_000;
 
-/// All parameters of a request. Those of the body go first.
+/// All parameters of a request. Body parameters take precedence over query parameters.
 pub struct Parameters(HashMap<String, String>);
 
-/// A form has more parameters than a server reads.
+/// Error for a form that has too many parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many form parameters: the limit is {PARAMETERS_MAX}")]
 pub struct TooManyParameters;
@@ -48,12 +48,13 @@ impl Parameters {
         }
     }
 
-    /// A parameter's value; empty if there is none.
+    /// Returns a parameter's value, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// The value of the first of these that is there: versions of an API name them differently.
+    /// Returns the first non-empty parameter among `names`, because API versions use different
+    /// names.
     pub fn any<const COUNT: usize>(&self, names: [&str; COUNT]) -> &str {
         let mut values = names.iter().map(|name| self.get(name));
         values.find(|value| !value.is_empty()).unwrap_or_default()

@@ -1,31 +1,31 @@
-//! What travels over gRPC, in both directions.
-//! Source: alibaba/nacos:api/src/main/proto/nacos_grpc_service.proto
+//! The gRPC message used in both directions. Source:
+//! alibaba/nacos:api/src/main/proto/nacos_grpc_service.proto
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// A message: the name of its class, headers, and JSON.
+/// A gRPC message, consisting of a class name, headers and a JSON body.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Payload {
-    /// What it is.
+    /// Class name and headers.
     #[prost(message, optional, tag = "2")]
     pub metadata: Option<Metadata>,
-    /// What it says.
+    /// The JSON body.
     #[prost(message, optional, tag = "3")]
     pub body: Option<Any>,
 }
 
-/// What a message is.
+/// Class name, headers and sender of a message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Metadata {
-    /// The simple name of its class.
+    /// Simple name of the message's Java class.
     #[prost(string, tag = "3")]
     pub r#type: String,
-    /// Headers: the client's token, its application, a tag.
+    /// Headers, such as the client's token, application name and tag.
     #[prost(btree_map = "string, string", tag = "7")]
     pub headers: BTreeMap<String, String>,
-    /// The client's own address, as it knows it.
+    /// IP address that the client reports for itself.
     #[prost(string, tag = "8")]
     pub client_ip: String,
 }
@@ -33,10 +33,10 @@ pub struct Metadata {
 /// `google.protobuf.Any`, whose `type_url` Nacos leaves empty.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Any {
-    /// Not used.
+    /// Unused.
     #[prost(string, tag = "1")]
     pub type_url: String,
-    /// JSON.
+    /// The JSON bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
 }
@@ -65,12 +65,12 @@ impl Payload {
         Ok(payload)
     }
 
-    /// A message of a class.
+    /// Creates a message of the given class.
     pub fn new(class: &str, json: Vec<u8>) -> Self {
         Self::shared(class, json.into())
     }
 
-    /// The same with JSON that other messages have, too.
+    /// Creates a message whose JSON buffer may be shared with other messages.
     pub fn shared(class: &str, json: Bytes) -> Self {
         Self {
             metadata: Some(Metadata {
@@ -84,13 +84,13 @@ impl Payload {
         }
     }
 
-    /// A header's value.
+    /// Returns the value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         let headers = &self.metadata.as_ref()?.headers;
         headers.get(name).map(String::as_str)
     }
 
-    /// JSON; empty if there is none.
+    /// Returns the JSON body, which is empty if the message has none.
     pub fn json(&self) -> &[u8] {
         self.body.as_ref().map_or(&[], |body| &body.value)
     }

@@ -1,4 +1,4 @@
-//! What clients ask for.
+//! Requests from Nacos clients.
 
 use std::collections::BTreeMap;
 
@@ -10,150 +10,155 @@ use crate::{Instance, Payload};
 messages! {
     /// The first message of a client's stream.
     ClientSetup {
-        /// Such as `Nacos-Java-Client:v3.2.1`.
+        /// Client version, such as `Nacos-Java-Client:v3.2.1`.
         client_version: String,
-        /// The namespace, for most clients.
+        /// The client's namespace. Most clients set it.
         tenant: String,
-        /// `source`, `module`, `AppName`, `taskId` and what the application adds.
+        /// Labels of the client: `source`, `module`, `AppName`, `taskId` and any that the
+        /// application adds.
         labels: BTreeMap<String, String>,
-        /// What the client can do. One that says it waits to be told what the server can do.
+        /// The client's abilities. A client that sends them waits for the server's abilities in
+        /// return.
         ability_table: Option<BTreeMap<String, bool>>,
     }
-    /// The name of a configuration, as clients write it.
+    /// The key of a configuration, as sent by clients.
     ConfigKey {
-        /// Its name.
+        /// Data ID of the configuration.
         data_id: String,
-        /// Its group.
+        /// Group of the configuration.
         group: String,
-        /// Its namespace; empty, and for some clients `public`, is that of everybody.
+        /// Namespace of the configuration. The default namespace is empty, or `public` for some
+        /// clients.
         tenant: String,
     }
-    /// Asks for a configuration.
+    /// Request to read a configuration.
     ConfigQuery {
-        /// Its name.
+        /// Data ID of the configuration.
         data_id: String,
-        /// Its group.
+        /// Group of the configuration.
         group: String,
-        /// Its namespace.
+        /// Namespace of the configuration.
         tenant: String,
-        /// Of several values, that with this tag.
+        /// Selects the release with this tag.
         tag: String,
     }
-    /// Changes a configuration.
+    /// Request to publish a configuration.
     ConfigPublish {
-        /// Its name.
+        /// Data ID of the configuration.
         data_id: String,
-        /// Its group.
+        /// Group of the configuration.
         group: String,
-        /// Its namespace.
+        /// Namespace of the configuration.
         tenant: String,
-        /// The new value.
+        /// The new content.
         content: String,
-        /// Only if the current value has this MD5.
+        /// If set, the change applies only if the current content has this MD5.
         cas_md5: Option<String>,
-        /// `type`, `desc`, `config_tags`, `appName`, `src_user`, `encryptedDataKey`, `betaIps`, `tag`.
+        /// Additional fields: `type`, `desc`, `config_tags`, `appName`, `src_user`,
+        /// `encryptedDataKey`, `betaIps` and `tag`.
         addition_map: BTreeMap<String, Option<String>>,
     }
-    /// Ends a configuration.
+    /// Request to delete a configuration.
     ConfigRemove {
-        /// Its name.
+        /// Data ID of the configuration.
         data_id: String,
-        /// Its group.
+        /// Group of the configuration.
         group: String,
-        /// Its namespace.
+        /// Namespace of the configuration.
         tenant: String,
-        /// Only the value with this tag.
+        /// If set, only the release with this tag is deleted.
         tag: String,
     }
-    /// Wants to be told of changes, or no more.
+    /// Request to start or stop listening for configuration changes.
     ConfigListen {
-        /// Whether it does from now on.
+        /// True to start listening, and false to stop.
         listen: bool,
-        /// The configurations.
+        /// The configurations that the request applies to.
         config_listen_contexts: Vec<ListenContext>,
     }
-    /// A configuration that a client holds.
+    /// A configuration that a client listens to.
     ListenContext {
-        /// Its name.
+        /// Data ID of the configuration.
         data_id: String,
-        /// Its group.
+        /// Group of the configuration.
         group: String,
-        /// Its namespace.
+        /// Namespace of the configuration.
         tenant: String,
-        /// MD5 of the value that the client has; empty for none.
+        /// MD5 of the client's content, or empty if it has none.
         md5: String,
     }
-    /// Registers one instance, or takes it back.
+    /// Request to register or deregister one instance.
     InstanceRequest {
         /// The service's namespace.
         namespace: String,
-        /// The service.
+        /// Name of the service.
         service_name: String,
-        /// Its group.
+        /// Group of the service.
         group_name: String,
-        /// `registerInstance` or `deregisterInstance`.
+        /// Operation: `registerInstance` or `deregisterInstance`.
         r#type: String,
-        /// The instance.
+        /// The instance to register or deregister.
         instance: Instance,
     }
-    /// Registers instances in place of all that the connection has of the service.
+    /// Request to replace all instances that this connection has registered for a service.
     BatchInstance {
         /// The service's namespace.
         namespace: String,
-        /// The service.
+        /// Name of the service.
         service_name: String,
-        /// Its group.
+        /// Group of the service.
         group_name: String,
-        /// `batchRegisterInstance` or `batchDeregisterInstance`, which both name what is left.
+        /// Operation: `batchRegisterInstance` or `batchDeregisterInstance`. Both list the instances
+        /// that remain.
         r#type: String,
-        /// All instances.
+        /// The complete new list of instances.
         instances: Vec<Instance>,
     }
-    /// Wants to be told of a service's instances, or no more.
+    /// Request to subscribe to a service or unsubscribe from it.
     Subscribe {
         /// The service's namespace.
         namespace: String,
-        /// The service.
+        /// Name of the service.
         service_name: String,
-        /// Its group.
+        /// Group of the service.
         group_name: String,
-        /// Whether it does from now on.
+        /// True to subscribe, and false to unsubscribe.
         subscribe: bool,
-        /// Only instances of these clusters, separated by commas.
+        /// Comma-separated clusters to which the subscription is limited.
         clusters: String,
     }
-    /// Asks for a service's instances.
+    /// Request for the instances of a service.
     ServiceQuery {
         /// The service's namespace.
         namespace: String,
-        /// The service.
+        /// Name of the service.
         service_name: String,
-        /// Its group.
+        /// Group of the service.
         group_name: String,
-        /// Only instances of this cluster.
+        /// Cluster to which the result is limited.
         cluster: String,
-        /// Only healthy ones.
+        /// Whether to return only healthy instances.
         healthy_only: bool,
     }
-    /// Asks for the names of services.
+    /// Request for a page of service names.
     ServiceList {
-        /// Their namespace.
+        /// Namespace of the services.
         namespace: String,
-        /// Their group.
+        /// Group of the services.
         group_name: String,
-        /// The page, from 1 on.
+        /// Page number, starting at 1.
         page_no: usize,
-        /// Names on a page.
+        /// Number of names per page.
         page_size: usize,
     }
 }
 
-/// A message of a client.
+/// A message from a client.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// Is this a server?
+    /// Checks that the peer is a Nacos server.
     ServerCheck,
-    /// Is it still there?
+    /// Checks that the connection is still alive.
     HealthCheck,
     /// See [`ClientSetup`].
     Setup(ClientSetup),
@@ -167,7 +172,7 @@ pub enum Request {
     ConfigListen(ConfigListen),
     /// See [`InstanceRequest`].
     Instance(InstanceRequest),
-    /// The same for an instance that outlives its client.
+    /// Registers or deregisters a persistent instance, which outlives its client.
     PersistentInstance(InstanceRequest),
     /// See [`BatchInstance`].
     BatchInstance(BatchInstance),
@@ -177,33 +182,35 @@ pub enum Request {
     ServiceQuery(ServiceQuery),
     /// See [`ServiceList`].
     ServiceList(ServiceList),
-    /// An answer to what the server has pushed; its class.
+    /// A client's response to a server push, with its class name.
     Response(String),
 }
 
-/// Why a message is none.
+/// Error from parsing a client's message.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// It does not say what it is.
-    #[error("a message without the name of its class")]
+    /// The message has no class name.
+    #[error("the message has no class name")]
     NoClass,
-    /// This server has nothing to say to it.
-    #[error("no request of the class {0:?} is known here")]
+    /// The request class is not supported.
+    #[error("unsupported request class {0:?}")]
     Unknown(String),
-    /// Its JSON is not that of its class.
+    /// The JSON body does not match the class.
     #[error("{class}: {error}")]
     Malformed {
-        /// Its class.
+        /// Class name of the message.
         class: String,
-        /// What is wrong, and where.
+        /// The JSON error, with its position.
         error: serde_json::Error,
     },
 }
 
 impl Request {
-    /// Reads a message.
+    /// Parses a client's message.
+    ///
     /// # Errors
-    /// It is none that a client sends, or cannot be read.
+    ///
+    /// Returns an error if the class is missing or unsupported, or the body is malformed.
     pub fn read(payload: &Payload) -> Result<Self, RequestError> {
         let class = payload.metadata.as_ref().map(|it| it.r#type.as_str());
         let Some(class) = class.filter(|class| !class.is_empty()) else {

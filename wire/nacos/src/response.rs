@@ -1,30 +1,30 @@
-//! What a server says.
+//! Responses and pushes from the server.
 
 use serde::Serialize;
 
 use crate::Payload;
 
-/// Why a request is refused: Nacos' own numbers.
-/// Sources: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/{exception/NacosException,config/remote/response/ConfigQueryResponse}.java
+/// Error codes, which map to Nacos' numeric codes. Sources:
+/// alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/{exception/NacosException,config/remote/response/ConfigQueryResponse}.java
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// There is no such configuration.
+    /// The configuration does not exist.
     NotFound,
-    /// The client has no stream: it connects anew.
+    /// The client's connection has no registered stream. The client reconnects.
     Unregistered,
-    /// Nothing here answers such a request.
+    /// The server has no handler for this request.
     NoHandler,
-    /// A parameter is missing or wrong.
+    /// A parameter is missing or invalid.
     BadParameter,
-    /// The client may not: it logs in again.
+    /// Access is denied. The client logs in again.
     Forbidden,
-    /// It is larger than may be.
+    /// The request exceeds a size limit.
     TooLarge,
-    /// It is about more than may be.
+    /// The request exceeds a limit on the number of items.
     TooMany,
-    /// It does not fit what is there.
+    /// The request conflicts with the current state.
     Conflict,
-    /// It could not be done, now.
+    /// The server failed to execute the request.
     ServerError,
     /// The node cannot confirm that its data is current. Clients keep their snapshot and retry.
     Unavailable,
@@ -44,17 +44,17 @@ impl Code {
     }
 }
 
-/// A refusal, with a text for people.
+/// An error response, with a code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// For programs.
+    /// Machine-readable error code.
     pub code: Code,
-    /// For people.
+    /// Human-readable error message.
     pub message: String,
 }
 
 impl Failure {
-    /// A refusal.
+    /// Creates an error response.
     pub fn new(code: Code, message: impl ToString) -> Self {
         Self {
             code,
@@ -63,13 +63,14 @@ impl Failure {
     }
 }
 
-/// Java reads `resultCode`, Go `success` (nacos-group/nacos-sdk-go:common/remote/rpc/rpc_response/rpc_response.go).
+/// Envelope of a response. The Java client reads `resultCode`, and the Go client reads `success`
+/// (nacos-group/nacos-sdk-go:common/remote/rpc/rpc_response/rpc_response.go).
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Response<'a, T> {
     result_code: i32,
     error_code: i32,
-    /// Python refuses null.
+    /// Omitted if absent, because the Python client rejects null.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'a str>,
     success: bool,
@@ -77,7 +78,7 @@ struct Response<'a, T> {
     content: Option<T>,
 }
 
-/// The answer to a request, of the class that its client expects.
+/// Builds a response with the class name that the client expects.
 pub fn response<T: Serialize>(class: &str, answer: Result<T, Failure>) -> Payload {
     let (content, failure) = match answer {
         Ok(content) => (Some(content), None),
@@ -93,7 +94,7 @@ pub fn response<T: Serialize>(class: &str, answer: Result<T, Failure>) -> Payloa
     Payload::new(class, json(&response))
 }
 
-/// A request of the server on a client's stream; the client's answer names its id.
+/// Builds a server push for a client's stream. The client's response echoes `request_id`.
 pub fn push<T: Serialize>(class: &str, request_id: u64, content: T) -> Payload {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -110,7 +111,7 @@ pub fn push<T: Serialize>(class: &str, request_id: u64, content: T) -> Payload {
     Payload::new(class, json(&push))
 }
 
-/// Messages are data: they always have a form.
+/// Serializes a message. This cannot fail for plain data types.
 fn json(message: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(message).unwrap_or_default()
 }

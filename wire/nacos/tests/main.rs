@@ -1,4 +1,4 @@
-//! Messages as clients write them, and as nobody should.
+//! Tests with real client messages and with malformed ones.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan_nacos::{

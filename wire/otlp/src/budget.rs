@@ -1,17 +1,19 @@
-//! How much a request may have in it. An empty span takes two bytes on the wire and hundreds in memory, so a bound on a request's bytes is none on
-//! the memory: its parts are counted before they are read.
+//! A limit on the number of elements in a request.
+//!
+//! An empty span takes two bytes on the wire but hundreds in memory, so a limit on the request size
+//! does not bound memory. The elements are therefore counted before they are decoded.
 
 use crate::Error;
 use crate::fields::{Field, Fields};
 
-/// Attributes, values in lists, events and links of one request.
+/// Maximum number of attributes, list values, events and links in one request.
 const PARTS_MAX: usize = 1_500_000;
-/// A span counts as so many parts, and so does what has spans in it.
+/// Number of elements that a span or a container of spans counts as.
 const SPAN_PARTS: usize = 10;
-/// Nothing deeper is read.
+/// Maximum nesting depth to scan. Decoders reject anything deeper.
 const DEPTH_MAX: usize = 100;
 
-/// Kinds of messages. Numbers of fields are those of `message.rs` and `zipkin.rs`.
+/// Protobuf message types. The field numbers match `message.rs` and `zipkin.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     Request,
@@ -28,12 +30,12 @@ pub enum Shape {
     KeyValueList,
     ZipkinSpans,
     ZipkinSpan,
-    /// One without other messages in it.
+    /// A message that contains no other messages.
     Plain,
 }
 
 impl Shape {
-    /// The message in a field, and as how many parts it counts.
+    /// Returns the message type of a field, and the number of elements that it counts as.
     fn inside(self, field: u64) -> Option<(Self, usize)> {
         Some(match (self, field) {
             (Self::Request, 1) => (Self::ResourceSpans, SPAN_PARTS),
@@ -58,7 +60,7 @@ impl Shape {
     }
 }
 
-/// The parts that a request may still have.
+/// The number of elements that a request may still contain.
 #[derive(Debug)]
 pub struct Budget(usize);
 
@@ -69,7 +71,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// For what has been counted before.
+    /// A budget for data that has already been counted.
     pub const UNLIMITED: Self = Self(usize::MAX);
 
     #[inline]
@@ -78,17 +80,21 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts a span or what has spans in it, without its content.
+    /// Counts a span or a container of spans, without its content.
+    ///
     /// # Errors
-    /// It is one too many.
+    ///
+    /// Returns an error if the budget is exhausted.
     #[inline]
     pub fn span(&mut self) -> Result<(), Error> {
         self.spend(SPAN_PARTS)
     }
 
-    /// Counts a message with all that is in it. What is malformed is left to its reader.
+    /// Counts a message and all its content. Malformed data is left for the decoder to report.
+    ///
     /// # Errors
-    /// It is too much.
+    ///
+    /// Returns an error if the budget is exhausted.
     pub fn message(&mut self, shape: Shape, message: &[u8]) -> Result<(), Error> {
         self.spend(1)?;
         self.content(shape, message, 0)
@@ -105,7 +111,8 @@ impl Budget {
                         self.content(inside, bytes, depth + 1)?;
                     }
                 }
-                // A reader passes over it, and behind it there may be nothing but empty spans.
+                // The decoder skips a group and continues, so assume the worst case: the rest is
+                // all empty spans.
                 None if key & 7 == BEGIN_OF_GROUP => self.spend(rest.len() / 2 * SPAN_PARTS)?,
                 _ => {}
             }
@@ -113,7 +120,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts JSON in which spans are so many objects and lists deep. `keys_count` where attributes are keys of one object.
+    /// Counts the elements of JSON in which spans are at nesting depth `span_depth`. Set
+    /// `keys_count` if attributes are the keys of an object.
     pub(crate) fn json(
         &mut self,
         text: &[u8],
@@ -127,7 +135,8 @@ impl Budget {
                 is_escaped = !is_escaped && byte == b'\\';
                 continue;
             }
-            // Readers take a list of its fields for an object, too.
+            // Serde also accepts an array of field values for a struct, so arrays count like
+            // objects.
             match byte {
                 b'"' => is_text = true,
                 b'{' | b'[' => {

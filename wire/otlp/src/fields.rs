@@ -1,18 +1,18 @@
-//! The fields of a message in protocol buffers, read where they lie.
+//! Zero-copy iteration over the fields of a protobuf message.
 
-/// A field of a message, by the way it is written.
+/// A field's value, by protobuf wire type.
 pub enum Field<'b> {
-    /// A whole number, or yes or no.
+    /// An integer or a boolean.
     Varint(u64),
-    /// Eight bytes.
+    /// A fixed-width 64-bit value.
     Fixed64(u64),
-    /// A text, bytes or a message.
+    /// A string, bytes or a nested message.
     Bytes(&'b [u8]),
-    /// Four bytes.
+    /// A fixed-width 32-bit value.
     Fixed32(u32),
 }
 
-/// The fields of a message; an error ends them.
+/// Iterator over the fields of a message. It stops after the first malformed field.
 pub struct Fields<'b>(pub &'b [u8]);
 
 impl<'b> Fields<'b> {
@@ -59,7 +59,7 @@ impl<'b> Fields<'b> {
 }
 
 impl<'b> Iterator for Fields<'b> {
-    /// None for one that is odd.
+    /// The field's number and value, or `None` if it is malformed.
     type Item = Option<(u64, Field<'b>)>;
 
     #[inline]

@@ -1,9 +1,9 @@
-//! What the fuzz target runs.
+//! Fuzz target of this crate.
 
 use bytes::Bytes;
 use prost::Message as _;
 
-/// Reads spans in all four forms. What was read is written, and read as the same.
+/// Parses the input in all four span formats, and checks that OTLP protobuf survives a round trip.
 pub fn fuzz_spans(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     let _ = crate::read_zipkin_json(data);
@@ -12,12 +12,12 @@ pub fn fuzz_spans(data: &[u8]) {
     if let Ok(request) = crate::read_protobuf(bytes) {
         let written = request.encode_to_vec();
         let again = crate::read_protobuf(written.clone().into());
-        // By their bytes: what is no number is equal to nothing.
+        // Compare the encoded bytes, because NaN is not equal to itself.
         assert!(again.is_ok_and(|again| again.encode_to_vec() == written));
     }
 }
 
-/// What to begin with.
+/// Returns the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let otlp = br#"{"resourceSpans":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]},"scopeSpans":[{"spans":
         [{"traceId":"5b8efff798038103d269b633813fc60c","spanId":"eee19b7ec3c1b174","name":"pay","startTimeUnixNano":"1544712660000000000",

@@ -1,4 +1,4 @@
-//! How JSON has what it has no words for: ids as hexadecimal digits, 64-bit numbers as texts, bytes in base64.
+//! JSON encodings of OTLP values: IDs as hex, 64-bit integers as strings, and bytes as base64.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::message::{AnyValue, ArrayValue, KeyValueList, Value, kind, status};
 
-/// A value as a text, whether it came as one or not; None for null.
+/// Any JSON scalar as a string, or `None` for null.
 #[derive(Deserialize)]
 #[serde(from = "Scalar")]
 pub(crate) struct Text(pub(crate) Option<String>);
@@ -35,7 +35,7 @@ impl From<Scalar> for Text {
     }
 }
 
-/// Null stands for what is left out.
+/// Deserializes null as the default value.
 pub(crate) fn or_default<'de, T, D>(from: D) -> Result<T, D::Error>
 where
     T: Deserialize<'de> + Default,
@@ -44,7 +44,7 @@ where
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// A span's kind or a status' code, by its number or its name.
+/// Deserializes a span kind or a status code from its number or its name.
 pub(crate) fn enumerated<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     let text = Text::deserialize(from)?.0.unwrap_or_default();
     Ok(match text.as_str() {
@@ -70,11 +70,12 @@ pub(crate) mod id {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
         let text = Option::<String>::deserialize(from)?.unwrap_or_default();
-        let wrong = || D::Error::custom(format_args!("{text:?} is no id of hexadecimal digits"));
+        let wrong = || D::Error::custom(format_args!("invalid hexadecimal ID {text:?}"));
         if text.is_empty() {
             return Ok(Bytes::new());
         }
-        // As many bytes as there are digits for: whoever reads it checks how many there should be.
+        // The ID has 8 or 16 bytes, depending on the number of digits. The caller validates its
+        // length.
         match text.len() {
             ..=16 => crate::from_hex::<8>(&text).map(|id| Bytes::copy_from_slice(&id)),
             _ => crate::from_hex::<16>(&text).map(|id| Bytes::copy_from_slice(&id)),
@@ -108,7 +109,7 @@ pub(crate) mod number {
     }
 }
 
-/// A value, under the name of its type.
+/// JSON form of `AnyValue`, in which the key names the value's type.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct AnyJson {
@@ -135,7 +136,7 @@ struct Int(#[serde(with = "number")] i64);
 #[serde(untagged)]
 enum Double {
     Number(f64),
-    /// `NaN` and `Infinity`, which JSON has no numbers for.
+    /// `NaN` or `Infinity`, which JSON numbers cannot represent.
     Text(String),
 }
 

@@ -1,4 +1,5 @@
-//! Spans on the wire: OTLP, in protocol buffers and JSON, and Zipkin v2, in both, too. [`ResourceSpans`] is what all of them become.
+//! Decoding of spans in OTLP and Zipkin v2, each as protobuf or JSON. All formats are converted to
+//! [`ResourceSpans`].
 
 mod budget;
 mod fields;
@@ -19,31 +20,35 @@ pub use message::{
 };
 pub use zipkin::{is_success, read_zipkin_json, read_zipkin_protobuf};
 
-/// Why spans are not read.
+/// Error from decoding spans.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It is no such message.
+    /// The protobuf message is malformed.
     #[error("malformed protocol buffers: {0}")]
     Protobuf(#[from] prost::DecodeError),
-    /// It is no such JSON; the message names line and column.
+    /// The JSON is malformed. The error includes the line and column.
     #[error("malformed JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// More than a [`Budget`] allows.
+    /// The request exceeds its [`Budget`].
     #[error("too many spans, attributes or events for one request: send smaller batches")]
     TooMany,
 }
 
-/// Reads an OTLP request in protocol buffers.
+/// Decodes an OTLP request in protobuf.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the request is malformed or has too many elements.
 pub fn read_protobuf(bytes: Bytes) -> Result<ExportTraceServiceRequest, Error> {
     Budget::default().message(Shape::Request, &bytes)?;
     Ok(ExportTraceServiceRequest::decode(bytes)?)
 }
 
-/// Reads an OTLP request in JSON.
+/// Decodes an OTLP request in JSON.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the request is malformed or has too many elements.
 pub fn read_json(bytes: &[u8]) -> Result<ExportTraceServiceRequest, Error> {
     Budget::default().json(bytes, 7, false)?;
     Ok(serde_json::from_slice(bytes)?)
@@ -54,7 +59,7 @@ pub fn to_hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
-/// An id of hexadecimal digits, of at most `N` bytes; leading zeros may be left out.
+/// Parses a hexadecimal ID of at most `N` bytes. Leading zeros may be omitted.
 pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.is_empty() || text.len() > 2 * N {
         return None;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::{AnyJson, enumerated, id, number, or_default};
 
-/// What a span is to its call.
+/// Span kinds.
 pub mod kind {
     pub const INTERNAL: i32 = 1;
     pub const SERVER: i32 = 2;
@@ -21,7 +21,7 @@ pub mod status {
     pub const ERROR: i32 = 2;
 }
 
-/// Messages that are JSON objects, too. What is left out has its default.
+/// Defines messages with both a protobuf and a JSON encoding. Missing fields get their defaults.
 macro_rules! messages {
     ($($(#[$about:meta])* $name:ident { $($(#[$field_about:meta])* $field:ident: $type:ty,)* })*) => {
         $(
@@ -218,7 +218,7 @@ pub enum Value {
 }
 
 impl KeyValue {
-    /// A text under a key.
+    /// Creates an attribute with a string value.
     pub fn text(key: &str, value: impl Into<String>) -> Self {
         Self::new(key, Value::String(value.into()))
     }
@@ -236,7 +236,7 @@ impl KeyValue {
 }
 
 impl Resource {
-    /// `service.name`.
+    /// Returns the `service.name` attribute, or `unknown_service` if it is missing.
     pub fn service(&self) -> &str {
         let mut names = self.attributes.iter();
         match names

@@ -1,5 +1,5 @@
-//! Zipkin v2 spans, and what they are in OTLP.
-//! Source: openzipkin/zipkin-api:{zipkin.proto,zipkin2-api.yaml}
+//! Zipkin v2 spans and their conversion to OTLP. Source:
+//! openzipkin/zipkin-api:{zipkin.proto,zipkin2-api.yaml}
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -36,7 +36,7 @@ struct ZipkinSpan {
     kind: i32,
     #[prost(string, optional, tag = "5")]
     name: Option<String>,
-    /// Microseconds, as all times here.
+    /// Start time. All Zipkin times are in microseconds.
     #[prost(fixed64, tag = "6")]
     #[serde(with = "number")]
     timestamp: u64,
@@ -55,7 +55,7 @@ struct ZipkinSpan {
     tags: BTreeMap<String, String>,
 }
 
-/// Zipkin's own decoder takes numbers for texts.
+/// Deserializes tags. Numbers are accepted as strings, as in Zipkin's own decoder.
 fn tags<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
     let tags: BTreeMap<String, Text> = or_default(from)?;
     let told = |(key, Text(value))| Some((key, value?));
@@ -75,7 +75,8 @@ struct Endpoint {
     ipv6_bytes: Bytes,
     #[prost(int32, optional, tag = "4")]
     port: Option<i32>,
-    /// In JSON; no field of the message has this number.
+    /// The address as a string, used only in JSON. The protobuf message has no field with this
+    /// number.
     #[prost(string, optional, tag = "101")]
     ipv4: Option<String>,
     #[prost(string, optional, tag = "102")]
@@ -109,23 +110,27 @@ mod kinds {
     }
 }
 
-/// Reads a JSON list of spans.
+/// Decodes a JSON list of Zipkin spans.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the list is malformed or has too many elements.
 pub fn read_zipkin_json(bytes: &[u8]) -> Result<Vec<ResourceSpans>, Error> {
     Budget::default().json(bytes, 2, true)?;
     Ok(convert(serde_json::from_slice(bytes)?))
 }
 
-/// Reads a `ListOfSpans`.
+/// Decodes a protobuf `ListOfSpans`.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the list is malformed or has too many elements.
 pub fn read_zipkin_protobuf(bytes: Bytes) -> Result<Vec<ResourceSpans>, Error> {
     Budget::default().message(Shape::ZipkinSpans, &bytes)?;
     Ok(convert(Spans::decode(bytes)?.spans))
 }
 
-/// Spans by the services that had them.
+/// Converts spans to OTLP, grouped by their local service.
 fn convert(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
     let mut places = HashMap::new();
     let mut resources = Vec::new();
@@ -146,7 +151,8 @@ fn convert(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
     resources
 }
 
-/// What SOFATracer's `result.code` says: `00`, a word, or a status of HTTP that is no failure.
+/// Returns whether SOFATracer's `result.code` means success: `00`, `0`, `success` or an HTTP status
+/// below 400.
 pub fn is_success(result: &str) -> bool {
     matches!(result, "00" | "0" | "success") || result.len() == 3 && result < "400"
 }
@@ -161,7 +167,7 @@ impl From<ZipkinSpan> for Span {
         let why = match span.tags.get("error").map(String::as_str) {
             Some("true") => Some(String::new()),
             Some(why) if why != "false" => Some(why.to_owned()),
-            // SOFARPC's clients say no more than that of an exception.
+            // SOFARPC clients report an exception only through `result.code`.
             _ => {
                 let failed = span
                     .tags
@@ -203,7 +209,7 @@ impl From<ZipkinSpan> for Span {
     }
 }
 
-/// Zipkin's older traces have ids of half the length.
+/// Pads an ID with leading zeros, because older Zipkin trace IDs have only 64 bits.
 fn padded<const N: usize>(id: Bytes) -> Bytes {
     match id.len() {
         0 => id,
@@ -215,7 +221,7 @@ fn padded<const N: usize>(id: Bytes) -> Bytes {
 }
 
 impl Endpoint {
-    /// Where the other side of a call is, in OpenTelemetry's words.
+    /// Converts the remote endpoint to OpenTelemetry attributes.
     fn attributes(self) -> impl Iterator<Item = KeyValue> {
         let v4 = <[u8; 4]>::try_from(&self.ipv4_bytes[..]).ok();
         let v6 = <[u8; 16]>::try_from(&self.ipv6_bytes[..]).ok();

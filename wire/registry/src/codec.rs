@@ -1,18 +1,18 @@
-//! The two forms of a message's content.
+//! The two serialization formats of messages.
 
 use diwan_hessian::Dialect;
 
-/// How the content of a frame is written.
+/// Serialization format of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Codec {
-    /// Hessian, in the dialect of the one who wrote first.
+    /// Hessian, in the dialect that the client used.
     Hessian(Dialect),
     /// Protocol buffers (sofastack/sofa-registry:.../bolt/serializer/ProtobufSerializer.java).
     Protobuf,
 }
 
 impl Codec {
-    /// The serializer byte of frames.
+    /// Returns the serializer byte for the frame header.
     pub fn byte(self) -> u8 {
         match self {
             Self::Hessian(_) => HESSIAN,
@@ -24,21 +24,23 @@ impl Codec {
 pub(crate) const HESSIAN: u8 = 1;
 pub(crate) const PROTOBUF: u8 = 11;
 
-/// Why the content of a frame is not the message that its class names.
+/// Error from decoding the content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The registry has no such message.
-    #[error("no message of the registry's has the class `{0}`")]
+    /// The class name does not belong to a registry message.
+    #[error("unknown registry message class `{0}`")]
     UnknownClass(String),
-    /// The serializer is none of the two.
-    #[error("serializer {0}: it must be {HESSIAN} (Hessian) or {PROTOBUF} (protocol buffers)")]
+    /// The serializer is neither Hessian nor protobuf.
+    #[error(
+        "unsupported serializer {0}; expected {HESSIAN} (Hessian) or {PROTOBUF} (protocol buffers)"
+    )]
     Serializer(u8),
-    /// The content is damaged.
-    #[error("the content of {class} is damaged: {what}")]
+    /// The content is not a valid message of its class.
+    #[error("malformed {class}: {what}")]
     Damaged {
-        /// The class.
+        /// Class name of the message.
         class: &'static str,
-        /// What the decoder says.
+        /// Description of the decoding failure.
         what: String,
     },
 }

@@ -1,11 +1,12 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use diwan_hessian::Dialect;
 
 use crate::{Answer, Codec, Push, Request};
 
-/// Bytes up to the first zero are a class, the next is a serializer, the rest content: whatever is read is written in the same
-/// form, and read again as the same.
+/// Checks that every decodable message survives a round trip. The input is a class name, a zero
+/// byte, a serializer byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
     let end = data
         .iter()
@@ -29,7 +30,7 @@ pub fn fuzz_messages(data: &[u8]) {
     check! { Request Push Answer }
 }
 
-/// One message of each kind in each form, to begin with.
+/// Returns the seed corpus: one message of each kind in each format.
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for codec in [

@@ -1,8 +1,12 @@
-//! SOFARegistry's messages as they lie in Bolt frames: a frame's class names the message, its serializer byte says whether the
-//! content is Hessian (1) or protocol buffers (11). [`Request`] is what clients send, [`Push`] what they are sent, and
-//! [`Answer`] what either answers. Framing is `diwan-bolt`'s; what the messages mean is the registry's.
+//! SOFARegistry's messages. Each is sent in a Bolt frame whose class name identifies the message
+//! and whose serializer byte selects Hessian (1) or protobuf (11).
 //!
-//! Classes and fields: sofastack/sofa-registry:core/src/main/java/com/alipay/sofa/registry/core/model/*.java and
+//! Start at [`Request`], which clients send. [`Push`] is sent by the server, and [`Answer`] is the
+//! response to either. Framing is in `diwan-bolt`, and the registry's logic is in the registry
+//! service.
+//!
+//! Classes and fields:
+//! sofastack/sofa-registry:core/src/main/java/com/alipay/sofa/registry/core/model/*.java and
 //! server/common/model/src/main/resources/proto/*.proto.
 
 mod codec;

@@ -1,4 +1,4 @@
-//! Any of the messages, and the class that names it in a frame.
+//! The enums of all registry messages, and their Bolt class names.
 
 use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits};
 
@@ -10,7 +10,8 @@ use crate::register::{
     SyncConfigRequest, SyncConfigResponse, SyncResult,
 };
 
-/// No message has more containers inside each other; a push of 100,000 instances has some 300,000 elements.
+/// Decoding limits. No valid message is nested deeper, and a push of 100,000 instances has about
+/// 300,000 elements.
 const LIMITS: Limits = Limits {
     depth_max: 16,
     elements_max: 2_000_000,
@@ -25,7 +26,7 @@ macro_rules! messages {
         }
 
         impl $enum {
-            /// The class that names this message in a frame.
+            /// Returns the Bolt class name of this message.
             pub fn class(&self, codec: Codec) -> &'static str {
                 match (self, codec) {
                     $($((Self::$name(_), Codec::Protobuf) => messages!(@pb $pb $class),)?
@@ -33,9 +34,12 @@ macro_rules! messages {
                 }
             }
 
-            /// Reads the content of a frame with this class and serializer, and tells in which form to answer.
+            /// Decodes the content of a frame with this class name and serializer. Also returns the
+            /// codec to use for the response.
+            ///
             /// # Errors
-            /// The class is none of these, or the content is not this message.
+            ///
+            /// Returns an error if the class or serializer is unknown, or the content is malformed.
             pub fn decode(class: &[u8], serializer: u8, content: &[u8]) -> Result<(Self, Codec), DecodeError> {
                 match serializer {
                     HESSIAN => {
@@ -57,7 +61,8 @@ macro_rules! messages {
                 Err(DecodeError::UnknownClass(class))
             }
 
-            /// Appends the content of a frame. What has no form in protocol buffers is written as nothing.
+            /// Appends the encoded message. A message without a protobuf form writes nothing in
+            /// that codec.
             pub fn encode(&self, codec: Codec, out: &mut Vec<u8>) {
                 match (self, codec) {
                     $((Self::$name(message), Codec::Hessian(dialect)) => message.encode(&mut Encoder::new(dialect, out)),
@@ -74,7 +79,7 @@ macro_rules! messages {
 }
 
 messages! {
-    /// What a client sends.
+    /// A request from a client.
     Request {
         PublisherRegister = "PublisherRegister", PublisherRegisterPb;
         SubscriberRegister = "SubscriberRegister", SubscriberRegisterPb;
@@ -84,7 +89,7 @@ messages! {
 }
 
 messages! {
-    /// What a server sends of its own accord; the client answers a [`SyncResult`].
+    /// A push from the server. The client responds with a [`SyncResult`].
     Push {
         ReceivedData = "ReceivedData", ReceivedDataPb;
         MultiReceivedData = "MultiReceivedData", MultiReceivedDataPb;
@@ -93,7 +98,7 @@ messages! {
 }
 
 messages! {
-    /// What either answers.
+    /// A response to a request or a push.
     Answer {
         RegisterResponse = "RegisterResponse", RegisterResponsePb;
         SyncConfigResponse = "SyncConfigResponse", SyncConfigResponsePb;
@@ -109,9 +114,9 @@ fn hessian<'a, T: Decode<'a>>(
     let damaged = |what: String| DecodeError::Damaged { class, what };
     let message = T::decode(&mut decoder).map_err(|error| damaged(error.to_string()))?;
     if !decoder.is_empty() {
-        return Err(damaged("bytes are left".into()));
+        return Err(damaged("trailing bytes after the message".into()));
     }
-    // Objects are written differently in the two.
+    // The dialects encode objects differently, so decoding a message detects the dialect.
     let dialect = decoder.dialect().unwrap_or(Dialect::Draft);
     Ok((message, dialect))
 }
@@ -128,5 +133,5 @@ fn protobuf<T: prost::Message + Default>(
 
 fn write(message: &impl prost::Message, out: &mut Vec<u8>) {
     let written = message.encode(out);
-    debug_assert!(written.is_ok(), "a growing buffer has room");
+    debug_assert!(written.is_ok(), "the output buffer must be growable");
 }

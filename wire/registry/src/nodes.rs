@@ -1,206 +1,212 @@
-//! What the registry's nodes tell each other. This protocol is our own; it is in protocol buffers so that nodes of different
-//! versions understand each other while one after the other is replaced.
+//! The replication protocol between registry nodes.
 //!
-//! A node streams the registrations of its own clients to every other node, in the order of their numbers, one message at a time:
-//! the [`NodesAnswer`] says up to where they are known. Now and then it adds [`Digest`]s of all it holds; what differs is asked for
-//! and sent as [`Slot`]s.
+//! The protocol is specific to Diwan. It uses protobuf so that different versions interoperate
+//! during a rolling upgrade.
+//!
+//! Each node streams the registrations of its own clients to every other node, in sequence order
+//! and one message at a time. The [`NodesAnswer`] acknowledges the highest sequence number
+//! received. Periodically, a node adds [`Digest`]s of all its data. The receiver requests the slots
+//! that differ, and they are sent as [`Slot`]s.
 
 use prost::Message;
 
-/// The class that names a [`NodesMessage`] in a frame.
+/// Bolt class name of a [`NodesMessage`].
 pub const NODES_CLASS: &str = "diwan.registry.Nodes";
 
-/// A node in one of its lives.
+/// An incarnation of a node: the period between two restarts.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Life {
-    /// Its name.
+    /// Name of the node.
     #[prost(string, tag = "1")]
     pub node: String,
-    /// Higher with each start.
+    /// Incarnation number, which increases with each start.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
 
-/// A service.
+/// The name of a service.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Name {
-    /// Its name.
+    /// Data ID of the service.
     #[prost(string, tag = "1")]
     pub data_id: String,
-    /// The tenant.
+    /// Tenant of the service.
     #[prost(string, tag = "2")]
     pub instance_id: String,
-    /// Its group.
+    /// Group of the service.
     #[prost(string, tag = "3")]
     pub group: String,
 }
 
-/// One piece of what an instance publishes.
+/// One data item that an instance publishes.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Item {
-    /// Clients may publish nothing.
+    /// The published data. Clients may publish null.
     #[prost(string, optional, tag = "1")]
     pub data: Option<String>,
 }
 
-/// What an instance publishes.
+/// The published state of an instance.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Instance {
-    /// Its data.
+    /// The published data items.
     #[prost(message, repeated, tag = "1")]
     pub items: Vec<Item>,
-    /// The cell in which it runs.
+    /// Cell (zone) in which the instance runs.
     #[prost(string, tag = "2")]
     pub cell: String,
-    /// How often its client changed it.
+    /// Version, which the client increments on each change.
     #[prost(int64, tag = "3")]
     pub version: i64,
-    /// When, by the client's clock.
+    /// Time of the last change, by the client's clock.
     #[prost(int64, tag = "4")]
     pub timestamp: i64,
-    /// It was published before its node started, and its client has not come back yet.
+    /// Whether the instance was published before its node restarted and its client has not
+    /// reconnected yet.
     #[prost(bool, tag = "5")]
     pub provisional: bool,
 }
 
-/// A client took back all that it had published up to this.
+/// A tombstone, which records that the client deregistered everything up to this version and time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
 pub struct Withdrawn {
-    /// As in [`Instance`].
+    /// Version of the deregistration, comparable to that of an [`Instance`].
     #[prost(int64, tag = "1")]
     pub version: i64,
-    /// As in [`Instance`].
+    /// Time of the deregistration, comparable to that of an [`Instance`].
     #[prost(int64, tag = "2")]
     pub timestamp: i64,
 }
 
-/// An instance is so now, or is gone.
+/// An update or removal of an instance.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Change {
-    /// Its number among the changes of its origin.
+    /// Sequence number among the changes of the origin node.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The place of its service's name in the message.
+    /// Index of the service in the message's `names`.
     #[prost(uint32, tag = "2")]
     pub name: u32,
-    /// The registration's name.
+    /// Registration ID.
     #[prost(string, tag = "3")]
     pub id: String,
-    /// None if it is gone.
+    /// New state of the instance, or `None` if it was removed.
     #[prost(message, optional, tag = "4")]
     pub instance: Option<Instance>,
-    /// It is gone because its client said so.
+    /// Present if the client deregistered the instance explicitly.
     #[prost(message, optional, tag = "5")]
     pub withdrawn: Option<Withdrawn>,
 }
 
-/// All that a node knows of an origin's instances in a slot.
+/// A full copy of the instances that one origin node has in one slot.
 #[derive(Clone, PartialEq, Message)]
 pub struct Slot {
-    /// The origin.
+    /// The node at which the instances were registered.
     #[prost(message, optional, tag = "1")]
     pub origin: Option<Life>,
-    /// Which slot.
+    /// Slot number.
     #[prost(uint32, tag = "2")]
     pub slot: u32,
-    /// It contains all changes up to this number.
+    /// Sequence number up to which the copy includes all changes.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// The instances.
+    /// The instances in the slot.
     #[prost(message, repeated, tag = "4")]
     pub instances: Vec<Change>,
 }
 
-/// What a node knows of an origin, in short.
+/// A summary of a node's copy of one origin's data.
 #[derive(Clone, PartialEq, Message)]
 pub struct Digest {
-    /// The origin.
+    /// The node at which the instances were registered.
     #[prost(message, optional, tag = "1")]
     pub origin: Option<Life>,
-    /// It was heard of so many milliseconds ago.
+    /// Time since the origin was last known to be alive, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
-    /// For each slot: all changes up to this number are known.
+    /// For each slot, the sequence number up to which all changes have been received.
     #[prost(uint64, repeated, tag = "3")]
     pub numbers: Vec<u64>,
-    /// For each slot: a sum over its instances.
+    /// For each slot, a checksum of its instances.
     #[prost(fixed64, repeated, tag = "4")]
     pub sums: Vec<u64>,
 }
 
-/// How a node stands, as it says itself.
+/// A node's report of its own status.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Standing {
-    /// Who speaks.
+    /// The sender's incarnation.
     #[prost(message, optional, tag = "1")]
     pub life: Option<Life>,
-    /// It has pushed lists to its clients for so many milliseconds; None before it does.
+    /// Time since the node started to push lists to clients, in milliseconds. `None` if it has not
+    /// started.
     #[prost(uint64, optional, tag = "2")]
     pub serving_ms: Option<u64>,
-    /// Its clock, in milliseconds since 1970.
+    /// The node's clock, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
-    /// The highest version that it has given.
+    /// Highest list version that the node has assigned.
     #[prost(int64, tag = "4")]
     pub version: i64,
-    /// Where its clients connect, `ip:port`.
+    /// Address for the node's clients, as `ip:port`.
     #[prost(string, tag = "5")]
     pub address: String,
-    /// All that the living nodes knew so many milliseconds ago it knows.
+    /// Staleness bound in milliseconds: the node has all data that the live nodes had that long
+    /// ago.
     #[prost(uint64, tag = "6")]
     pub heard_ms: u64,
 }
 
-/// From one node to another.
+/// A replication message from one node to another.
 #[derive(Clone, PartialEq, Message)]
 pub struct NodesMessage {
-    /// Who speaks.
+    /// The sender's status.
     #[prost(message, optional, tag = "1")]
     pub standing: Option<Standing>,
-    /// The changes follow the one with this number.
+    /// Sequence number that precedes the changes in this message.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// They are all up to this number.
+    /// Sequence number up to which this message includes all changes.
     #[prost(uint64, tag = "3")]
     pub up_to: u64,
-    /// There are more changes than these already.
+    /// Whether the sender has further changes pending.
     #[prost(bool, tag = "4")]
     pub more: bool,
-    /// The services that changes and slots are of.
+    /// Names of the services that the changes and slots refer to.
     #[prost(message, repeated, tag = "5")]
     pub names: Vec<Name>,
-    /// Changes of its own instances.
+    /// Changes of the sender's own instances.
     #[prost(message, repeated, tag = "6")]
     pub changes: Vec<Change>,
-    /// What the other one asked for.
+    /// Slots that the receiver requested.
     #[prost(message, repeated, tag = "7")]
     pub slots: Vec<Slot>,
-    /// Of all origins, after the changes.
+    /// Digests of all origins, as of after the changes.
     #[prost(message, repeated, tag = "8")]
     pub digests: Vec<Digest>,
 }
 
-/// Slots that differ.
+/// A request for the slots whose digests differ.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Wanted {
-    /// Of which origin.
+    /// The origin whose slots are requested.
     #[prost(message, optional, tag = "1")]
     pub origin: Option<Life>,
-    /// Which.
+    /// Slot numbers.
     #[prost(uint32, repeated, tag = "2")]
     pub slots: Vec<u32>,
 }
 
-/// The answer to a [`NodesMessage`].
+/// The response to a [`NodesMessage`].
 #[derive(Clone, PartialEq, Message)]
 pub struct NodesAnswer {
-    /// Who answers.
+    /// The responder's status.
     #[prost(message, optional, tag = "1")]
     pub standing: Option<Standing>,
-    /// It knows all changes of the other one up to this number.
+    /// Sequence number up to which the responder has all of the sender's changes.
     #[prost(uint64, tag = "2")]
     pub known: u64,
-    /// It does not know these, or knows something else.
+    /// Slots that the responder lacks or that differ.
     #[prost(message, repeated, tag = "3")]
     pub wanted: Vec<Wanted>,
 }

@@ -1,5 +1,6 @@
-//! The messages in protocol buffers (proto3): absent and empty are the same here.
-//! sofastack/sofa-registry:server/common/model/src/main/resources/proto/*.proto
+//! Protobuf (proto3) forms of the messages, in which an absent field equals an empty one.
+//!
+//! Source: sofastack/sofa-registry:server/common/model/src/main/resources/proto/*.proto
 
 use std::collections::BTreeMap;
 
@@ -157,7 +158,7 @@ pub(crate) struct MultiSegmentDataPb {
     data_count: BTreeMap<String, i32>,
 }
 
-/// The instances of a `ReceivedDataPb` when they are compressed: its fields 10 to 12, in place of 7.
+/// The compressed instances of a `ReceivedDataPb`. These fields, 10 to 12, replace field 7.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CompressedPb {
     #[prost(string, tag = "10")]
@@ -204,13 +205,13 @@ pub(crate) struct ReceivedConfigDataPb {
     version: i64,
 }
 
-/// A field in both forms.
+/// Conversion of a field between its Hessian and protobuf types.
 trait Form<Pb> {
     fn to_pb(&self) -> Pb;
     fn of_pb(pb: Pb) -> Self;
 }
 
-/// The fields of a message have the same names in both.
+/// Implements the conversions between a message's two forms, whose fields have the same names.
 macro_rules! messages {
     ($($rust:ident = $pb:ident { $($field:ident)* })*) => {$(
         impl From<&$rust> for $pb {
@@ -265,7 +266,7 @@ macro_rules! same {
 
 same! { bool i32 i64 }
 
-/// What is empty or zero on the wire may as well be absent.
+/// Maps an empty or zero protobuf value to `None`.
 macro_rules! absent_if_default {
     ($($type:ty)*) => {$(
         impl Form<$type> for Option<$type> {
@@ -292,7 +293,7 @@ impl Form<Vec<u8>> for Option<diwan_hessian::Bytes> {
     }
 }
 
-/// A message that holds another one.
+/// Implements the conversion of a nested message.
 macro_rules! inner {
     ($($rust:ty = $pb:ty;)*) => {$(
         impl Form<Option<$pb>> for $rust {
@@ -332,7 +333,8 @@ impl Form<Vec<DataBoxPb>> for Option<Vec<DataBox>> {
     }
 }
 
-/// No instance left is something else than nothing said: there is always a map.
+/// Always decodes to `Some`, because an empty instance list means something different from an
+/// absent one.
 impl Form<BTreeMap<String, DataBoxesPb>> for Option<BTreeMap<String, Vec<DataBox>>> {
     fn to_pb(&self) -> BTreeMap<String, DataBoxesPb> {
         let zones = self.iter().flatten();

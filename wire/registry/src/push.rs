@@ -1,4 +1,4 @@
-//! What subscribers are told.
+//! Messages that the server pushes to subscribers.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +9,39 @@ use crate::codec::Codec;
 use crate::message::Push;
 use crate::pb::CompressedPb;
 
-/// What an instance publishes.
+/// One data item that an instance publishes.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.DataBox")]
 pub struct DataBox {
-    /// Whatever: for SOFARPC a URL.
+    /// Arbitrary data. SOFARPC publishes a URL.
     pub data: Option<String>,
 }
 
-/// All instances of a service, as some of a connection's subscribers see them.
+/// A push of a service's instances to some of the subscribers on a connection.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.ReceivedData")]
 pub struct ReceivedData {
-    /// The service.
+    /// Data ID of the service.
     pub data_id: Option<String>,
-    /// Its group.
+    /// Group of the service.
     pub group: Option<String>,
-    /// Its tenant.
+    /// Tenant of the service.
     pub instance_id: Option<String>,
-    /// The data centre that the data is of.
+    /// Data centre that the instances belong to.
     pub segment: Option<String>,
-    /// How far these subscribers look.
+    /// Scope of the subscription.
     pub scope: Option<String>,
-    /// [`crate::Version`].
+    /// Version of the list; see [`crate::Version`].
     pub version: Option<i64>,
     /// The subscriber's own cell.
     pub local_zone: Option<String>,
-    /// The subscribers.
+    /// Registration IDs of the subscribers.
     pub subscriber_regist_ids: Option<Vec<String>>,
-    /// Instances by cell as numbers, where a push holds back some.
+    /// Number of instances per cell, for a push that omits some of them.
     pub data_count: Option<BTreeMap<String, i32>>,
-    /// Instances by cell. Absent data tells a client nothing, an empty map empties its list. It is written last
-    /// ([`ReceivedData::encode_with`]).
+    /// Instances by cell. A client ignores an absent map, whereas an empty map clears its list.
+    ///
+    /// This field is encoded last; see [`ReceivedData::encode_with`].
     pub data: Option<Zones>,
 }
 
@@ -48,7 +49,8 @@ pub struct ReceivedData {
 pub type Zones = BTreeMap<String, Vec<DataBox>>;
 
 impl ReceivedData {
-    /// Instances as part of a push, to be encoded once for many: [`ReceivedData::encode_with`].
+    /// Encodes only the instances, so that many pushes can reuse them through
+    /// [`ReceivedData::encode_with`].
     pub fn encode_instances(zones: Zones, codec: Codec) -> Vec<u8> {
         let mut out = Vec::new();
         let nothing = Self::default();
@@ -63,8 +65,9 @@ impl ReceivedData {
         out.split_off(before)
     }
 
-    /// Instances that are compressed, as part of a push in protocol buffers: [`ReceivedData::encode_with`]. `bytes`: what
-    /// [`ReceivedData::encode_instances`] had before.
+    /// Encodes compressed instances for a protobuf push; see [`ReceivedData::encode_with`].
+    ///
+    /// `bytes` is the uncompressed size of the output of [`ReceivedData::encode_instances`].
     pub fn encode_compressed(encoding: &str, body: &[u8], bytes: usize) -> Vec<u8> {
         let compressed = CompressedPb {
             encoding: encoding.to_owned(),
@@ -74,14 +77,16 @@ impl ReceivedData {
         compressed.encode_to_vec()
     }
 
-    /// Appends the content of a frame whose instances are encoded already; `self` has none.
+    /// Appends this push with instances that are already encoded. `self.data` is ignored.
     pub fn encode_with(self, instances: &[u8], codec: Codec, out: &mut Vec<u8>) {
         self.begin(codec, out);
         out.extend_from_slice(instances);
     }
 
-    /// Everything before the instances: they are the last field in Hessian, where null is one byte, and a field of its own
-    /// in protocol buffers.
+    /// Encodes everything except the instances.
+    ///
+    /// In Hessian they are the last field, so its one-byte null is removed. In protobuf they are a
+    /// separate field that can be appended.
     fn begin(self, codec: Codec, out: &mut Vec<u8>) {
         let without = Self { data: None, ..self };
         Push::ReceivedData(without).encode(codec, out);
@@ -91,25 +96,25 @@ impl ReceivedData {
     }
 }
 
-/// A [`ReceivedData`] of several data centres.
+/// Like [`ReceivedData`], for several data centres.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.MultiReceivedData")]
 pub struct MultiReceivedData {
-    /// The service.
+    /// Data ID of the service.
     pub data_id: Option<String>,
-    /// Its group.
+    /// Group of the service.
     pub group: Option<String>,
-    /// Its tenant.
+    /// Tenant of the service.
     pub instance_id: Option<String>,
-    /// How far these subscribers look.
+    /// Scope of the subscription.
     pub scope: Option<String>,
     /// The subscriber's own data centre.
     pub local_segment: Option<String>,
     /// The subscriber's own cell.
     pub local_zone: Option<String>,
-    /// The subscribers.
+    /// Registration IDs of the subscribers.
     pub subscriber_regist_ids: Option<Vec<String>>,
-    /// By data centre.
+    /// Instances by data centre.
     pub multi_data: Option<BTreeMap<String, MultiSegmentData>>,
 }
 
@@ -117,35 +122,35 @@ pub struct MultiReceivedData {
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.MultiSegmentData")]
 pub struct MultiSegmentData {
-    /// The data centre.
+    /// Name of the data centre.
     pub segment: Option<String>,
-    /// How `zip_data` is compressed.
+    /// Compression algorithm of `zip_data`.
     pub encoding: Option<String>,
-    /// [`crate::Version`].
+    /// Version of the list; see [`crate::Version`].
     pub version: i64,
     /// A compressed `ReceivedDataBodyPb`.
     pub zip_data: Option<diwan_hessian::Bytes>,
     /// Instances by cell.
     pub unzip_data: Option<BTreeMap<String, Vec<DataBox>>>,
-    /// Instances by cell as numbers.
+    /// Number of instances per cell.
     pub data_count: Option<BTreeMap<String, i32>>,
 }
 
-/// A configuration.
+/// A push of a configuration value.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.ReceivedConfigData")]
 pub struct ReceivedConfigData {
-    /// Its name.
+    /// Data ID of the configuration.
     pub data_id: Option<String>,
-    /// Its group.
+    /// Group of the configuration.
     pub group: Option<String>,
-    /// Its tenant.
+    /// Tenant of the configuration.
     pub instance_id: Option<String>,
-    /// [`crate::Version`].
+    /// Version of the value; see [`crate::Version`].
     pub version: Option<i64>,
-    /// Who asked for it.
+    /// Registration IDs of the watchers.
     pub configurator_regist_ids: Option<Vec<String>>,
-    /// What it says; absent if it was never set.
+    /// The value, or `None` if it was never set.
     pub data_box: Option<DataBox>,
 }
 

@@ -1,4 +1,4 @@
-//! What clients ask for: to publish, to subscribe, to be told a configuration.
+//! Client requests to publish, subscribe or watch a configuration, and their responses.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,9 @@ use diwan_hessian::Hessian;
 
 use crate::push::DataBox;
 
-/// What every registration says of itself. Clients leave much of it out; an absent string is `None` in Hessian and empty in
-/// protocol buffers.
+/// Fields common to all registrations.
+///
+/// Clients omit many of them. An absent string is `None` in Hessian and empty in protobuf.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.BaseRegister")]
 pub struct BaseRegister {
@@ -17,43 +18,44 @@ pub struct BaseRegister {
     pub zone: Option<String>,
     /// The client's application.
     pub app_name: Option<String>,
-    /// What is published or subscribed to.
+    /// Data ID of the published or subscribed service.
     pub data_id: Option<String>,
-    /// Its group.
+    /// Group of the service.
     pub group: Option<String>,
-    /// The client's process.
+    /// ID of the client's process.
     pub process_id: Option<String>,
-    /// This registration, a UUID.
+    /// Registration ID, a UUID.
     pub regist_id: Option<String>,
-    /// The client.
+    /// ID of the client.
     pub client_id: Option<String>,
-    /// `dataId#@#instanceId#@#group`.
+    /// Full service name: `dataId#@#instanceId#@#group`.
     pub data_info_id: Option<String>,
     /// The client's address.
     pub ip: Option<String>,
     /// The client's port.
     pub port: Option<i32>,
-    /// [`EventType`] as text.
+    /// The [`EventType`] as a string.
     pub event_type: Option<String>,
-    /// Counts the changes that the client made to this registration.
+    /// Version, which the client increments on each change of this registration.
     pub version: Option<i64>,
-    /// When, by the client's clock, in milliseconds since 1970.
+    /// Time of the change by the client's clock, in milliseconds since the Unix epoch.
     pub timestamp: Option<i64>,
-    /// Whatever else, signatures among it.
+    /// Additional attributes, including signatures.
     pub attributes: Option<BTreeMap<String, String>>,
 }
 
-/// What a registration wants.
+/// The operation that a registration requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
-    /// It begins or changes.
+    /// Creates or updates the registration.
     Register,
-    /// It ends.
+    /// Removes the registration.
     Unregister,
 }
 
 impl BaseRegister {
-    /// What it wants; the original takes anything but `UNREGISTER` for a registration.
+    /// Returns the requested operation. As in SOFARegistry, anything but `UNREGISTER` is a
+    /// registration.
     pub fn event(&self) -> EventType {
         match self.event_type.as_deref() {
             Some("UNREGISTER") => EventType::Unregister,
@@ -62,20 +64,20 @@ impl BaseRegister {
     }
 }
 
-/// How far a subscriber looks.
+/// The range of instances that a subscriber receives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// Its own cell.
+    /// The subscriber's own cell.
     #[default]
     Zone,
-    /// Its data centre.
+    /// The subscriber's own data centre.
     DataCenter,
     /// All data centres.
     Global,
 }
 
 impl Scope {
-    /// As clients write it.
+    /// Returns the scope's name on the wire.
     pub fn name(self) -> &'static str {
         match self {
             Self::Zone => "zone",
@@ -84,7 +86,7 @@ impl Scope {
         }
     }
 
-    /// What a client wrote; None for anything else than a scope.
+    /// Parses a scope from its name on the wire.
     pub fn of(name: &str) -> Option<Self> {
         [Self::Zone, Self::DataCenter, Self::Global]
             .into_iter()
@@ -92,58 +94,59 @@ impl Scope {
     }
 }
 
-/// An instance.
+/// Registration of a publisher, which is an instance of a service.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.PublisherRegister")]
 pub struct PublisherRegister {
-    /// What it publishes: usually one address.
+    /// The published data, usually one address.
     pub data_list: Option<Vec<DataBox>>,
-    /// Who it is.
+    /// Common registration fields.
     #[hessian(extends)]
     pub base: BaseRegister,
 }
 
-/// Somebody who wants to know the instances of a service.
+/// Registration of a subscriber to a service.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.SubscriberRegister")]
 pub struct SubscriberRegister {
-    /// [`Scope`] as text.
+    /// The [`Scope`] as a string.
     pub scope: Option<String>,
-    /// Compressions that it reads, such as `zstd,gzip`.
+    /// Compression algorithms that the client accepts, such as `zstd,gzip`.
     pub accept_encoding: Option<String>,
-    /// Whether it reads [`crate::MultiReceivedData`].
+    /// Whether the client accepts [`crate::MultiReceivedData`].
     pub accept_multi: bool,
-    /// Who it is.
+    /// Common registration fields.
     #[hessian(extends)]
     pub base: BaseRegister,
 }
 
-/// Somebody who wants to know a configuration.
+/// Registration of a watcher of a configuration value.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.ConfiguratorRegister")]
 pub struct ConfiguratorRegister {
-    /// Who it is.
+    /// Common registration fields.
     #[hessian(extends)]
     pub base: BaseRegister,
 }
 
-/// The answer to a registration.
+/// The response to a registration.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.RegisterResponse")]
 pub struct RegisterResponse {
-    /// It was understood: clients look at [`RegisterResponse::refused`] only then.
+    /// Whether the request was processed. Clients check [`RegisterResponse::refused`] only if this
+    /// is true.
     pub success: bool,
-    /// Which one.
+    /// Registration ID from the request.
     pub regist_id: Option<String>,
-    /// The version that the client sent: with another one it sends the registration again, for ever.
+    /// Version from the request. If it differs, the client resends the registration indefinitely.
     pub version: i64,
-    /// It never will be taken: the client gives up.
+    /// Whether the registration is permanently rejected, so that the client stops retrying.
     pub refused: bool,
-    /// Why not.
+    /// Error message.
     pub message: Option<String>,
 }
 
-/// Asks for the data centres whose data counts.
+/// Request for the data centres whose data the client should use.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.SyncConfigRequest")]
 pub struct SyncConfigRequest {
@@ -153,25 +156,25 @@ pub struct SyncConfigRequest {
     pub zone: Option<String>,
 }
 
-/// Whether something worked.
+/// A generic result.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.Result")]
 pub struct SyncResult {
-    /// It did.
+    /// Whether the operation succeeded.
     pub success: bool,
-    /// Why not.
+    /// Error message.
     pub message: Option<String>,
 }
 
-/// The answer to a [`SyncConfigRequest`].
+/// The response to a [`SyncConfigRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.alipay.sofa.registry.core.model.SyncConfigResponse")]
 pub struct SyncConfigResponse {
-    /// Ask again after so many milliseconds.
+    /// Interval until the client's next request, in milliseconds.
     pub retry_interval: i32,
-    /// Data centres whose data counts; empty for all.
+    /// Data centres whose data the client should use. Empty means all.
     pub available_segments: Option<Vec<String>>,
-    /// Whether it worked.
+    /// Result of the request.
     #[hessian(extends)]
     pub result: SyncResult,
 }

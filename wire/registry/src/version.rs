@@ -2,21 +2,24 @@
 
 use std::fmt;
 
-/// Milliseconds since 2019-01-01 in China (49 bits) and a sequence within the millisecond (15 bits): clients take only pushes with
-/// a higher version than the one they hold.
-/// Form: sofastack/sofa-registry:server/common/util/.../util/DatumVersionUtil.java.
+/// Version of an instance list: milliseconds since 2019-01-01 in UTC+8 (49 bits), and a sequence
+/// number within the millisecond (15 bits).
+///
+/// Clients accept only pushes with a higher version than their current one. Format:
+/// sofastack/sofa-registry:server/common/util/.../util/DatumVersionUtil.java.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub i64);
 
-/// 2019-01-01T00:00:00+08:00 in milliseconds since 1970.
+/// 2019-01-01T00:00:00+08:00 in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_546_272_000_000;
 const SEQUENCE_BITS: u32 = 15;
 
 impl Version {
-    /// Of a list that nobody has published to (`ValueConstants.DEFAULT_NO_DATUM_VERSION`).
+    /// Version of a list that has never had a publisher
+    /// (`ValueConstants.DEFAULT_NO_DATUM_VERSION`).
     pub const NO_DATUM: Self = Self(1);
 
-    /// The first version of a millisecond since 1970. Before 2019 it is 0.
+    /// Returns the first version of the given Unix millisecond, or 0 for a time before 2019.
     pub fn at(unix_ms: u64) -> Self {
         let since = i64::try_from(unix_ms)
             .unwrap_or(i64::MAX)
@@ -24,12 +27,12 @@ impl Version {
         Self(since.clamp(0, i64::MAX >> SEQUENCE_BITS) << SEQUENCE_BITS)
     }
 
-    /// The milliseconds since 1970 in it.
+    /// Returns the version's time in milliseconds since the Unix epoch.
     pub fn unix_ms(self) -> i64 {
         (self.0 >> SEQUENCE_BITS) + EPOCH_MS
     }
 
-    /// The next higher one.
+    /// Returns the next higher version.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))

@@ -1,4 +1,5 @@
-//! What real clients and servers wrote is read, and written again byte for byte where our order of fields is theirs.
+//! Checks that frames recorded from real clients and servers decode, and re-encode to the same
+//! bytes if the field order matches.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_bolt::{Decoded, decode};
@@ -19,7 +20,7 @@ struct Recorded {
     content: Vec<u8>,
 }
 
-/// `C>S 449 hex` on each line: direction, length, a Bolt frame.
+/// Parses lines such as `C>S 449 hex`, each with a direction, a length and a Bolt frame.
 fn recorded(text: &str) -> Vec<Recorded> {
     text.lines()
         .map(|line| {
@@ -71,7 +72,7 @@ fn every_recorded_frame_is_read_and_written_alike() {
             alike += usize::from(written == content);
         }
     }
-    // The npm client has its own order of fields, and so has our push.
+    // The npm client and Diwan's push each use a different field order.
     assert_eq!(alike, 13, "of 16");
 }
 
@@ -112,12 +113,13 @@ fn other_classes_and_serializers_are_refused() {
             .contains("serializer 2")
     );
     assert!(
-        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 1).contains("damaged")
+        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 1).contains("malformed")
     );
     assert!(
-        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 11).contains("no message")
+        refused("com.alipay.sofa.registry.core.model.PublisherRegister", 11)
+            .contains("unknown registry message class")
     );
-    // One that is empty in protocol buffers says nothing, and is none in Hessian.
+    // Empty content is a valid message in protobuf, but not in Hessian.
     let class = "com.alipay.sofa.registry.common.model.client.pb.PublisherRegisterPb";
     assert!(Request::decode(class.as_bytes(), 11, b"").is_ok());
 }
@@ -134,7 +136,7 @@ fn whole_zones(push: &Push) -> Vec<String> {
 }
 
 proptest! {
-    /// In protocol buffers too a message is what it was.
+    /// A message survives a round trip in both Hessian and protobuf.
     #[test]
     fn both_forms_say_the_same(texts in prop::array::uniform6("[a-z]{1,8}"), port in 1..9_000i32, version in 1..i64::MAX) {
         let [id, group, zone, data, key, value] = texts;
@@ -155,7 +157,7 @@ proptest! {
         }
     }
 
-    /// What is encoded once for many is what is encoded for one.
+    /// A push built from pre-encoded instances equals one that is encoded directly.
     #[test]
     fn pushes_are_put_together_from_parts(zones in prop::collection::btree_map("[a-z]{0,5}", prop::collection::vec("[a-z]{0,5}", 0..4), 0..4)) {
         let boxes = |texts: Vec<String>| texts.into_iter().map(|text| DataBox { data: Some(text) }).collect();

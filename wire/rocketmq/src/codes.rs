@@ -1,7 +1,7 @@
 //! The codes of commands.
 //! Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/{RequestCode,ResponseCode}.java
 
-/// What is asked for. Some are the broker's requests to clients.
+/// Request codes. Some are for requests from the broker to clients.
 pub mod request {
     pub const SEND_MESSAGE: i32 = 10;
     pub const PULL_MESSAGE: i32 = 11;
@@ -65,7 +65,7 @@ pub mod request {
     pub const CHANGE_MESSAGE_INVISIBLETIME: i32 = 200_053;
 }
 
-/// How it went.
+/// Response codes.
 pub mod response {
     pub const SUCCESS: i32 = 0;
     pub const SYSTEM_ERROR: i32 = 1;
@@ -85,6 +85,6 @@ pub mod response {
     pub const CONSUMER_NOT_ONLINE: i32 = 206;
     pub const POLLING_TIMEOUT: i32 = 210;
     pub const NO_MESSAGE: i32 = 208;
-    /// Of a recall that comes too late.
+    /// Returned when it is too late to recall a message.
     pub const ILLEGAL_OPERATION: i32 = 604;
 }

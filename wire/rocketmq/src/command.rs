@@ -1,5 +1,7 @@
-//! A command: a frame with a header in one of two forms, and a body.
-//! Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/{RemotingCommand,RocketMQSerializable}.java
+//! Commands of the remoting protocol: frames with a JSON or binary header and a body.
+//!
+//! Source:
+//! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/{RemotingCommand,RocketMQSerializable}.java
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,39 +12,39 @@ use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 
-/// Longer ones are refused, as by the original.
+/// Maximum size of a command, the same as in RocketMQ.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
-/// More fields are refused.
+/// Maximum number of extension fields in a header.
 const FIELDS_MAX: usize = 1024;
 
 const IS_RESPONSE: i32 = 1;
 const IS_ONEWAY: i32 = 2;
 
-/// How a header is written.
+/// Serialization format of a header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
-    /// As JSON.
+    /// JSON.
     #[default]
     Json,
-    /// In RocketMQ's own form, which has no codes above 32767.
+    /// RocketMQ's binary format, which cannot represent codes above 32767.
     Binary,
 }
 
-/// What a client is written in, by its number.
+/// Code of a client's programming language.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Language(pub u8);
 
-/// Their names in JSON, by number.
+/// Language names used in JSON headers, indexed by code.
 const LANGUAGES: [&str; 14] = [
     "JAVA", "CPP", "DOTNET", "PYTHON", "DELPHI", "ERLANG", "RUBY", "OTHER", "HTTP", "GO", "PHP",
     "OMS", "RUST", "NODE_JS",
 ];
 
 impl Language {
-    /// What this program says of itself.
+    /// The language that Diwan reports.
     pub const RUST: Self = Self(12);
 
-    /// Its name.
+    /// Returns the language's name.
     pub fn name(self) -> &'static str {
         LANGUAGES
             .get(usize::from(self.0))
@@ -56,17 +58,17 @@ impl Language {
     }
 }
 
-/// The fields of a header, by name.
+/// The extension fields of a header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
-    /// Names and values, one behind the other.
+    /// All names and values, concatenated.
     text: String,
-    /// Where each name ends, and its value.
+    /// End offsets of each name and value in `text`.
     ends: Vec<(usize, usize)>,
 }
 
 impl Fields {
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
         let mut fields = self.iter();
         fields.find(|(its, _)| *its == name).map(|(_, value)| value)
@@ -77,7 +79,7 @@ impl Fields {
         self.push(name, &value.to_string());
     }
 
-    /// All of them, in the order in which they stood.
+    /// Returns all fields in wire order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut begin = 0;
         self.ends.iter().map(move |(name, value)| {
@@ -95,76 +97,78 @@ impl Fields {
     }
 }
 
-/// A request or its answer.
+/// The header of a request or response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
-    /// What is wanted, or how it went: see [`crate::codes`].
+    /// Request or response code; see [`crate::codes`].
     pub code: i32,
-    /// Who speaks.
+    /// The sender's programming language.
     pub language: Language,
-    /// Its version, as a number that grows with each.
+    /// The sender's RocketMQ version code, which increases with each release.
     pub version: i32,
-    /// What an answer and its request have in common.
+    /// Request ID, which the response echoes.
     pub opaque: i32,
-    /// Whether it is an answer, or wants none.
+    /// Flag bits that mark a response or a oneway request.
     pub flag: i32,
-    /// For people.
+    /// Human-readable message, usually an error.
     pub remark: Option<String>,
-    /// The rest of the header.
+    /// Extension fields.
     pub fields: Fields,
-    /// How the header was written.
+    /// Serialization format of the header.
     pub form: Form,
 }
 
-/// What stands at the front of some bytes.
+/// Result of decoding the start of a buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
-    /// A whole command.
+    /// A complete command.
     Whole {
-        /// Its header.
+        /// The command's header.
         command: Command,
-        /// Its body.
+        /// The command's body.
         body: &'a [u8],
-        /// All of its bytes.
+        /// Total length of the command in bytes.
         bytes: usize,
     },
-    /// The beginning of one that has at least so many bytes.
+    /// The buffer does not contain a complete command yet.
     Incomplete {
-        /// The bytes.
+        /// Lower bound of the command's length in bytes.
         bytes: usize,
     },
 }
 
-/// Why bytes are no command. Where the next one begins cannot be said.
+/// A framing error. The rest of the stream cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// It is longer than any may be, or shorter.
-    #[error("a command of {0} bytes; 4 to {COMMAND_BYTES_MAX} are possible")]
+    /// The command's length is out of range.
+    #[error("invalid command length {0}; expected 4 to {COMMAND_BYTES_MAX} bytes")]
     Length(i64),
     /// The header is longer than its command.
-    #[error("byte 4: a header of {header} bytes in a command of {command}")]
+    #[error("byte 4: header length {header} exceeds the command length {command}")]
     HeaderLength {
-        /// The header.
+        /// Length of the header.
         header: usize,
-        /// The command, without its length.
+        /// Length of the command, excluding its length field.
         command: usize,
     },
-    /// The header has neither form.
-    #[error("byte 4: no header has the form {0}")]
+    /// The header's serialization format is unknown.
+    #[error("byte 4: unknown header serialization type {0}")]
     Form(u8),
-    /// The header cannot be read.
+    /// The header is malformed.
     #[error("byte {at}: {what}")]
     Header {
-        /// Where.
+        /// Byte offset in the frame.
         at: usize,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
 }
 
-/// Reads the command at the front of `input`.
+/// Decodes the command at the start of `input`.
+///
 /// # Errors
-/// There is none.
+///
+/// Returns an error if the bytes are not a valid command.
 pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
     let Some(length) = int(input, 0) else {
         return Ok(Decoded::Incomplete { bytes: 8 });
@@ -207,7 +211,8 @@ fn int(bytes: &[u8], at: usize) -> Option<i32> {
     Some(i32::from_be_bytes(four.try_into().ok()?))
 }
 
-/// Fields are strings by the book; numbers and truth values are taken for what they are written as.
+/// The protocol specifies string values. Numbers and booleans are also accepted, and converted to
+/// strings.
 impl<'de> Deserialize<'de> for Fields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Reader;
@@ -215,7 +220,7 @@ impl<'de> Deserialize<'de> for Fields {
             type Value = Fields;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("fields by name")
+                f.write_str("a map of header fields")
             }
 
             fn visit_unit<E>(self) -> Result<Fields, E> {
@@ -244,7 +249,8 @@ impl<'de> Deserialize<'de> for Fields {
     }
 }
 
-/// Appends a text to another, or what is none as it is written. Whether there is one.
+/// Deserializer that appends a value to a string, using the JSON text for non-strings. It returns
+/// false for null.
 struct Append<'a>(&'a mut String);
 
 impl Append<'_> {
@@ -349,7 +355,7 @@ fn read_json(header: &[u8]) -> Result<Command, FrameError> {
     })
 }
 
-/// Takes a binary header apart.
+/// Sequential reader of a binary header.
 struct Cursor<'a> {
     header: &'a [u8],
     at: usize,
@@ -359,7 +365,8 @@ impl<'a> Cursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], FrameError> {
         let end = self.at.checked_add(bytes);
         let taken = end.and_then(|end| self.header.get(self.at..end));
-        let taken = taken.ok_or_else(|| self.wrong(format!("{bytes} bytes are not there")))?;
+        let taken = taken
+            .ok_or_else(|| self.wrong(format!("header truncated: {bytes} more bytes expected")))?;
         self.at += bytes;
         Ok(taken)
     }
@@ -383,7 +390,7 @@ impl<'a> Cursor<'a> {
 
     fn length(&mut self) -> Result<usize, FrameError> {
         let length = self.int()?;
-        usize::try_from(length).map_err(|_| self.wrong(format!("a length of {length}")))
+        usize::try_from(length).map_err(|_| self.wrong(format!("invalid length {length}")))
     }
 
     fn text(&mut self, bytes: usize) -> Result<&'a str, FrameError> {
@@ -424,7 +431,7 @@ fn read_binary(header: &[u8]) -> Result<Command, FrameError> {
 }
 
 impl Command {
-    /// A request.
+    /// Creates a request.
     pub fn request(code: i32, opaque: i32) -> Self {
         Self {
             code,
@@ -434,7 +441,7 @@ impl Command {
         }
     }
 
-    /// The answer to this request.
+    /// Creates the response to this request.
     pub fn answer(&self, code: i32, remark: Option<String>) -> Self {
         Self {
             code,
@@ -446,23 +453,23 @@ impl Command {
         }
     }
 
-    /// Whether it answers a request.
+    /// Returns whether this command is a response.
     pub fn is_response(&self) -> bool {
         self.flag & IS_RESPONSE != 0
     }
 
-    /// Whether nobody waits for an answer.
+    /// Returns whether this request expects no response.
     pub fn is_oneway(&self) -> bool {
         self.flag & IS_ONEWAY != 0
     }
 
-    /// Nobody is to answer it.
+    /// Marks the request as oneway.
     pub fn oneway(mut self) -> Self {
         self.flag |= IS_ONEWAY;
         self
     }
 
-    /// Appends it with its body.
+    /// Appends the encoded command with its body.
     pub fn write(&self, body: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend([0; 8]);
@@ -506,7 +513,7 @@ impl Command {
     }
 
     fn write_json(&self, out: &mut Vec<u8>) {
-        // A vector takes everything.
+        // Writing to a `Vec` cannot fail.
         let _ = write!(out, "{{\"code\":{}", self.code);
         let mut comma = false;
         for (name, value) in self.fields.iter() {
@@ -543,6 +550,6 @@ impl Command {
 }
 
 fn string(text: &str, out: &mut Vec<u8>) {
-    // A vector takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = serde_json::to_writer(out, text);
 }

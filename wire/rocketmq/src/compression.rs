@@ -1,34 +1,35 @@
-//! Bodies that producers have compressed.
-//! Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/compression/CompressionType.java
+//! Decompression of message bodies. Source:
+//! apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/compression/CompressionType.java
 
 use std::io::{self, Read};
 
 use crate::sys_flag;
 
-/// How a body is compressed.
+/// Compression algorithm of a message body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Zlib, the usual one.
+    /// Zlib, the default.
     Zlib,
-    /// Frames of LZ4.
+    /// LZ4 frame format.
     Lz4,
     /// Zstandard.
     Zstd,
 }
 
-/// Why a body cannot be unpacked.
+/// Error from decompressing a body.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
-    /// It is not what its flags say.
-    #[error("a body that is not compressed as its message says: {0}")]
+    /// The body is not valid for its declared algorithm.
+    #[error("failed to decompress the message body: {0}")]
     Damaged(#[from] io::Error),
-    /// More would come out of it than is wanted.
-    #[error("a body of more than {0} bytes")]
+    /// The decompressed body exceeds the size limit.
+    #[error("the decompressed message body exceeds {0} bytes")]
     Large(usize),
 }
 
 impl Compression {
-    /// What the flags of a message say of its body; None if it is as it was sent.
+    /// Returns the algorithm given by a message's system flags, or `None` if the body is
+    /// uncompressed.
     pub fn of(flags: i32) -> Option<Self> {
         if flags & sys_flag::COMPRESSED == 0 {
             return None;
@@ -40,8 +41,10 @@ impl Compression {
         })
     }
 
-    /// The body as it was before, of up to so many bytes.
+    /// Decompresses a body to at most `bytes_max` bytes.
+    ///
     /// # Errors
+    ///
     /// See [`UnpackError`].
     pub fn unpack(self, body: &[u8], bytes_max: usize) -> Result<Vec<u8>, UnpackError> {
         let window = bytes_max as u64;

@@ -1,4 +1,5 @@
-//! Fuzz targets of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz targets of this crate. The test suite runs them on seed inputs, and cargo-fuzz runs them
+//! from `fuzz/`.
 
 use prost::Message as _;
 
@@ -8,13 +9,13 @@ use crate::{
 
 const UNPACKED_BYTES_MAX: usize = 1 << 16;
 
-/// Everything that clients say.
+/// Runs all fuzz targets of this crate.
 pub fn fuzz_all(data: &[u8]) {
     fuzz_commands(data);
     fuzz_messages(data);
 }
 
-/// A command: what is read is read again as it was from either form.
+/// Checks that a decodable command survives a round trip, as JSON and in its original format.
 pub fn fuzz_commands(data: &[u8]) {
     if let Ok(Decoded::Whole {
         command,
@@ -36,7 +37,7 @@ pub fn fuzz_commands(data: &[u8]) {
                 bytes,
             }) = decode(&again)
             else {
-                panic!("what was written is no command");
+                panic!("a re-encoded command failed to decode");
             };
             assert_eq!((bytes, same), (again.len(), body));
             assert_eq!((read.code, read.opaque), (command.code, command.opaque));
@@ -46,7 +47,7 @@ pub fn fuzz_commands(data: &[u8]) {
     }
 }
 
-/// Messages, batches, properties, bodies and requests of gRPC.
+/// Fuzzes the decoders of messages, batches, properties, compressed bodies and gRPC requests.
 pub fn fuzz_messages(data: &[u8]) {
     if let Ok((message, bytes)) = Message::read(data) {
         assert!(bytes <= data.len());
@@ -73,7 +74,7 @@ pub fn fuzz_messages(data: &[u8]) {
     let _ = proto::TelemetryCommand::decode(data);
 }
 
-/// What clients say.
+/// Returns typical commands and messages as the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for form in [Form::Json, Form::Binary] {

@@ -1,29 +1,32 @@
-//! RocketMQ's JSON, which is none: keys may be bare words, numbers, or whole objects. What is read becomes JSON, each key a text.
+//! Parser for RocketMQ's non-standard JSON, in which keys may be bare words, numbers or objects.
+//! The result is standard JSON with string keys.
 
 use serde_json::{Map, Number, Value};
 
-/// Deeper ones are refused.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
-/// Why a text is not even that.
+/// Error from parsing RocketMQ's JSON.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {at}: {what}")]
 pub struct JsonError {
-    /// Where.
+    /// Byte offset of the error.
     pub at: usize,
-    /// What is wrong there.
+    /// Description of the error.
     pub what: &'static str,
 }
 
-/// Reads a value that fills the text.
+/// Parses `text` as a single value.
+///
 /// # Errors
-/// It does not.
+///
+/// Returns an error if the input is malformed or has too many elements.
 pub fn read(text: &[u8]) -> Result<Value, JsonError> {
     diwan_limits::check_json(text).map_err(|_| JsonError {
         at: 0,
         what: "too many elements: decoding them would exceed the limit of 48 MiB of memory",
     })?;
-    // Most clients write real JSON.
+    // Most clients send standard JSON.
     if let Ok(value) = serde_json::from_slice(text) {
         return Ok(value);
     }
@@ -37,7 +40,7 @@ pub fn read(text: &[u8]) -> Result<Value, JsonError> {
     if reader.at == text.len() {
         Ok(value)
     } else {
-        Err(reader.wrong("something behind the value"))
+        Err(reader.wrong("trailing characters after the value"))
     }
 }
 
@@ -63,7 +66,7 @@ impl<'a> Reader<'a> {
         self.text.get(self.at).copied()
     }
 
-    /// Whether the next sign is this one, which is then behind us.
+    /// Consumes the next non-whitespace character if it is `sign`, and returns whether it was.
     fn skip(&mut self, sign: u8) -> bool {
         self.space();
         let is = self.peek() == Some(sign);
@@ -73,7 +76,7 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
         if depth == DEPTH_MAX {
-            return Err(self.wrong("too deep"));
+            return Err(self.wrong("nested too deeply"));
         }
         if self.skip(b'{') {
             return self.object(depth);
@@ -126,7 +129,7 @@ impl<'a> Reader<'a> {
                 _ => self.word()?.to_owned(),
             };
             if !self.skip(b':') {
-                return Err(self.wrong("a key without a value"));
+                return Err(self.wrong("expected `:` after a key"));
             }
             object.insert(key, self.value(depth + 1)?);
         }
@@ -138,9 +141,9 @@ impl<'a> Reader<'a> {
         let ends = |byte: &u8| b",:{}[]\"".contains(byte) || byte.is_ascii_whitespace();
         let bytes = rest.iter().position(ends).unwrap_or(rest.len());
         let word = std::str::from_utf8(&rest[..bytes]);
-        let word = word.map_err(|_| self.wrong("no UTF-8"))?;
+        let word = word.map_err(|_| self.wrong("invalid UTF-8"))?;
         if word.is_empty() {
-            return Err(self.wrong("no value"));
+            return Err(self.wrong("expected a value"));
         }
         self.at += bytes;
         Ok(word)
@@ -153,11 +156,11 @@ impl<'a> Reader<'a> {
                 Some(b'\\') => end += 2,
                 Some(b'"') => break,
                 Some(_) => end += 1,
-                None => return Err(self.wrong("a string without an end")),
+                None => return Err(self.wrong("unterminated string")),
             }
         }
         let string = serde_json::from_slice(&self.text[self.at..=end]);
-        let string = string.map_err(|_| self.wrong("no string"))?;
+        let string = string.map_err(|_| self.wrong("invalid string"))?;
         self.at = end + 1;
         Ok(string)
     }
@@ -189,7 +192,7 @@ mod tests {
             assert_eq!(read(text.as_bytes()).unwrap_err().at, at, "{text}");
         }
         let deep = "{a:".repeat(100_000);
-        assert_eq!(read(deep.as_bytes()).unwrap_err().what, "too deep");
+        assert_eq!(read(deep.as_bytes()).unwrap_err().what, "nested too deeply");
     }
 
     #[test]

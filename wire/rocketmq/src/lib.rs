@@ -1,5 +1,7 @@
-//! What RocketMQ's clients say. Those of the first generation send [`Command`]s over TCP, whose header has two forms, and
-//! [`Message`]s in one form for all; those of the second one speak gRPC ([`proto`]). Pure functions over bytes.
+//! The wire protocols of RocketMQ clients, without I/O.
+//!
+//! Remoting clients send [`Command`]s over TCP, with a JSON or binary header, and receive
+//! [`Message`]s in a binary format. RocketMQ 5 clients use gRPC; see [`proto`].
 
 pub mod codes;
 mod command;

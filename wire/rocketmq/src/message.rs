@@ -1,5 +1,5 @@
-//! A message as clients pull it, and as they send many at once.
-//! Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/{MessageDecoder,MessageVersion}.java
+//! The binary formats of pulled messages and of message batches. Source:
+//! apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/{MessageDecoder,MessageVersion}.java
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -7,21 +7,21 @@ use std::str::FromStr;
 
 use crate::TOPIC_BYTES_MAX;
 
-/// The beginning of a message whose topic has up to 127 bytes, and of others.
+/// Magic numbers of a message: the first for topics of up to 127 bytes, the second for longer ones.
 const MAGIC: [u32; 2] = [0xDAA3_20A7, 0xDAA3_20AB];
 
 /// Bits of [`Message::sys_flag`].
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/MessageSysFlag.java
 pub mod sys_flag {
     pub const COMPRESSED: i32 = 1;
-    /// Of a message that belongs to a transaction: what became of that.
+    /// Mask of the transaction state of a transactional message.
     pub const TRANSACTION: i32 = 12;
     pub const PREPARED: i32 = 4;
     pub const COMMIT: i32 = 8;
     pub const ROLLBACK: i32 = 12;
     pub const BORN_HOST_V6: i32 = 16;
     pub const STORE_HOST_V6: i32 = 32;
-    /// What it is compressed with: 0 and 3 zlib, 1 LZ4, 2 Zstandard.
+    /// Mask of the compression algorithm: 0 or 3 for zlib, 1 for LZ4, 2 for Zstandard.
     pub const COMPRESSION: i32 = 7 << 8;
 }
 
@@ -31,9 +31,9 @@ pub struct Message<'a> {
     pub topic: &'a str,
     pub queue_id: i32,
     pub queue_offset: i64,
-    /// What [`OffsetId`] names it by.
+    /// Storage position of the message, which is part of its [`OffsetId`].
     pub physical_offset: i64,
-    /// The application's.
+    /// Application-defined flag.
     pub flag: i32,
     /// See [`sys_flag`].
     pub sys_flag: i32,
@@ -47,35 +47,35 @@ pub struct Message<'a> {
     pub body: &'a [u8],
 }
 
-/// Why bytes are no message.
+/// Error from decoding a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// A batch has too many messages or properties for its size.
     #[error(transparent)]
     TooManyElements(#[from] diwan_limits::TooManyElements),
-    /// It ends too early, or its length is not true.
-    #[error("byte {at}: {bytes} bytes are not there")]
+    /// The input is truncated or a length is invalid.
+    #[error("byte {at}: message truncated, {bytes} bytes expected")]
     Short {
-        /// Where.
+        /// Byte offset of the truncated field.
         at: usize,
-        /// What is missing.
+        /// Number of bytes that the field needs.
         bytes: usize,
     },
-    /// It does not begin like one.
-    #[error("byte 4: no message begins with {0:#x}")]
+    /// The magic number is unknown.
+    #[error("byte 4: invalid message magic number {0:#x}")]
     Magic(u32),
-    /// Text that is none.
-    #[error("byte {0}: no UTF-8")]
+    /// A string is invalid at this byte offset.
+    #[error("byte {0}: invalid UTF-8")]
     Text(usize),
 }
 
-/// The checksum of a body that messages carry.
+/// Returns the body checksum that is stored in a message.
 pub fn body_crc(body: &[u8]) -> u32 {
     crc32fast::hash(body) & 0x7fff_ffff
 }
 
 impl<'a> Message<'a> {
-    /// Appends it as clients read it.
+    /// Appends the message in the format that clients pull.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         let is_long = self.topic.len() > TOPIC_BYTES_MAX;
@@ -114,9 +114,11 @@ impl<'a> Message<'a> {
         out[start..start + 4].copy_from_slice(&bytes.to_be_bytes());
     }
 
-    /// The message at the front, and how many bytes it has.
+    /// Decodes the message at the start of `bytes`, and returns it with its length.
+    ///
     /// # Errors
-    /// There is none.
+    ///
+    /// Returns an error if the message is truncated or malformed.
     pub fn read(bytes: &'a [u8]) -> Result<(Self, usize), MessageError> {
         let mut cursor = Cursor { bytes, at: 0 };
         let length = cursor.int()? as u32 as usize;
@@ -224,15 +226,17 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Why the body of a batch is none.
+/// Error from decoding the body of a batch.
 pub type BatchError = MessageError;
 
-/// One message of a batch: the application's flag, its body, its properties.
+/// One message of a batch: its application-defined flag, body and properties.
 pub type Batched<'a> = (i32, &'a [u8], &'a str);
 
-/// Takes the body of a batch apart.
+/// Splits the body of a batch into its messages.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the batch is malformed or has too many elements.
 pub fn batch(bytes: &[u8]) -> Result<Vec<Batched<'_>>, BatchError> {
     // Estimated memory of a message and of a property while a broker handles the batch.
     const MESSAGE_COST: usize = 512;
@@ -240,7 +244,7 @@ pub fn batch(bytes: &[u8]) -> Result<Vec<Batched<'_>>, BatchError> {
     let mut cursor = Cursor { bytes, at: 0 };
     let (mut messages, mut cost) = (Vec::new(), 0);
     while cursor.at < bytes.len() {
-        // The length, a magic number and a checksum, of which clients set only the first.
+        // Skip the length, magic number and checksum. Clients set only the length.
         cursor.take(12)?;
         let flag = cursor.int()?;
         let body = cursor.int()? as u32 as usize;
@@ -254,10 +258,11 @@ pub fn batch(bytes: &[u8]) -> Result<Vec<Batched<'_>>, BatchError> {
     Ok(messages)
 }
 
-/// The name of a message by its place, which clients take apart: where it is stored, and its physical offset.
+/// RocketMQ's offset message ID, which encodes the broker's address and the message's physical
+/// offset. Clients parse it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetId {
-    /// Where clients ask for it.
+    /// Address of the broker that stores the message.
     pub host: SocketAddr,
     /// See [`Message::physical_offset`].
     pub offset: i64,

@@ -1,50 +1,54 @@
 //! Names of topics and groups.
 //! Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 
-/// Longer topics are refused.
+/// Maximum length of a topic name in bytes.
 pub const TOPIC_BYTES_MAX: usize = 127;
-/// Longer groups are refused.
+/// Maximum length of a group name in bytes.
 pub const GROUP_BYTES_MAX: usize = 120;
 
-/// Why a name is refused.
+/// Error for an invalid topic or group name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// There is none.
-    #[error("a {0} without a name")]
+    /// The name is empty.
+    #[error("the {0} name is empty")]
     Empty(&'static str),
-    /// It is too long.
-    #[error("the name of a {what} has {bytes} bytes, {limit} are the most")]
+    /// The name is too long.
+    #[error("the {what} name has {bytes} bytes, which exceeds the maximum of {limit}")]
     TooLong {
-        /// Whose name.
+        /// Kind of name: topic or group.
         what: &'static str,
-        /// Its length.
+        /// Length of the name in bytes.
         bytes: usize,
-        /// The limit.
+        /// Maximum length in bytes.
         limit: usize,
     },
-    /// It has a character that none may have.
-    #[error("the {what} {name:?} has other characters than letters, digits, %, |, _ and -")]
+    /// The name contains an invalid character.
+    #[error("invalid {what} name {name:?}: only letters, digits, %, |, _ and - are allowed")]
     Characters {
-        /// Whose name.
+        /// Kind of name: topic or group.
         what: &'static str,
-        /// The name.
+        /// The invalid name.
         name: String,
     },
 }
 
-/// Looks at the name of a topic.
+/// Validates a topic name.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the name is empty, exceeds the limit or has invalid characters.
 pub fn check_topic(name: &str) -> Result<(), NameError> {
-    // Those of retries and dead letters have their group's name behind a prefix.
+    // Retry and dead-letter topics contain a group name after their prefix, so they may be longer.
     let is_groups = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
     let limit = TOPIC_BYTES_MAX + if is_groups { 7 + GROUP_BYTES_MAX } else { 0 };
     check("topic", name, limit)
 }
 
-/// Looks at the name of a group.
+/// Validates a group name.
+///
 /// # Errors
-/// It is none.
+///
+/// Returns an error if the name is empty, exceeds the limit or has invalid characters.
 pub fn check_group(name: &str) -> Result<(), NameError> {
     check("group", name, GROUP_BYTES_MAX)
 }

@@ -1,11 +1,13 @@
-//! The properties of a message: one text, in which each name and value end with a separator.
-//! Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageDecoder.java
+//! Message properties, which are encoded as one string with a separator after each name and value.
+//!
+//! Source:
+//! apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageDecoder.java
 
 const AFTER_NAME: char = '\u{1}';
 const AFTER_VALUE: char = '\u{2}';
 
-/// Names that clients and servers give a meaning.
-/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
+/// Property names that RocketMQ reserves. Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/message/MessageConst.java
 pub mod key {
     pub const TAGS: &str = "TAGS";
     pub const KEYS: &str = "KEYS";
@@ -38,12 +40,12 @@ pub mod key {
     pub const WAIT: &str = "WAIT";
 }
 
-/// Properties in the order in which they stand.
+/// The properties of a message, in wire order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties(Vec<(String, String)>);
 
 impl Properties {
-    /// Reads a text. What has no name, or ends before its value begins, is none.
+    /// Parses encoded properties, skipping entries that have no name or no separator.
     pub fn read(text: &str) -> Self {
         Self(
             pairs(text)
@@ -52,19 +54,20 @@ impl Properties {
         )
     }
 
-    /// The value of one in a text, without reading the others into memory.
+    /// Returns the value of one property from an encoded string, without allocating.
     pub fn find<'a>(text: &'a str, name: &str) -> Option<&'a str> {
         let mut pairs = pairs(text);
         pairs.find(|(its, _)| *its == name).map(|(_, value)| value)
     }
 
-    /// The value of a property.
+    /// Returns the value of a property.
     pub fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(its, _)| its == name);
         found.map(|(_, value)| &**value)
     }
 
-    /// Sets the value of a property. Separators in it would end it: they are left out.
+    /// Sets a property. Separator characters are removed from the value, because they would corrupt
+    /// the encoding.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         let mut value = value.into();
         if value.contains([AFTER_NAME, AFTER_VALUE]) {
@@ -76,18 +79,18 @@ impl Properties {
         }
     }
 
-    /// Takes a property away.
+    /// Removes a property and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<String> {
         let place = self.0.iter().position(|(its, _)| its == name)?;
         Some(self.0.remove(place).1)
     }
 
-    /// All of them.
+    /// Returns all names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// The text.
+    /// Encodes the properties as a string.
     pub fn write(&self) -> String {
         let bytes = self
             .0

@@ -1,31 +1,34 @@
-//! Routes: where the queues of a topic are.
-//! Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/route/{TopicRouteData,BrokerData,QueueData}.java
+//! Topic routes, which list the brokers and queues of a topic. Source:
+//! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/route/{TopicRouteData,BrokerData,QueueData}.java
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-/// A broker with its addresses; 0 is the one that takes messages.
+/// A broker with its addresses. Broker ID 0 is the master, which accepts writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
-    /// Its name.
+    /// Name of the broker.
     pub name: String,
-    /// Whose it is.
+    /// Name of the broker's cluster.
     pub cluster: String,
-    /// By number.
+    /// Addresses by broker ID.
     pub addresses: BTreeMap<u64, String>,
 }
 
 impl Broker {
-    /// As JSON. The keys of its addresses are numbers, which `standard` JSON does not have: old clients of Java know nothing else.
+    /// Appends the broker as JSON.
+    ///
+    /// Unless `standard` is set, the keys of the addresses are unquoted numbers, which is the only
+    /// form that old Java clients accept.
     pub fn write(&self, standard: bool, out: &mut String) {
         out.push_str("{\"brokerAddrs\":{");
         for (place, (number, address)) in self.addresses.iter().enumerate() {
             let comma = if place > 0 { "," } else { "" };
             let quote = if standard { "\"" } else { "" };
             let address = Value::from(&**address);
-            // A string takes everything.
+            // Writing to a `String` cannot fail.
             let _ = write!(out, "{comma}{quote}{number}{quote}:{address}");
         }
         let (name, cluster) = (Value::from(&*self.name), Value::from(&*self.cluster));
@@ -39,14 +42,15 @@ impl Broker {
 /// The route of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Its brokers.
+    /// Brokers that host the topic.
     pub brokers: Vec<Broker>,
-    /// What each has of it: name, queues to read and to write, permissions (4 read, 2 write, 1 inherited).
+    /// For each broker: its name, the numbers of read and write queues, and the permission bits (4
+    /// read, 2 write, 1 inherit).
     pub queues: Vec<(String, u32, u32, u32)>,
 }
 
 impl Route {
-    /// What is in the body of an answer; None if that is no route.
+    /// Parses a route from a response body, or returns `None` if it is malformed.
     pub fn read(body: &[u8]) -> Option<Self> {
         let body = crate::json::read(body).ok()?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -75,7 +79,7 @@ impl Route {
         })
     }
 
-    /// The body of an answer.
+    /// Encodes the route as a response body.
     pub fn write(&self, standard: bool) -> String {
         let mut out = String::from("{\"brokerDatas\":[");
         for (place, broker) in self.brokers.iter().enumerate() {
@@ -94,7 +98,7 @@ impl Route {
     }
 }
 
-/// A queue as a key of JSON objects.
+/// Returns the JSON form of a queue, for use as an object key.
 pub fn queue_key(broker: &str, topic: &str, queue: u32) -> String {
     json!({"brokerName": broker, "queueId": queue, "topic": topic}).to_string()
 }

@@ -1,10 +1,13 @@
-//! How the members of a group share queues.
-//! Source: apache/rocketmq:client/src/main/java/org/apache/rocketmq/client/consumer/rebalance/AllocateMessageQueueAveragely.java
+//! Assignment of queues to the members of a consumer group. Source:
+//! apache/rocketmq:client/src/main/java/org/apache/rocketmq/client/consumer/rebalance/AllocateMessageQueueAveragely.java
 
 use std::ops::Range;
 
-/// The places of the queues that are a member's, of `count` queues in the order in which all members see them: as many for each, and one more
-/// for the first ones. None for whoever is no member. Members are in the order of their names.
+/// Returns the range of the `count` queues that is assigned to `member`, which is empty for a
+/// non-member.
+///
+/// Queues are divided evenly, and the first members get one extra each. `members` must be sorted by
+/// name, and all members must order the queues identically.
 pub fn share<S: AsRef<str>>(members: &[S], member: &str, count: usize) -> Range<usize> {
     let place = members.iter().position(|one| one.as_ref() == member);
     let Some(place) = place else {

@@ -1,4 +1,4 @@
-//! Frames and messages of RocketMQ 5.5, and that whatever is written is read.
+//! Tests with frames and messages of RocketMQ 5.5, and round-trip tests.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ fn frame(mark: u32, header: &[u8], body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What broker 5.5.0 answers to a message that was sent.
+/// The response of broker 5.5.0 to a send request.
 const SENT: &str = r#"{"code":0,"extFields":{"queueId":"0","transactionId":"ABC","msgId":"7F00000100002A9F0000000000000403","TRACE_ON":"true","MSG_REGION":"DefaultRegion","queueOffset":"0"},"flag":1,"language":"JAVA","opaque":7,"serializeTypeCurrentRPC":"JSON","version":513}"#;
 
 #[test]
@@ -57,7 +57,7 @@ fn an_answer_of_the_original() {
     assert_eq!(std::str::from_utf8(&again[8..]).unwrap(), SENT);
 }
 
-/// What broker 5.5.0 answers to a pull, at a time of 1.
+/// Decodes a message from a pull response of broker 5.5.0, with its timestamps set to 1.
 #[test]
 fn a_message_as_the_original_gives_it() {
     let bytes = b"\x00\x00\x00\xb7\xda\xa3 \xa76\x10\xa6\x86\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x04\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x7f\x00\x00\x01\x00\x00\xb3\xaa\x00\x00\x00\x00\x00\x00\x00\x01\x7f\x00\x00\x01\x00\x00*\x9f\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x05hello\x05Probe\x00RMSG_REGION\x01DefaultRegion\x02UNIQ_KEY\x01ABC\x02CLUSTER\x01DefaultCluster\x02TAGS\x01a\x02TRACE_ON\x01true\x02";
@@ -119,7 +119,7 @@ fn lengths_that_lie() {
         refused(&frame(1, &[0; 12], b"")),
         FrameError::Header { at: 17, .. }
     ));
-    // Its length of the remark is not true.
+    // The length of the remark exceeds the header.
     let mut binary = vec![0; 21];
     binary[13] = 0x7f;
     assert!(matches!(

@@ -1,5 +1,8 @@
-//! Seata's own codec: a type (u16) and fields, big-endian, texts with an i16 or i32 length before them.
-//! Source: apache/incubator-seata:serializer/seata-serializer-seata/src/main/java/org/apache/seata/serializer/seata/protocol/.
+//! Seata's default binary codec: a u16 type code followed by big-endian fields. Strings have an i16
+//! or i32 length prefix.
+//!
+//! Source:
+//! apache/incubator-seata:serializer/seata-serializer-seata/src/main/java/org/apache/seata/serializer/seata/protocol/.
 
 use thiserror::Error;
 
@@ -8,49 +11,49 @@ use crate::{
     GlobalStatus, Identified, Identify, Message, Outcome, Xid,
 };
 
-/// Messages in one merged message.
+/// Maximum number of messages in a merged message.
 pub(crate) const MERGED_MAX: usize = 100_000;
 
-/// A body cannot be read; other frames can.
+/// Error from decoding a body. Later frames can still be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("byte {offset}: {problem}")]
 pub struct MessageError {
-    /// Position in the body.
+    /// Byte offset in the body.
     pub offset: usize,
-    /// What is wrong there.
+    /// Cause of the error.
     pub problem: BodyError,
 }
 
-/// What is wrong with a body.
+/// Cause of a decoding error in the binary codec.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BodyError {
-    /// It ends too early.
-    #[error("{needed} more bytes were announced, {left} are there")]
+    /// The body is truncated.
+    #[error("truncated: {needed} more bytes needed, {left} left")]
     Short {
-        /// Announced.
+        /// Number of bytes needed.
         needed: usize,
-        /// There.
+        /// Number of bytes left.
         left: usize,
     },
-    /// No message has this type, or not here.
-    #[error("no message has the type {0} here")]
+    /// The message type is unknown, or not allowed inside a merged message.
+    #[error("unknown or misplaced message type {0}")]
     Type(u16),
     /// A length is negative.
     #[error("negative length {0}")]
     Negative(i64),
-    /// A byte stands for nothing.
-    #[error("{byte} is no {what}")]
+    /// A byte is not a valid value of its enum.
+    #[error("{byte} is not a valid {what}")]
     Value {
-        /// What it should be.
+        /// Name of the enum.
         what: &'static str,
-        /// What stood there.
+        /// The invalid byte.
         byte: u8,
     },
-    /// A text is not UTF-8.
-    #[error("a text is not UTF-8")]
+    /// A string is not valid UTF-8.
+    #[error("a string is not valid UTF-8")]
     Utf8,
-    /// Too many messages in one.
-    #[error("{0} messages in one, {MERGED_MAX} are the most")]
+    /// A merged message contains too many messages.
+    #[error("a merged message has {0} messages, which exceeds the maximum of {MERGED_MAX}")]
     TooMany(usize),
 }
 
@@ -88,7 +91,7 @@ impl<'a> Reader<'a> {
 
     fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
         let taken = self.take(N)?;
-        // `take` gave exactly that many.
+        // `take` returned exactly `N` bytes.
         Ok(std::array::from_fn(|at| taken[at]))
     }
 
@@ -108,7 +111,7 @@ impl<'a> Reader<'a> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    /// A text behind its length.
+    /// Reads a string of `length` bytes.
     fn text(&mut self, length: i64) -> Read<String> {
         let Ok(bytes) = usize::try_from(length) else {
             return self.error(BodyError::Negative(length));
@@ -123,7 +126,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A text with a short length. Java writes longer ones than fit with their length cut off; nothing can be done about that.
+    /// Reads a string with an i16 length. Java truncates the length of a longer string, which the
+    /// decoder cannot repair.
     fn short_text(&mut self) -> Read<String> {
         let length = self.u16()?;
         self.text(i64::from(length.cast_signed()))
@@ -144,18 +148,18 @@ impl<'a> Reader<'a> {
     }
 
     fn branch_type(&mut self) -> Read<BranchType> {
-        self.value("kind of branch", BranchType::from_byte)
+        self.value("branch type", BranchType::from_byte)
     }
 
     fn branch_status(&mut self) -> Read<BranchStatus> {
-        self.value("status of a branch", BranchStatus::from_byte)
+        self.value("branch status", BranchStatus::from_byte)
     }
 
     fn global_status(&mut self) -> Read<GlobalStatus> {
-        self.value("status of a transaction", GlobalStatus::from_byte)
+        self.value("global transaction status", GlobalStatus::from_byte)
     }
 
-    /// The result code, and after a failure its text.
+    /// Reads the result code, and returns the error message if it is a failure.
     fn failure(&mut self) -> Read<Option<String>> {
         let success = self.value("result code", |byte| (byte < 2).then_some(byte == 1))?;
         if success {
@@ -168,7 +172,7 @@ impl<'a> Reader<'a> {
     fn outcome(&mut self) -> Read<Outcome> {
         Ok(Outcome {
             failure: self.failure()?,
-            code: self.value("reason of a failure", ExceptionCode::from_byte)?,
+            code: self.value("transaction exception code", ExceptionCode::from_byte)?,
         })
     }
 
@@ -177,7 +181,7 @@ impl<'a> Reader<'a> {
             version: self.short_text()?,
             application_id: self.short_text()?,
             transaction_group: self.short_text()?,
-            // Old clients end here.
+            // Old clients omit this field.
             extra_data: self.optional_text()?,
         })
     }
@@ -232,15 +236,15 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The messages of a merged message. One inside another is no message.
+    /// Reads the messages of a merged message. Merged messages cannot be nested.
     fn messages(&mut self) -> Read<Vec<Message>> {
-        // The length of the whole.
+        // Skip the total length.
         self.i32()?;
         let count = usize::from(self.u16()?);
         if count > MERGED_MAX {
             return self.error(BodyError::TooMany(count));
         }
-        // Each has two bytes at least.
+        // Each message takes at least two bytes.
         let mut messages = Vec::with_capacity(count.min(self.left() / 2));
         for _ in 0..count {
             messages.push(self.message(false)?);
@@ -292,12 +296,12 @@ impl<'a> Reader<'a> {
             17 => Message::GlobalReport {
                 xid: self.xid()?,
                 status: match self.u8()? {
-                    // Java's -1.
+                    // Java writes -1 for an absent status.
                     128.. => None,
                     byte => Some(GlobalStatus::from_byte(byte).ok_or(MessageError {
                         offset: self.at - 1,
                         problem: BodyError::Value {
-                            what: "status of a transaction",
+                            what: "global transaction status",
                             byte,
                         },
                     })?),
@@ -348,15 +352,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads a body. What stands behind the message is ignored, as the original does.
+/// Decodes a body. Trailing bytes are ignored, as in Seata.
 ///
 /// # Errors
-/// When it is no message.
+///
+/// Returns an error if the body is not a valid message.
 pub fn decode(body: &[u8]) -> Result<Message, MessageError> {
     Reader { input: body, at: 0 }.message(true)
 }
 
-/// The longest text that an i16 length can announce; longer ones are cut at a character.
+/// Maximum length of a string with an i16 length. Longer strings are truncated at a character
+/// boundary.
 const SHORT_TEXT_MAX: usize = i16::MAX as usize;
 
 fn short_text(out: &mut Vec<u8>, text: &str) {
@@ -424,7 +430,7 @@ fn branch_ended(out: &mut Vec<u8>, one: &BranchEnded) {
     out.push(one.status.byte());
 }
 
-/// Length of the whole, number, messages.
+/// Writes the total length, the message count, the messages and their IDs.
 fn messages(out: &mut Vec<u8>, all: &[Message], ids: &[i32]) {
     let begin = out.len();
     out.extend([0; 4]);
@@ -520,8 +526,8 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
     }
 }
 
-/// The type of a message.
-/// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/MessageType.java.
+/// Returns the type code of a message. Source:
+/// apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/MessageType.java.
 pub(crate) fn kind(message: &Message) -> u16 {
     match message {
         Message::GlobalBegin { .. } => 1,

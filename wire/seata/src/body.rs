@@ -1,6 +1,10 @@
-//! Bodies of frames, in whatever serializer and compressor a client is configured with (`transport.serialization` and
-//! `transport.compressor`). What was read says how its sender speaks; answers go back the same way.
-//! Sources: apache/incubator-seata:core/src/main/java/org/apache/seata/core/serializer/SerializerType.java,
+//! Frame bodies in each supported serializer and compressor (the client's `transport.serialization`
+//! and `transport.compressor`).
+//!
+//! Decoding also returns the sender's encoding, so that the response can use the same one.
+//!
+//! Sources:
+//! apache/incubator-seata:core/src/main/java/org/apache/seata/core/serializer/SerializerType.java,
 //! apache/incubator-seata:core/src/main/java/org/apache/seata/core/compressor/CompressorType.java.
 
 use thiserror::Error;
@@ -12,23 +16,23 @@ use crate::frame::{self, Form, Kind};
 use crate::hessian::{self, HessianError};
 use crate::protobuf::{self, ProtobufError};
 
-/// How a peer writes its bodies.
+/// The serializer and compressor that a peer uses for its bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Speech {
-    /// Its serializer.
+    /// The peer's serializer.
     pub codec: Codec,
-    /// Its compressor.
+    /// The peer's compressor.
     pub compressor: Compressor,
 }
 
 impl Speech {
-    /// What clients use unless told otherwise.
+    /// The default encoding of Seata clients.
     pub const USUAL: Self = Self {
         codec: Codec::Seata,
         compressor: Compressor::None,
     };
 
-    /// Its numbers in a frame.
+    /// Returns the codes of this encoding for the frame header.
     pub fn form(self) -> Form {
         Form {
             codec: match self.codec {
@@ -44,15 +48,16 @@ impl Speech {
 /// A serializer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Codec {
-    /// Seata's own: [`binary`].
+    /// Seata's default codec; see [`binary`].
     Seata,
     /// Protocol buffers.
     Protobuf(Names),
-    /// Java objects.
+    /// Java objects serialized with Hessian.
     Hessian(Names),
 }
 
-/// What the classes of a client are called: Seata moved from `io.seata` to `org.apache.seata` with version 2.1.
+/// Java package of a client's classes. Seata moved from `io.seata` to `org.apache.seata` in version
+/// 2.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Names {
     /// `org.apache.seata`.
@@ -71,43 +76,46 @@ impl Names {
         }
     }
 
-    /// Whose class or message this is, and the rest of its name.
+    /// Splits a class or message name into its package and the remainder.
     pub(crate) fn strip(name: &str) -> Option<(Self, &str)> {
         let mut all = Self::ALL.into_iter();
         all.find_map(|names| Some((names, name.strip_prefix(names.root())?)))
     }
 }
 
-/// A body cannot be read; other frames can.
+/// Error from decoding a body. Later frames can still be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BodyError {
-    /// A serializer that is not spoken here.
+    /// The serializer is not supported.
     #[error(
-        "serializer {0:#04x}{known} is not spoken here: set the client's transport.serialization to seata, protobuf or hessian",
+        "serializer {0:#04x}{known} is not supported; set the client's \
+         transport.serialization to seata, protobuf or hessian",
         known = name(&CODECS, *.0)
     )]
     Codec(u8),
-    /// A compressor that is not spoken here.
+    /// The compressor is not supported.
     #[error(
-        "compressor {0}{known} is not spoken here: set the client's transport.compressor to none, gzip, lz4, deflater or zstd",
+        "compressor {0}{known} is not supported; set the client's transport.compressor to \
+         none, gzip, lz4, deflater or zstd",
         known = name(&COMPRESSORS, *.0)
     )]
     Compressor(u8),
-    /// It cannot be decompressed.
+    /// The body cannot be decompressed.
     #[error("compressed body: {0}")]
     Compression(#[from] CompressionError),
-    /// It is no message in Seata's own codec.
+    /// The body is not a valid message in Seata's default codec.
     #[error("body: {0}")]
     Seata(#[from] MessageError),
-    /// It is no message in protocol buffers.
+    /// The body is not a valid protobuf message.
     #[error("body in protobuf: {0}")]
     Protobuf(#[from] ProtobufError),
-    /// It is no message of Java objects.
+    /// The body is not a valid Hessian message.
     #[error("body in hessian: {0}")]
     Hessian(#[from] HessianError),
 }
 
-/// Serializers of clients that are refused. Jackson's has a number and nothing else.
+/// Names of the unsupported serializers, for error messages. Seata defines a code for Jackson but
+/// has no implementation.
 const CODECS: [(u8, &str); 7] = [
     (0x04, "kryo"),
     (0x08, "fst"),
@@ -117,7 +125,7 @@ const CODECS: [(u8, &str); 7] = [
     (0x57, "fory"),
     (0x64, "fastjson2"),
 ];
-/// Compressors of clients that are refused.
+/// Names of the unsupported compressors, for error messages.
 const COMPRESSORS: [(u8, &str); 3] = [(2, "zip"), (3, "7z"), (4, "bzip2")];
 
 fn name(of: &[(u8, &str)], byte: u8) -> String {
@@ -125,10 +133,12 @@ fn name(of: &[(u8, &str)], byte: u8) -> String {
     known.map_or(String::new(), |(_, name)| format!(" ({name})"))
 }
 
-/// Reads a body, and how it is written.
+/// Decodes a body, and returns the message with its encoding.
 ///
 /// # Errors
-/// When its form is not spoken here, or it is no message.
+///
+/// Returns an error if the serializer or compressor is not supported, or the body is not a valid
+/// message.
 pub fn decode(form: Form, bytes: &[u8]) -> Result<(Message, Speech), BodyError> {
     decode_with_size(form, bytes).map(|(message, speech, _)| (message, speech))
 }

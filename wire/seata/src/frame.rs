@@ -1,35 +1,40 @@
 //! Frames of protocol version 1:
+//!
 //! ```text
 //! da da | version u8 | full length u32 | head length u16 | kind u8 | codec u8 | compressor u8 | id i32 | head map | body
 //! ```
-//! Integers are big-endian. The full length counts from the first byte, the head length is 16 and the head map's.
-//! Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/v1/{ProtocolDecoderV1,ProtocolEncoderV1,
-//! HeadMapSerializer}.java.
+//!
+//! Integers are big-endian. The full length includes the whole frame. The head length is 16 plus
+//! the length of the head map.
+//!
+//! Source:
+//! apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/v1/{ProtocolDecoderV1,ProtocolEncoderV1,HeadMapSerializer}.java.
 
 use thiserror::Error;
 
-/// The two bytes that each frame begins with.
+/// Magic bytes at the start of every frame.
 pub const MAGIC: [u8; 2] = [0xda, 0xda];
 /// The version of the protocol.
 pub const VERSION: u8 = 1;
-/// Bytes before the head map.
+/// Length of the fixed header, which precedes the head map.
 pub const HEAD_BYTES: usize = 16;
-/// Largest frame, as in the original.
-/// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/ProtocolConstants.java.
+/// Maximum frame size, the same as in Seata. Source:
+/// apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/ProtocolConstants.java.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 
-/// What a frame is for.
+/// Type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Waits for an answer under its id.
+    /// A request that expects a response with the same ID.
     Request,
-    /// An answer.
+    /// A response.
     Response,
-    /// No answer is waited for by the caller; merged requests travel so, and are answered all the same.
+    /// A request for which the sender does not wait. Merged requests use this type, but still get
+    /// responses.
     Oneway,
-    /// Is somebody there?
+    /// A heartbeat request.
     Ping,
-    /// Yes.
+    /// A heartbeat response.
     Pong,
 }
 
@@ -51,98 +56,104 @@ impl Kind {
     }
 }
 
-/// How bodies are written.
+/// The serializer and compressor codes of a frame's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Form {
-    /// The serializer's number: 1 is Seata's own.
+    /// Serializer code. 1 is Seata's default codec.
     pub codec: u8,
-    /// The compressor's number: 0 is none.
+    /// Compressor code. 0 is no compression.
     pub compressor: u8,
 }
 
 impl Form {
-    /// What clients use unless told otherwise: Seata's codec, uncompressed.
+    /// The default of Seata clients: Seata's codec without compression.
     pub const USUAL: Self = Self {
         codec: 1,
         compressor: 0,
     };
 }
 
-/// A frame in a buffer.
+/// A frame that borrows from the receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What it is for.
+    /// Type of the frame.
     pub kind: Kind,
-    /// How its body is written.
+    /// Encoding of the body.
     pub form: Form,
-    /// Chosen by the sender of the request; each side counts for itself.
+    /// Request ID. Each side numbers its own requests independently.
     pub id: i32,
-    /// Pairs of texts, each an i16 length and bytes. No client is known to send any.
+    /// Key-value pairs of strings, each with an i16 length prefix. No known client sends any.
     pub head_map: &'a [u8],
-    /// The message.
+    /// The encoded message.
     pub body: &'a [u8],
 }
 
 /// Outcome of [`decode`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
-    /// A whole frame stands at the front of the buffer.
+    /// The buffer starts with a complete frame.
     Frame {
-        /// The frame.
+        /// The decoded frame.
         frame: Frame<'a>,
-        /// How many bytes of the buffer it takes.
+        /// Length of the frame in bytes.
         bytes: usize,
     },
-    /// More bytes are needed: at least `bytes` in all.
+    /// The buffer does not contain a complete frame yet.
     Incomplete {
         /// Lower bound of the frame's length.
         bytes: usize,
     },
 }
 
-/// Framing is lost: nothing after this point of the stream can be trusted.
+/// A framing error. The rest of the stream cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// It does not begin as a frame does.
-    #[error("byte {offset}: {value:#04x} begins no frame of Seata's")]
+    /// The frame does not start with the magic bytes.
+    #[error("byte {offset}: {value:#04x} is not Seata's magic number")]
     Magic {
-        /// Position in the frame.
+        /// Byte offset in the frame.
         offset: usize,
-        /// What stood there.
+        /// The unexpected byte.
         value: u8,
     },
-    /// The protocol of clients before 0.7, whose frames do not even say how long they are. No client in use speaks it.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/v0/ProtocolDecoderV0.java.
-    #[error("byte 2: version 0 of the protocol, of clients before Seata 0.7: use a later one")]
+    /// The client uses protocol version 0, from before Seata 0.7, whose frames have no length
+    /// field. No client in use still sends it.
+    ///
+    /// Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/v0/ProtocolDecoderV0.java.
+    #[error(
+        "byte 2: protocol version 0 is not supported; upgrade the client to Seata 0.7 or later"
+    )]
     Old,
-    /// Another version of the protocol.
-    #[error("byte 2: version {0} of the protocol, 1 is understood")]
+    /// The protocol version is unknown.
+    #[error("byte 2: unsupported protocol version {0}; expected 1")]
     Version(u8),
-    /// The length leaves no room for the head, or is beyond the limit.
-    #[error("byte 3: a frame of {bytes} bytes, {HEAD_BYTES} to {limit} are allowed")]
+    /// The frame length is smaller than the header or exceeds the limit.
+    #[error("byte 3: invalid frame length {bytes}; expected {HEAD_BYTES} to {limit}")]
     Length {
-        /// What stood there.
+        /// The declared frame length.
         bytes: u32,
-        /// The largest allowed.
+        /// Maximum frame length.
         limit: usize,
     },
-    /// The head is shorter than it is, or longer than its frame.
-    #[error("byte 7: a head of {head} bytes in a frame of {bytes}")]
+    /// The head length is smaller than the fixed header or exceeds the frame length.
+    #[error("byte 7: invalid head length {head} in a frame of {bytes} bytes")]
     HeadLength {
-        /// What stood there.
+        /// The declared head length.
         head: u16,
-        /// Of the frame.
+        /// The declared frame length.
         bytes: u32,
     },
-    /// None of the kinds there are.
-    #[error("byte 9: unknown kind of frame {0}")]
+    /// The frame type is unknown.
+    #[error("byte 9: unknown frame type {0}")]
     Kind(u8),
 }
 
-/// Reads the frame at the front of `input`.
+/// Decodes the frame at the start of `input`.
 ///
 /// # Errors
-/// When there is none.
+///
+/// Returns an error if the bytes are not a valid frame.
 pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
     for (offset, magic) in MAGIC.into_iter().enumerate() {
         match input.get(offset) {
@@ -157,7 +168,7 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
     }
     match input.get(2) {
         None | Some(&VERSION) => {}
-        // The upper half of its flags.
+        // In version 0, this byte is the upper half of the flags.
         Some(0) => return Err(FrameError::Old),
         Some(version) => return Err(FrameError::Version(*version)),
     }
@@ -203,7 +214,7 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
     })
 }
 
-/// Appends a frame whose body `write_body` appends.
+/// Appends a frame, calling `write_body` to append its body.
 pub fn write(
     out: &mut Vec<u8>,
     kind: Kind,
@@ -219,7 +230,7 @@ pub fn write(
     out.extend([kind.byte(), form.codec, form.compressor]);
     out.extend(id.to_be_bytes());
     write_body(out);
-    // Bodies are bounded by what was read, far below.
+    // Input limits keep bodies far below `u32::MAX`.
     let length = u32::try_from(out.len() - begin).unwrap_or(u32::MAX);
     out[begin + 3..begin + 7].copy_from_slice(&length.to_be_bytes());
 }

@@ -1,9 +1,10 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use crate::body::{self, BodyError};
 use crate::frame::{Decoded, FRAME_BYTES_MAX, Form, Frame, decode};
 
-/// Frames one after the other; whatever is read is written in the same form, and read again as the same.
+/// Decodes consecutive frames, and checks that every decodable message survives a round trip.
 pub fn fuzz_frames(data: &[u8]) {
     let mut rest = data;
     while let Ok(Decoded::Frame { frame, bytes }) = decode(rest, FRAME_BYTES_MAX) {
@@ -12,7 +13,8 @@ pub fn fuzz_frames(data: &[u8]) {
     }
 }
 
-/// The body of a frame in its own form, and in every serializer by itself: compressors hide what changes in them.
+/// Decodes a body in its declared encoding, and also uncompressed in every serializer, because
+/// compression hides mutations from the decoders.
 fn fuzz_body(frame: &Frame<'_>) {
     let forms = [1, 2, 0x16].map(|codec| Form {
         codec,

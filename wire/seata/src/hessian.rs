@@ -1,5 +1,8 @@
-//! Messages as Java objects in Hessian 2.0 (Caucho's, the final dialect): a class a message, its fields by name, what is an enum in
-//! Java as an object of its class with the constant's `name`.
+//! The Hessian serializer, which uses Caucho's final Hessian 2.0 dialect.
+//!
+//! Each message is a Java object whose fields are matched by name. An enum constant is an object
+//! with a `name` field.
+//!
 //! Sources: apache/incubator-seata:serializer/seata-serializer-hessian/,
 //! apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/.
 
@@ -15,54 +18,54 @@ use crate::binary::MERGED_MAX;
 pub(crate) use read::decode;
 pub(crate) use write::encode;
 
-/// A body is no message of Java objects.
+/// Error from decoding a Hessian body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HessianError {
-    /// It is not Hessian.
+    /// The body is not valid Hessian.
     #[error(transparent)]
     Value(#[from] Error),
-    /// No message is of this class, or not here.
-    #[error("byte {offset}: {class} is no message here")]
+    /// The class is not a Seata message, or is not allowed inside a merged message.
+    #[error("byte {offset}: unknown or misplaced message: {class}")]
     Class {
-        /// Where the object stands.
+        /// Byte offset of the object.
         offset: usize,
-        /// What it is of; empty if it is null.
+        /// Class name of the object, or empty for null.
         class: String,
     },
-    /// No constant has this name.
-    #[error("byte {offset}: {constant:?} is no {field}")]
+    /// An enum constant is unknown.
+    #[error("byte {offset}: {constant:?} is not a valid {field}")]
     Constant {
-        /// Where the constant ends.
+        /// Byte offset of the end of the constant.
         offset: usize,
-        /// What it should be.
+        /// Name of the field.
         field: &'static str,
-        /// What stands there.
+        /// The unknown constant.
         constant: String,
     },
-    /// Something is missing.
-    #[error("{class} has no {field}")]
+    /// A required field is missing.
+    #[error("{class} is missing the field {field}")]
     Missing {
-        /// Of which message.
+        /// Class name of the message.
         class: String,
-        /// What.
+        /// Name of the missing field.
         field: &'static str,
     },
-    /// Too many messages in one.
-    #[error("byte {offset}: more than {MERGED_MAX} messages in one")]
+    /// A merged message contains too many messages.
+    #[error("byte {offset}: a merged message has more than {MERGED_MAX} messages")]
     TooMany {
-        /// Where the first one too many stands.
+        /// Byte offset of the first message beyond the limit.
         offset: usize,
     },
-    /// A number is too large or too small.
-    #[error("byte {offset}: {number} days are none that fit")]
+    /// `saveDays` does not fit into 16 bits.
+    #[error("byte {offset}: saveDays value {number} is out of range")]
     Days {
-        /// Where the number ends.
+        /// Byte offset of the end of the number.
         offset: usize,
-        /// The number.
+        /// The invalid value.
         number: i32,
     },
 }
 
-/// Packages of the classes, after the root.
+/// Java package of the protocol classes, relative to Seata's root package.
 const PROTOCOL: &str = "core.protocol.";
 const TRANSACTION: &str = "core.protocol.transaction.";

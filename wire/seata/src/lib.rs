@@ -1,8 +1,8 @@
-//! Seata's RPC: what transaction managers (TM) and resource managers (RM) say to the coordinator (TC), and it to them. Pure
-//! functions over bytes.
+//! Seata's RPC protocol between transaction managers (TM), resource managers (RM) and the
+//! transaction coordinator (TC), without I/O.
 //!
-//! A connection carries [frames](frame::Frame). The [`body`] of one is a [`Message`], in one of Seata's serializers and compressors;
-//! [`binary`] is the one that clients use unless told otherwise.
+//! A connection carries [frames](frame::Frame). The [`body`] of a frame is a [`Message`], encoded
+//! with one of Seata's serializers and compressors. [`binary`] is the default serializer.
 
 pub mod binary;
 pub mod body;

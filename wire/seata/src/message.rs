@@ -1,25 +1,27 @@
-//! What is said, whatever it is written in. Texts that Java has as null are empty here: Seata's codec does not tell them apart.
-//! Sources: apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/.
+//! Seata's messages, independent of the serializer.
+//!
+//! A null Java string is an empty string here, because Seata's default codec does not distinguish
+//! them. Sources: apache/incubator-seata:core/src/main/java/org/apache/seata/core/protocol/.
 
 use crate::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 
-/// How a request ended, at the front of each answer.
+/// The result of a request, which starts each transaction response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Why it failed, for people; None if it succeeded.
+    /// Error message, or `None` on success.
     pub failure: Option<String>,
-    /// Why it failed, for programs.
+    /// Machine-readable error code.
     pub code: ExceptionCode,
 }
 
 impl Outcome {
-    /// It succeeded.
+    /// The outcome of a successful request.
     pub const SUCCESS: Self = Self {
         failure: None,
         code: ExceptionCode::Unknown,
     };
 
-    /// It failed.
+    /// Creates the outcome of a failed request.
     pub fn failure(code: ExceptionCode, why: impl Into<String>) -> Self {
         Self {
             failure: Some(why.into()),
@@ -30,7 +32,7 @@ impl Outcome {
 
 #[expect(
     clippy::derivable_impls,
-    reason = "what successes carry, said where it is used"
+    reason = "an explicit impl keeps the default next to its use"
 )]
 impl Default for ExceptionCode {
     fn default() -> Self {
@@ -38,203 +40,203 @@ impl Default for ExceptionCode {
     }
 }
 
-/// Who speaks, at the beginning of a connection.
+/// The identity that a client sends when it registers a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identify {
     /// Version of the client.
     pub version: String,
-    /// Application.
+    /// ID of the client's application.
     pub application_id: String,
-    /// Group of transactions that it is in.
+    /// The client's transaction service group.
     pub transaction_group: String,
-    /// Lines `key=value`.
+    /// Additional data, as `key=value` lines.
     pub extra_data: String,
 }
 
-/// The coordinator's answer to [`Identify`].
+/// The coordinator's response to [`Identify`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identified {
-    /// Whether it is accepted.
+    /// Whether the registration was accepted.
     pub accepted: bool,
     /// Version of the coordinator.
     pub version: String,
 }
 
-/// Which transaction.
+/// A reference to a global transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Xid {
-    /// `ip:port:number`.
+    /// Global transaction ID (XID), in the form `ip:port:number`.
     pub xid: String,
-    /// Nothing that is known.
+    /// Additional data, with no known use.
     pub extra_data: String,
 }
 
-/// A branch as its resource manager describes it.
+/// A resource manager's description of a branch to register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BranchRegister {
-    /// Of which transaction.
+    /// ID of the global transaction.
     pub xid: String,
-    /// Its kind.
+    /// Type of the branch.
     pub branch_type: BranchType,
-    /// What it changes: a database, or the name of a TCC action.
+    /// The resource that the branch changes: a database, or the name of a TCC action.
     pub resource_id: String,
-    /// Rows: `table:key,key;table:key`.
+    /// Rows to lock, as `table:key,key;table:key`.
     pub lock_key: String,
-    /// What the resource manager wants to be told in the second phase.
+    /// Opaque data that the coordinator returns to the resource manager in phase two.
     pub application_data: String,
 }
 
-/// How a branch does.
+/// A resource manager's report of a branch's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BranchReport {
-    /// Of which transaction.
+    /// ID of the global transaction.
     pub xid: String,
-    /// Which branch.
+    /// ID of the branch.
     pub branch_id: i64,
-    /// How it does.
+    /// New status of the branch.
     pub status: BranchStatus,
-    /// What it changes.
+    /// The resource that the branch changes.
     pub resource_id: String,
-    /// What the resource manager wants to be told in the second phase.
+    /// Opaque data that the coordinator returns to the resource manager in phase two.
     pub application_data: String,
-    /// Its kind.
+    /// Type of the branch.
     pub branch_type: BranchType,
 }
 
-/// The coordinator orders a branch to commit or to roll back.
+/// The coordinator's request to commit or roll back a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BranchEnd {
-    /// Of which transaction.
+    /// ID of the global transaction.
     pub xid: String,
-    /// Which branch.
+    /// ID of the branch.
     pub branch_id: i64,
-    /// Its kind.
+    /// Type of the branch.
     pub branch_type: BranchType,
-    /// What it changes.
+    /// The resource that the branch changes.
     pub resource_id: String,
-    /// What was registered or reported with it.
+    /// Application data from the branch's registration or report.
     pub application_data: String,
 }
 
-/// The resource manager's answer to [`BranchEnd`].
+/// The resource manager's response to [`BranchEnd`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BranchEnded {
-    /// How it went.
+    /// Result of the request.
     pub outcome: Outcome,
-    /// Of which transaction.
+    /// ID of the global transaction.
     pub xid: String,
-    /// Which branch.
+    /// ID of the branch.
     pub branch_id: i64,
-    /// Where it is now.
+    /// Resulting status of the branch.
     pub status: BranchStatus,
 }
 
-/// A message.
+/// A Seata protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// TM to TC: a global transaction begins.
+    /// TM to TC: begins a global transaction.
     GlobalBegin {
-        /// It may last so long, in milliseconds.
+        /// Timeout of the transaction, in milliseconds.
         timeout_ms: i32,
-        /// Its name.
+        /// Name of the transaction.
         name: String,
     },
-    /// The answer.
+    /// Response to `GlobalBegin`.
     GlobalBeginResult {
-        /// How it went.
+        /// Result of the request.
         outcome: Outcome,
-        /// The transaction.
+        /// ID of the new transaction.
         xid: String,
-        /// Nothing that is known.
+        /// Additional data, with no known use.
         extra_data: String,
     },
-    /// TC to RM: commit a branch.
+    /// TC to RM: commits a branch.
     BranchCommit(BranchEnd),
-    /// The answer.
+    /// Response to `BranchCommit`.
     BranchCommitResult(BranchEnded),
-    /// TC to RM: roll a branch back.
+    /// TC to RM: rolls back a branch.
     BranchRollback(BranchEnd),
-    /// The answer.
+    /// Response to `BranchRollback`.
     BranchRollbackResult(BranchEnded),
-    /// TM to TC: commit.
+    /// TM to TC: commits a global transaction.
     GlobalCommit(Xid),
-    /// The answer.
+    /// Response to `GlobalCommit`.
     GlobalCommitResult(Outcome, GlobalStatus),
-    /// TM to TC: roll back.
+    /// TM to TC: rolls back a global transaction.
     GlobalRollback(Xid),
-    /// The answer.
+    /// Response to `GlobalRollback`.
     GlobalRollbackResult(Outcome, GlobalStatus),
-    /// RM to TC: a branch takes part.
+    /// RM to TC: registers a branch.
     BranchRegister(BranchRegister),
-    /// The answer.
+    /// Response to `BranchRegister`.
     BranchRegisterResult {
-        /// How it went.
+        /// Result of the request.
         outcome: Outcome,
-        /// The branch; 0 after a failure.
+        /// ID of the new branch, or 0 on failure.
         branch_id: i64,
     },
-    /// RM to TC: how a branch does.
+    /// RM to TC: reports the status of a branch.
     BranchReport(BranchReport),
-    /// The answer.
+    /// Response to `BranchReport`.
     BranchReportResult(Outcome),
-    /// TM to TC: how far is it?
+    /// TM to TC: queries the status of a global transaction.
     GlobalStatus(Xid),
-    /// The answer.
+    /// Response to `GlobalStatus`.
     GlobalStatusResult(Outcome, GlobalStatus),
-    /// TM to TC: how a saga ended.
+    /// TM to TC: reports the result of a saga.
     GlobalReport {
-        /// Which.
+        /// The saga's global transaction.
         xid: Xid,
-        /// How; None if the byte says nothing.
+        /// Reported status, or `None` if the client sent none.
         status: Option<GlobalStatus>,
     },
-    /// The answer.
+    /// Response to `GlobalReport`.
     GlobalReportResult(Outcome, GlobalStatus),
-    /// RM to TC: could these rows be locked?
+    /// RM to TC: checks whether rows could be locked.
     GlobalLockQuery(BranchRegister),
-    /// The answer.
+    /// Response to `GlobalLockQuery`.
     GlobalLockQueryResult {
-        /// How it went.
+        /// Result of the request.
         outcome: Outcome,
-        /// Whether nobody else holds one.
+        /// Whether no other transaction holds a lock on any of the rows.
         lockable: bool,
     },
     /// Several requests of an RM in one frame.
     Merge {
         /// The requests.
         messages: Vec<Message>,
-        /// The ids that they would have had by themselves; empty in old clients' frames.
+        /// ID of each request. Empty in frames from old clients.
         ids: Vec<i32>,
     },
-    /// The answers in the order of the requests.
+    /// The responses to a merged request, in request order.
     MergeResult(Vec<Message>),
-    /// A TM says who it is.
+    /// TM to TC: registers a transaction manager.
     RegisterTm(Identify),
-    /// The answer.
+    /// Response to `RegisterTm`.
     RegisterTmResult(Identified),
-    /// An RM says who it is, and which resources it has, separated by commas.
+    /// RM to TC: registers a resource manager and its resources.
     RegisterRm {
-        /// Who.
+        /// Identity of the client.
         identify: Identify,
-        /// Which.
+        /// Comma-separated resource IDs.
         resource_ids: String,
     },
-    /// The answer.
+    /// Response to `RegisterRm`.
     RegisterRmResult(Identified),
-    /// TC to RM: undo logs that are older need not be kept.
+    /// TC to RM: deletes old undo logs.
     UndoLogDelete {
-        /// Kind of branch.
+        /// Type of the branches whose logs are deleted.
         branch_type: BranchType,
-        /// Of which resource.
+        /// The resource whose logs are deleted.
         resource_id: String,
-        /// Older than so many days.
+        /// Retention time of undo logs, in days.
         save_days: i16,
     },
-    /// Several answers in one frame, in any order.
+    /// Several responses in one frame, in any order.
     BatchResult {
-        /// The answers.
+        /// The responses.
         messages: Vec<Message>,
-        /// Which requests they are of.
+        /// Request ID of each response.
         ids: Vec<i32>,
     },
 }

@@ -1,6 +1,6 @@
-//! Numbers that stand for something.
+//! Enums of branch types, statuses and exception codes.
 
-/// An enum whose variants travel as one byte.
+/// Defines an enum that is encoded as one byte.
 macro_rules! byte_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $byte:literal $text:literal,)* }) => {
         $(#[$doc])*
@@ -11,15 +11,15 @@ macro_rules! byte_enum {
         }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// As it travels.
+            /// Returns the wire code.
             pub fn byte(self) -> u8 {
                 self as u8
             }
 
-            /// What a byte stands for, if anything.
+            /// Returns the variant for a wire code, if there is one.
             pub fn from_byte(byte: u8) -> Option<Self> {
                 match byte {
                     $($byte => Some(Self::$variant),)*
@@ -27,7 +27,7 @@ macro_rules! byte_enum {
                 }
             }
 
-            /// The original's name for it.
+            /// Returns Seata's name of the variant.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)*
@@ -52,159 +52,161 @@ macro_rules! byte_enum {
 }
 
 byte_enum! {
-    /// What kind of branch.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/BranchType.java.
+    /// Type of a branch. Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/BranchType.java.
     BranchType {
-        /// Automatic: undo logs and global row locks.
+        /// AT mode, which uses undo logs and global row locks.
         At = 0 "AT",
         /// Try, confirm, cancel.
         Tcc = 1 "TCC",
         /// A step of a saga.
         Saga = 2 "SAGA",
-        /// A database's own two-phase commit.
+        /// XA mode, which uses the database's two-phase commit.
         Xa = 3 "XA",
-        /// A step whose compensation an annotation names; since 2.3.
+        /// A saga step whose compensation is declared by an annotation. Added in Seata 2.3.
         SagaAnnotation = 4 "SAGA_ANNOTATION",
     }
 }
 
 byte_enum! {
-    /// Where a global transaction is.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/GlobalStatus.java.
+    /// Status of a global transaction. Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/GlobalStatus.java.
     GlobalStatus {
-        /// Not begun, or not known.
+        /// The transaction is unknown or has not begun.
         UnKnown = 0 "UnKnown",
-        /// Begun: branches register.
+        /// The transaction is active and accepts branches.
         Begin = 1 "Begin",
-        /// To be committed.
+        /// The commit is in progress.
         Committing = 2 "Committing",
-        /// To be committed; not every branch has succeeded at the first try.
+        /// The commit is being retried, because a branch failed on the first attempt.
         CommitRetrying = 3 "CommitRetrying",
-        /// To be rolled back.
+        /// The rollback is in progress.
         Rollbacking = 4 "Rollbacking",
-        /// To be rolled back; not every branch has succeeded at the first try.
+        /// The rollback is being retried, because a branch failed on the first attempt.
         RollbackRetrying = 5 "RollbackRetrying",
-        /// To be rolled back, because its time is over.
+        /// The transaction timed out and is being rolled back.
         TimeoutRollbacking = 6 "TimeoutRollbacking",
-        /// The same; not every branch has succeeded at the first try.
+        /// The rollback after a timeout is being retried.
         TimeoutRollbackRetrying = 7 "TimeoutRollbackRetrying",
-        /// Committed as far as anybody can see; branches are yet to be told.
+        /// The transaction is committed, and its branches are notified asynchronously.
         AsyncCommitting = 8 "AsyncCommitting",
         /// Committed.
         Committed = 9 "Committed",
-        /// A branch says that it cannot be committed.
+        /// A branch reported that it cannot commit.
         CommitFailed = 10 "CommitFailed",
         /// Rolled back.
         Rollbacked = 11 "Rollbacked",
-        /// A branch says that it cannot be rolled back.
+        /// A branch reported that it cannot roll back.
         RollbackFailed = 12 "RollbackFailed",
-        /// Rolled back because its time was over.
+        /// Rolled back after a timeout.
         TimeoutRollbacked = 13 "TimeoutRollbacked",
-        /// A branch of one whose time was over says that it cannot be rolled back.
+        /// The transaction timed out, and a branch reported that it cannot roll back.
         TimeoutRollbackFailed = 14 "TimeoutRollbackFailed",
-        /// Not known any more, or a saga that has ended.
+        /// The transaction is no longer known, or is a finished saga.
         Finished = 15 "Finished",
-        /// Given up to be committed.
+        /// The commit was abandoned after retrying for too long.
         CommitRetryTimeout = 16 "CommitRetryTimeout",
-        /// Given up to be rolled back.
+        /// The rollback was abandoned after retrying for too long.
         RollbackRetryTimeout = 17 "RollbackRetryTimeout",
-        /// Being deleted by an operator; since 2.1.
+        /// An operator is deleting the transaction. Added in Seata 2.1.
         Deleting = 18 "Deleting",
-        /// An operator has stopped its commit.
+        /// An operator stopped the commit.
         StopCommitOrCommitRetry = 19 "StopCommitOrCommitRetry",
-        /// An operator has stopped its rollback.
+        /// An operator stopped the rollback.
         StopRollbackOrRollbackRetry = 20 "StopRollbackOrRollbackRetry",
     }
 }
 
 byte_enum! {
-    /// Where a branch is.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/BranchStatus.java.
+    /// Status of a branch. Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/model/BranchStatus.java.
     BranchStatus {
-        /// Nothing is known.
+        /// The status is unknown.
         Unknown = 0 "Unknown",
-        /// It takes part.
+        /// The branch is registered.
         Registered = 1 "Registered",
-        /// Its first phase is done.
+        /// Phase one succeeded.
         PhaseOneDone = 2 "PhaseOne_Done",
-        /// Its first phase has failed.
+        /// Phase one failed.
         PhaseOneFailed = 3 "PhaseOne_Failed",
-        /// Its first phase took too long.
+        /// Phase one timed out.
         PhaseOneTimeout = 4 "PhaseOne_Timeout",
         /// Committed.
         PhaseTwoCommitted = 5 "PhaseTwo_Committed",
-        /// Not committed yet.
+        /// The commit failed and can be retried.
         PhaseTwoCommitFailedRetryable = 6 "PhaseTwo_CommitFailed_Retryable",
-        /// Cannot be committed.
+        /// The commit failed permanently.
         PhaseTwoCommitFailedUnretryable = 7 "PhaseTwo_CommitFailed_Unretryable",
         /// Rolled back.
         PhaseTwoRollbacked = 8 "PhaseTwo_Rollbacked",
-        /// Not rolled back yet.
+        /// The rollback failed and can be retried.
         PhaseTwoRollbackFailedRetryable = 9 "PhaseTwo_RollbackFailed_Retryable",
-        /// Cannot be rolled back.
+        /// The rollback failed permanently.
         PhaseTwoRollbackFailedUnretryable = 10 "PhaseTwo_RollbackFailed_Unretryable",
-        /// The database does not know the branch that is to be committed: maybe not yet.
+        /// The commit failed because the database does not know the XA branch, possibly not yet. It
+        /// can be retried.
         PhaseTwoCommitFailedXaerNotaRetryable = 11 "PhaseTwo_CommitFailed_XAER_NOTA_Retryable",
-        /// The database does not know the branch that is to be rolled back: maybe not yet.
+        /// The rollback failed because the database does not know the XA branch, possibly not yet.
+        /// It can be retried.
         PhaseTwoRollbackFailedXaerNotaRetryable = 12 "PhaseTwo_RollbackFailed_XAER_NOTA_Retryable",
-        /// It has only read: there is no second phase for it.
+        /// The branch was read-only and needs no phase two.
         PhaseOneReadOnly = 13 "PhaseOne_RDONLY",
-        /// An operator has stopped telling it.
+        /// An operator stopped the retries of this branch.
         StopRetry = 14 "STOP_RETRY",
     }
 }
 
 byte_enum! {
-    /// Why something did not succeed.
-    /// Source: apache/incubator-seata:core/src/main/java/org/apache/seata/core/exception/TransactionExceptionCode.java.
+    /// Error code of a failed request. Source:
+    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/exception/TransactionExceptionCode.java.
     ExceptionCode {
-        /// Nothing in particular; also what successes carry.
+        /// No specific error. Successful responses also use this code.
         Unknown = 0 "Unknown",
-        /// A global transaction did not begin.
+        /// A global transaction could not be started.
         BeginFailed = 1 "BeginFailed",
         /// Another transaction holds a row's lock.
         LockKeyConflict = 2 "LockKeyConflict",
-        /// Input or output.
+        /// An I/O error.
         Io = 3 "IO",
-        /// A branch is not rolled back yet.
+        /// A branch rollback failed and can be retried.
         BranchRollbackFailedRetriable = 4 "BranchRollbackFailed_Retriable",
         /// A branch cannot be rolled back.
         BranchRollbackFailedUnretriable = 5 "BranchRollbackFailed_Unretriable",
-        /// A branch was not registered.
+        /// A branch could not be registered.
         BranchRegisterFailed = 6 "BranchRegisterFailed",
-        /// A branch's report was not taken.
+        /// A branch's status report was rejected.
         BranchReportFailed = 7 "BranchReportFailed",
-        /// Locks could not be looked at.
+        /// A lock query failed.
         LockableCheckFailed = 8 "LockableCheckFailed",
-        /// There is no such branch.
+        /// The branch does not exist.
         BranchTransactionNotExist = 9 "BranchTransactionNotExist",
-        /// There is no such global transaction.
+        /// The global transaction does not exist.
         GlobalTransactionNotExist = 10 "GlobalTransactionNotExist",
-        /// The global transaction is decided.
+        /// The global transaction is no longer active.
         GlobalTransactionNotActive = 11 "GlobalTransactionNotActive",
-        /// The global transaction is not in a status for this.
+        /// The global transaction's status does not allow the operation.
         GlobalTransactionStatusInvalid = 12 "GlobalTransactionStatusInvalid",
-        /// A branch could not be told to commit.
+        /// A commit request could not be sent to a branch.
         FailedToSendBranchCommitRequest = 13 "FailedToSendBranchCommitRequest",
-        /// A branch could not be told to roll back.
+        /// A rollback request could not be sent to a branch.
         FailedToSendBranchRollbackRequest = 14 "FailedToSendBranchRollbackRequest",
-        /// A branch was not added.
+        /// A branch could not be added to its transaction.
         FailedToAddBranch = 15 "FailedToAddBranch",
         /// The transaction could not be locked.
         FailedLockGlobalTransaction = 16 "FailedLockGlobalTransaction",
-        /// The session was not written.
+        /// The transaction's session could not be persisted.
         FailedWriteSession = 17 "FailedWriteSession",
         /// The store failed.
         FailedStore = 18 "FailedStore",
-        /// Another node leads.
+        /// This node is not the Raft leader.
         NotRaftLeader = 19 "NotRaftLeader",
-        /// A row's lock is held by one that is being rolled back: waiting is no use.
+        /// A transaction that is rolling back holds a row's lock, so the client should not wait.
         LockKeyConflictFailFast = 20 "LockKeyConflictFailFast",
-        /// The transaction's time is over.
+        /// The transaction timed out.
         TransactionTimeout = 21 "TransactionTimeout",
-        /// Decided otherwise by the resource itself.
+        /// The resource made its own, heuristic decision.
         CommitHeuristic = 22 "CommitHeuristic",
-        /// Broken.
+        /// Seata's generic code for a broken transaction.
         Broken = 23 "Broken",
     }
 }

@@ -1,4 +1,4 @@
-//! What Java's clients send when they are configured otherwise than usual.
+//! Tests with frames from Java clients that use non-default serializers and compressors.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::path::Path;
@@ -12,7 +12,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
-/// The messages of a file. Each is written and read again.
+/// Returns the messages of a file, and checks that each survives a round trip.
 fn messages(file: &str, speech: Speech) -> Vec<Message> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frames");
     let text = std::fs::read_to_string(root.join(file)).unwrap();
@@ -39,7 +39,7 @@ fn read(frame: &Frame<'_>, speech: Speech) -> Message {
     message
 }
 
-/// Of a message, or of the first one in a merged one.
+/// Returns a message's variant name, including that of the first message in a merged one.
 fn kind(message: &Message) -> String {
     let name = |message: &Message| {
         let text = format!("{message:?}");
@@ -78,7 +78,8 @@ const ALL: [&str; 12] = [
     "GlobalReport",
 ];
 
-/// Both files come from the same scenarios: an attempt at a TCC branch, and how it ended.
+/// Checks the content of some messages. Both files record the same scenario: an attempted TCC
+/// branch and its outcome.
 fn assert_some_are_what_they_look_like(messages: &[Message]) {
     let [identify, resources, begin, ..] = messages else {
         panic!("{messages:?}");
@@ -132,7 +133,7 @@ fn java_objects_of_old_and_new_clients() {
     ] {
         let messages = messages(file, plain(Codec::Hessian(names)));
         let mut kinds = kinds(&messages);
-        // Those that did not succeed.
+        // These messages belong to the failed attempt.
         assert_eq!(kinds.drain(9..11).collect::<Vec<_>>(), ALL[7..9], "{file}");
         assert_eq!(kinds, ALL, "{file}");
         assert_some_are_what_they_look_like(&messages);
@@ -167,7 +168,7 @@ fn compressed_ones() {
     }
 }
 
-/// Java writes a constant once, and points to it the next time.
+/// Java writes an enum constant once, and a back reference for later uses.
 #[test]
 fn constants_may_be_references() {
     let branch = || {
@@ -192,7 +193,8 @@ fn constants_may_be_references() {
         .windows(constant.len())
         .rposition(|bytes| bytes == constant);
     let at = at.unwrap();
-    // The fourth object: after the merged message, its list, and the first branch.
+    // Replace it with a reference to container 3, which follows the merged message, its list and
+    // the first branch.
     bytes.splice(at..at + constant.len(), *b"Q\x93");
     assert_eq!(body::decode(speech.form(), &bytes), Ok((merged, speech)));
 }

@@ -1,4 +1,4 @@
-//! Every message in every serializer and compressor.
+//! Round-trip tests of every message in every serializer and compressor.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_seata::body::{self, BodyError, Codec, Names, Speech};
@@ -24,13 +24,13 @@ fn speeches() -> impl Iterator<Item = Speech> {
     CODECS.into_iter().flat_map(with)
 }
 
-/// Also texts that need more than a byte a character, and long ones.
+/// Generates strings, including long ones and ones with multi-byte characters.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![4 => "[a-z:.,;^ü€😀]{0,20}", 1 => "x{0,300}"]
 }
 
 fn outcome() -> impl Strategy<Value = Outcome> {
-    // Reasons that protocol buffers have as well.
+    // Use only the exception codes that protobuf can also represent.
     let codes: Vec<ExceptionCode> = ExceptionCode::ALL[..19]
         .iter()
         .copied()
@@ -110,7 +110,7 @@ fn branch_report() -> impl Strategy<Value = BranchReport> {
     })
 }
 
-/// Requests of transactions.
+/// Generates transaction requests.
 fn request() -> impl Strategy<Value = Message> {
     prop_oneof![
         (any::<i32>(), text())
@@ -135,7 +135,7 @@ fn request() -> impl Strategy<Value = Message> {
     ]
 }
 
-/// Their answers.
+/// Generates transaction responses.
 fn answer() -> impl Strategy<Value = Message> {
     let with_status = || (outcome(), global_status());
     prop_oneof![
@@ -243,14 +243,14 @@ fn forms_that_are_not_spoken_are_named() {
     };
     assert_eq!(
         refused(4, 0),
-        "serializer 0x04 (kryo) is not spoken here: set the client's transport.serialization to seata, protobuf or hessian"
+        "serializer 0x04 (kryo) is not supported; set the client's transport.serialization to seata, protobuf or hessian"
     );
     assert!(refused(0x32, 0).starts_with("serializer 0x32 (jackson) is not"));
     assert!(refused(0x64, 0).starts_with("serializer 0x64 (fastjson2) is not"));
     assert!(refused(0x77, 0).starts_with("serializer 0x77 is not"));
     assert_eq!(
         refused(1, 4),
-        "compressor 4 (bzip2) is not spoken here: set the client's transport.compressor to none, gzip, lz4, deflater or zstd"
+        "compressor 4 (bzip2) is not supported; set the client's transport.compressor to none, gzip, lz4, deflater or zstd"
     );
     assert!(refused(1, 2).starts_with("compressor 2 (zip) is not"));
     assert!(refused(1, 3).starts_with("compressor 3 (7z) is not"));
@@ -290,19 +290,19 @@ fn what_is_no_message_says_why() {
     let why = |form, bytes: &[u8]| body::decode(form, bytes).unwrap_err().to_string();
     assert_eq!(
         why(hessian, b"N"),
-        "body in hessian: byte 0:  is no message here"
+        "body in hessian: byte 0: unknown or misplaced message: "
     );
     assert_eq!(
         why(hessian, b"C\x10java.lang.Object\x90`"),
-        "body in hessian: byte 0: java.lang.Object is no message here"
+        "body in hessian: byte 0: unknown or misplaced message: java.lang.Object"
     );
     assert_eq!(
         why(protobuf, b"\0\0\0\x09ab"),
-        "body in protobuf: byte 0: a name of 9 bytes is announced, 2 are left"
+        "body in protobuf: byte 0: message name truncated: 9 bytes needed, 2 left"
     );
     assert_eq!(
         why(protobuf, b"\0\0\0\x02ab"),
-        "body in protobuf: \"ab\" is no message here"
+        "body in protobuf: unknown or misplaced message \"ab\""
     );
     // A merged message in a merged message.
     for codec in CODECS {
@@ -317,7 +317,7 @@ fn what_is_no_message_says_why() {
     }
 }
 
-/// A message of Java objects may take a single byte, and a hundred times as much in memory.
+/// A Hessian message can take one byte on the wire but a hundred in memory.
 #[test]
 fn too_many_in_one_are_refused() {
     let messages = vec![Message::BranchReportResult(Outcome::SUCCESS); 100_001];
@@ -328,7 +328,7 @@ fn too_many_in_one_are_refused() {
         };
         let bytes = written(speech, &Message::MergeResult(messages.clone()));
         let why = body::decode(speech.form(), &bytes).unwrap_err().to_string();
-        assert!(why.contains("messages in one"), "{why}");
+        assert!(why.contains("a merged message has"), "{why}");
         let bytes = written(speech, &Message::MergeResult(messages[1..].to_vec()));
         assert!(body::decode(speech.form(), &bytes).is_ok(), "{codec:?}");
     }

@@ -1,4 +1,4 @@
-//! What the Java client 2.6.0 and the real server 2.0.0 said to each other.
+//! Tests with frames recorded between the Java client 2.6.0 and Seata server 2.0.0.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::path::Path;
@@ -9,7 +9,7 @@ use diwan_seata::fuzz::fuzz_frames;
 use diwan_seata::{BranchStatus, GlobalStatus, Message};
 use proptest::prelude::*;
 
-/// Every frame of every file.
+/// Returns all frames of all recordings.
 fn frames() -> Vec<Vec<u8>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frames");
     let mut frames = Vec::new();
@@ -104,7 +104,7 @@ fn every_cut_frame_is_incomplete_and_every_cut_body_is_refused_or_read() {
         }
         let body = &frame[16..];
         for length in 0..body.len() {
-            // Some fields are optional at the end.
+            // Some trailing fields are optional, so a truncated body may still be valid.
             if let Err(error) = binary::decode(&body[..length]) {
                 assert!(matches!(error.problem, BodyError::Short { .. }), "{error}");
                 assert!(error.offset <= length);
@@ -154,17 +154,23 @@ fn what_is_no_message_says_where() {
             .unwrap_err()
             .to_string()
     };
-    assert_eq!(problem("0000"), "byte 0: no message has the type 0 here");
+    assert_eq!(
+        problem("0000"),
+        "byte 0: unknown or misplaced message type 0"
+    );
     assert_eq!(problem("0007ffff"), "byte 4: negative length -1");
-    assert_eq!(problem("00070001ff0000"), "byte 4: a text is not UTF-8");
+    assert_eq!(
+        problem("00070001ff0000"),
+        "byte 4: a string is not valid UTF-8"
+    );
     assert_eq!(
         problem("000801001f"),
-        "byte 4: 31 is no status of a transaction"
+        "byte 4: 31 is not a valid global transaction status"
     );
-    // A merged message in a merged message, and one that claims more than is there.
+    // A nested merged message, and one whose count exceeds its content.
     assert_eq!(
         problem("003b000000000001003b"),
-        "byte 8: no message has the type 59 here"
+        "byte 8: unknown or misplaced message type 59"
     );
     assert!(problem("003b00000000ffff").contains("more bytes"));
 }

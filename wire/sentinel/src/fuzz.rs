@@ -1,8 +1,8 @@
-//! What the fuzz targets run.
+//! Fuzz target of this crate.
 
 use crate::{Body, argument_text, read, read_reply};
 
-/// Reads questions until there are none, and an answer.
+/// Decodes the input as a response and as a sequence of requests.
 pub fn fuzz_tokens(mut data: &[u8]) {
     let _ = read_reply(data);
     let _ = data.get(2..).and_then(read_reply);
@@ -16,7 +16,7 @@ pub fn fuzz_tokens(mut data: &[u8]) {
     }
 }
 
-/// What to begin with.
+/// Returns the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
     let ping = b"\0\x14\0\0\0\x07\0\0\0\0\x0bdiwan-check".to_vec();
     let flow = b"\0\x12\0\0\0\x01\x01\0\0\0\0\0\0\x23\x29\0\0\0\x01\x01".to_vec();

@@ -1,63 +1,69 @@
-//! The frames of Sentinel's token server (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-common-default/.../codec` and
-//! `.../sentinel-cluster-server-default/.../codec`). All numbers are big endian; a frame's length does not count itself.
+//! The wire protocol of Sentinel's token server
+//! (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-common-default/.../codec` and `.../sentinel-cluster-server-default/.../codec`).
+//!
+//! All numbers are big-endian. A frame's length field excludes itself.
 
 pub mod fuzz;
 
-/// The longest frame that the original takes.
+/// Maximum frame length, the same as in Sentinel.
 pub const FRAME_MAX: usize = 1_024;
 const HEAD: usize = 5;
 
-/// What a client asks.
+/// A request from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Its answer has the same.
+    /// Request ID, which the response echoes.
     pub id: i32,
-    /// What kind of request it is, as the answer repeats it.
+    /// Request type code, which the response echoes.
     pub kind: u8,
-    /// What it says.
+    /// Content of the request.
     pub body: Body<'a>,
 }
 
-/// What a request says.
+/// Content of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
-    /// A client is there.
+    /// A ping, which also registers the client in a namespace.
     Ping {
-        /// Its application.
+        /// The client's namespace, usually its application name.
         namespace: &'a str,
     },
-    /// May calls begin?
+    /// A request for tokens of a flow rule.
     Flow {
-        /// The rule.
+        /// ID of the rule.
         flow_id: i64,
-        /// How many.
+        /// Number of tokens requested.
         count: i32,
-        /// It would wait.
+        /// Whether the request is prioritized, meaning that the client can wait for tokens.
         has_priority: bool,
     },
-    /// May calls with these arguments begin?
+    /// A request for tokens of a parameter flow rule.
     Param {
-        /// The rule.
+        /// ID of the rule.
         flow_id: i64,
-        /// How many.
+        /// Number of tokens requested.
         count: i32,
-        /// Each argument as it stands in the frame: its type, then its value. Equal arguments are equal bytes.
+        /// Each argument in wire format: a type byte and the value. Equal arguments have equal
+        /// bytes.
         values: Vec<&'a [u8]>,
     },
-    /// Nobody knows what.
+    /// A request of an unknown type.
     Unknown,
-    /// It is cut short, or lies about its lengths.
+    /// A request that is truncated or has invalid lengths.
     Malformed,
 }
 
-/// The stream means nothing any more.
+/// Error for an invalid frame length. The rest of the stream cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a frame of {0} bytes")]
+#[error("invalid frame length {0}")]
 pub struct LengthError(pub usize);
 
-/// Reads the first frame, and tells how long it is with its length; nothing if it is not complete.
+/// Decodes the first frame, and returns it with its size including the length field. Returns `None`
+/// if the frame is incomplete.
+///
 /// # Errors
-/// Its length cannot be.
+///
+/// Returns an error if the frame length is out of range.
 pub fn read(bytes: &[u8]) -> Result<Option<(Request<'_>, usize)>, LengthError> {
     let Some((length, rest)) = bytes.split_first_chunk::<2>() else {
         return Ok(None);
@@ -109,7 +115,7 @@ fn param(mut frame: &[u8]) -> Option<Body<'_>> {
     let flow_id = i64::from_be_bytes(take(&mut frame)?);
     let count = i32::from_be_bytes(take(&mut frame)?);
     let number = length(&mut frame)?;
-    // Each has two bytes at least: nothing is set aside for a number that lies.
+    // Each value takes at least two bytes, which bounds the allocation for an untrusted count.
     let mut values = Vec::with_capacity(number.min(frame.len() / 2));
     for _ in 0..number {
         let length = 1 + match *frame.first()? {
@@ -130,7 +136,8 @@ fn param(mut frame: &[u8]) -> Option<Body<'_>> {
     })
 }
 
-/// An argument as it stands in a frame, for a rule that names it by its text and Java class.
+/// Encodes an argument in wire format, from the string and the Java class by which a rule specifies
+/// it.
 pub fn argument(text: &str, class: &str) -> Option<Vec<u8>> {
     let typed = |kind: u8, value: &[u8]| Some([&[kind], value].concat());
     match class {
@@ -148,7 +155,7 @@ pub fn argument(text: &str, class: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// An argument for people.
+/// Formats an encoded argument for display.
 pub fn argument_text(argument: &[u8]) -> String {
     let (kind, mut value) = argument.split_first().unwrap_or((&255, &[]));
     let text = match kind {
@@ -167,30 +174,30 @@ pub fn argument_text(argument: &[u8]) -> String {
     text.unwrap_or_else(|| "?".into())
 }
 
-/// What comes of a question for tokens (`alibaba/Sentinel:sentinel-core/.../cluster/TokenResultStatus.java`).
+/// Result of a token request (`alibaba/Sentinel:sentinel-core/.../cluster/TokenResultStatus.java`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Status {
-    /// There are too many questions of this application.
+    /// The namespace has sent too many token requests.
     TooMany = -2,
-    /// The question means nothing.
+    /// The request is invalid.
     BadRequest = -4,
-    /// Nobody can say: the client decides by itself.
+    /// The server cannot decide, so the client falls back to a local check.
     Fail = -1,
-    /// They may begin.
+    /// The tokens are granted.
     Ok = 0,
-    /// They may not.
+    /// The request is blocked.
     Blocked = 1,
-    /// They may, in a while.
+    /// The tokens are granted after a wait.
     Wait = 2,
-    /// There is no such rule.
+    /// The rule does not exist.
     NoRule = 3,
 }
 
-/// A client says that it is there, and of which application.
+/// Appends a client's ping, which announces its namespace.
 pub fn write_ping(out: &mut Vec<u8>, id: i32, namespace: &str) {
     let namespace = namespace.as_bytes();
-    // It has to fit into a frame.
+    // Truncate the namespace to fit into a frame.
     let namespace = &namespace[..namespace.len().min(FRAME_MAX - HEAD - 4)];
     out.extend(((HEAD + 4 + namespace.len()) as u16).to_be_bytes());
     out.extend(id.to_be_bytes());
@@ -199,7 +206,7 @@ pub fn write_ping(out: &mut Vec<u8>, id: i32, namespace: &str) {
     out.extend(namespace);
 }
 
-/// A client asks for tokens of a rule.
+/// Appends a client's request for tokens of a flow rule.
 pub fn write_flow(out: &mut Vec<u8>, id: i32, flow_id: i64, count: u32) {
     out.extend(18_u16.to_be_bytes());
     out.extend(id.to_be_bytes());
@@ -209,16 +216,16 @@ pub fn write_flow(out: &mut Vec<u8>, id: i32, flow_id: i64, count: u32) {
     out.push(0);
 }
 
-/// What a client is answered.
+/// A response to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The question's number.
+    /// ID of the request.
     pub id: i32,
-    /// What came of it.
+    /// Result of the request.
     pub status: Status,
 }
 
-/// Reads an answer, without its length; nothing if it is none.
+/// Decodes a response without its length field. Returns `None` if it is truncated.
 pub fn read_reply(mut frame: &[u8]) -> Option<Reply> {
     let id = i32::from_be_bytes(take(&mut frame)?);
     let [_, status] = take(&mut frame)?;
@@ -234,13 +241,13 @@ pub fn read_reply(mut frame: &[u8]) -> Option<Reply> {
     Some(Reply { id, status })
 }
 
-/// Answers a ping.
+/// Appends the response to a ping.
 pub fn write_pong(out: &mut Vec<u8>, id: i32, clients: i32) {
     head(out, 10, id, 0, Status::Ok);
     out.extend(clients.to_be_bytes());
 }
 
-/// Answers a question for tokens.
+/// Appends the response to a token request.
 pub fn write_answer(
     out: &mut Vec<u8>,
     (id, kind): (i32, u8),

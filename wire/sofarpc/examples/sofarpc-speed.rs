@@ -1,6 +1,7 @@
-//! How long the head of a request takes, up to its arguments: nanoseconds a request, one thread, best of 15 rounds.
+//! Benchmark of decoding a request's head and one string argument. Reports nanoseconds per request
+//! on one thread, as the best of 15 rounds.
 
-#![expect(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
+#![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -15,13 +16,13 @@ const ROUNDS: usize = 15;
 const ECHO_FRAME: &[u8] = include_bytes!("../../../bench/frames/bolt-echo100.bin");
 
 fn main() {
-    // How often, a round: few under callgrind.
+    // Iterations per round. Pass a small number under callgrind.
     let times: usize = std::env::args()
         .nth(1)
         .and_then(|times| times.parse().ok())
         .unwrap_or(50_000);
     let Ok(Decoded::Frame { frame, .. }) = decode(ECHO_FRAME, 1 << 20) else {
-        panic!("the recording is no frame");
+        panic!("the recording is not a complete frame");
     };
     let round = || {
         let start = Instant::now();

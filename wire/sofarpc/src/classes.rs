@@ -1,4 +1,5 @@
-//! The two classes of the protocol, with their fields in the order of Java's client and server 5.13.2.
+//! The request and response classes, with their fields in the order used by SOFARPC 5.13.2 for
+//! Java.
 
 use diwan_hessian::{Typed, typed};
 

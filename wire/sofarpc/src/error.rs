@@ -1,33 +1,33 @@
 use diwan_bolt::HeaderError;
 use thiserror::Error;
 
-/// A SOFARPC frame that cannot be understood.
+/// Error from decoding a SOFARPC frame.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum Error {
-    /// The content is broken Hessian, or its types are not the expected ones.
+    /// The content is invalid Hessian or has unexpected types.
     #[error("content: {0}")]
     Hessian(#[from] diwan_hessian::Error),
-    /// The header block is broken.
+    /// The header block is malformed.
     #[error("{0}")]
     Header(#[from] HeaderError),
-    /// A header entry that is needed is not UTF-8.
+    /// A required header entry is not valid UTF-8.
     #[error("header entry {0} is not UTF-8")]
     HeaderValue(&'static str),
-    /// The class of the frame is not the one its kind has.
-    #[error("the frame holds a {found}, not a {expected}")]
+    /// The frame's class name does not match its type.
+    #[error("unexpected frame class {found}; expected {expected}")]
     Class {
         /// Class name in the frame.
         found: String,
-        /// What it should be.
+        /// The expected class name.
         expected: &'static str,
     },
-    /// Something a request cannot do without is missing.
+    /// A required field is missing.
     #[error("the request has no {0}")]
     Missing(&'static str),
-    /// A codec that is not spoken here.
-    #[error("codec {0} is not supported here")]
+    /// The codec is not supported.
+    #[error("codec {0} is not supported")]
     Codec(u8),
-    /// The content of a codec other than Hessian is broken.
+    /// The content is malformed in a codec other than Hessian.
     #[error("content: {0}")]
     Content(String),
 }

@@ -1,4 +1,5 @@
-//! Fuzz targets of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz targets of this crate. The test suite runs them on seed inputs, and cargo-fuzz runs them
+//! from `fuzz/`.
 
 use diwan_bolt::{Decoded, decode};
 use diwan_hessian::{Decoder, Limits};
@@ -10,7 +11,7 @@ const LIMITS: Limits = Limits {
     elements_max: 100_000,
 };
 
-/// Any frame read as a request or a response, whichever it says it is: nothing panics.
+/// Decodes a frame as a request and as a response, and checks that nothing panics.
 pub fn fuzz_messages(data: &[u8]) {
     let Ok(Decoded::Frame { frame, .. }) = decode(data, 1 << 20) else {
         return;

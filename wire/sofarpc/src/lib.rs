@@ -1,8 +1,8 @@
-//! SOFARPC over Bolt: what a request and a response hold, for every codec. Pure functions over bytes.
+//! SOFARPC requests and responses inside Bolt frames, for every codec and without I/O.
 //!
-//! [`Request::read`] yields the names a server dispatches by and leaves a decoder at the arguments;
-//! [`write_request`] and the `write_*` functions make frames; [`read_response`] tells a value from an exception from
-//! a framework error, as the original separates them.
+//! Start at [`Request::read`], which returns the service and method names and leaves a decoder at
+//! the arguments. [`write_request`] and the other `write_*` functions encode frames.
+//! [`read_response`] distinguishes return values, exceptions and framework errors, as SOFARPC does.
 
 mod classes;
 mod error;

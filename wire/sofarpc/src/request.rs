@@ -8,29 +8,36 @@ use crate::classes::request_class;
 use crate::names::{self, codec};
 use crate::{Error, Result};
 
-/// A request as a server reads it; borrows from its frame.
+/// A decoded request that borrows from its frame.
 pub struct Request<'a> {
-    /// Unique name of the service; the header's overrides the body's.
+    /// Unique name of the service. The name in the header overrides the one in the body.
     pub service: Cow<'a, str>,
     /// Method name.
     pub method: Cow<'a, str>,
-    /// What is left of the caller's time in milliseconds, where it says so.
+    /// The caller's remaining time in milliseconds, if it sent one.
     pub deadline_remain_ms: Option<i64>,
     /// The header block.
     pub header: HeaderMap<'a>,
-    /// Java signatures of the arguments, one for each; `None` in a codec that does not tell them.
+    /// Java type of each argument, or `None` if the codec does not transmit them.
     pub signatures: Option<Signatures<'a>>,
-    /// What the body says of the caller's trace, if the header says nothing: entries as they would be there. Node's clients send it so
+    /// Trace context from the body, as header entries. Filled only if the header has no trace
+    /// context.
+    ///
+    /// Node.js clients send it in the body
     /// (`sofastack/sofa-bolt-node:lib/codec/hessian/app_type/sofa_request.js`).
     pub trace: Vec<(String, String)>,
 }
 
 impl<'a> Request<'a> {
-    /// Reads a request frame up to its arguments. With Hessian, `decoder` must be one of the frame's content and stands
-    /// at the first argument afterwards; with another codec the content holds nothing but the arguments.
+    /// Decodes a request frame up to its arguments.
+    ///
+    /// With Hessian, `decoder` must read the frame's content, and is left at the first argument.
+    /// With other codecs, the content contains only the arguments.
     ///
     /// # Errors
-    /// When the frame holds something else, the header or the content is broken, or no service or method is named.
+    ///
+    /// Returns an error if the frame is not a request, its header or content is malformed, or it
+    /// names no service or method.
     pub fn read(frame: &Frame<'a>, decoder: &mut Decoder<'a>) -> Result<Self> {
         if frame.class != names::REQUEST_CLASS.as_bytes() {
             return Err(Error::Class {
@@ -42,7 +49,8 @@ impl<'a> Request<'a> {
         if frame.head.codec == codec::HESSIAN2 {
             return Self::read_hessian(frame, head, decoder);
         }
-        // Other codecs have nothing but the arguments in the content; what the body would say is in the header.
+        // With other codecs, the content has only the arguments, and everything else is in the
+        // header.
         Ok(Self {
             service: head.service.ok_or(Error::Missing("service name"))?.into(),
             method: head.method.ok_or(Error::Missing("method name"))?.into(),
@@ -69,7 +77,7 @@ impl<'a> Request<'a> {
             read_signatures(decoder, &mut body.signatures)?;
         } else {
             for index in 0..decoder.field_count(object) {
-                // Clients send the fields in different orders: by name.
+                // Clients order the fields differently, so match them by name.
                 match decoder.field_bytes(object, index) {
                     b"methodName" => body.method = decoder.str()?,
                     b"targetServiceUniqueName" => body.service = decoder.str()?,
@@ -102,14 +110,14 @@ impl<'a> Request<'a> {
 
 type Signatures<'a> = SmallVec<[Cow<'a, str>; 6]>;
 
-/// What the request object says.
+/// Fields decoded from the request object.
 #[derive(Default)]
 struct Body<'a> {
     service: Option<Cow<'a, str>>,
     method: Option<Cow<'a, str>>,
     deadline_remain_ms: Option<i64>,
     signatures: Signatures<'a>,
-    /// Whether the header tells of it.
+    /// Whether the header already contains a trace context.
     has_trace: bool,
     trace: Vec<(String, String)>,
 }
@@ -125,7 +133,7 @@ impl<'a> Body<'a> {
                     self.deadline_remain_ms = Some(decoder.long()?);
                 }
                 Some(names::TRACE_CONTEXT) if !self.has_trace => {
-                    // What is no text there is of no use, and no reason to refuse a call.
+                    // Ignore entries that are not strings, rather than rejecting the call.
                     let trace: Value<'_> = decoder.get()?;
                     let texts = trace
                         .entries()
@@ -143,7 +151,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// The header entries that a server dispatches by.
+/// The header entries that a server needs for dispatching.
 struct Head<'a> {
     service: Option<&'a str>,
     method: Option<&'a str>,
@@ -156,7 +164,8 @@ impl<'a> Head<'a> {
         let (mut service, mut target_service, mut method, mut deadline_remain_ms) =
             (None, None, None, None);
         let mut has_trace = false;
-        // Bytes: most entries are of no interest here, and text costs a check of every one.
+        // Compare raw bytes. Most entries are irrelevant here, and strings would need UTF-8
+        // validation.
         for entry in HeaderMap::new(block).raw() {
             let (key, value) = entry?;
             if key == names::SERVICE.as_bytes() {
@@ -171,7 +180,7 @@ impl<'a> Head<'a> {
                 has_trace |= key.starts_with(names::TRACE_CONTEXT.as_bytes());
             }
         }
-        // A mesh rewrites `service`; a blank one does not count.
+        // `service` takes precedence, because a mesh may rewrite it. A blank name is ignored.
         let service = service
             .or(target_service)
             .map(|name| text(name, names::SERVICE))

@@ -5,29 +5,33 @@ use crate::classes::response_class;
 use crate::names::{self, codec};
 use crate::{Error, Result};
 
-/// What a response frame says.
+/// The result of a call, as decoded from a response frame.
 #[derive(Debug, PartialEq)]
 pub enum CallResult<T, X> {
-    /// The method returned.
+    /// The method's return value.
     Value(T),
-    /// The method threw an exception of its service.
+    /// An exception thrown by the service's method.
     Exception(X),
-    /// The framework of the server could not call the method: no such service, no such method, stopped.
+    /// The server's framework could not call the method, for example because the service or method
+    /// does not exist or the server is stopping.
     Error(String),
-    /// The transport of the server failed the request, with a status and perhaps a reason.
+    /// The server's transport layer failed the request.
     Failure {
         /// Status code, usually one of [`Status`].
         status: u16,
-        /// What the server says of it.
+        /// The server's error message, if any.
         message: Option<String>,
     },
 }
 
-/// Reads a response: `value` reads what the method returned, `exception` what it threw. `other` reads either from
-/// the content of a codec that is not Hessian; it is given the content.
+/// Decodes a response.
+///
+/// With Hessian, `value` decodes the return value and `exception` a thrown exception. With other
+/// codecs, `other` receives the frame's content.
 ///
 /// # Errors
-/// When the content is broken or one of the closures fails.
+///
+/// Returns an error if the content is malformed or a closure fails.
 pub fn read_response<'a, T, X>(
     frame: &Frame<'a>,
     limits: Limits,
@@ -37,7 +41,7 @@ pub fn read_response<'a, T, X>(
 ) -> Result<CallResult<T, X>> {
     let status = match frame.head.kind {
         Kind::Response { status } => status,
-        _ => return Err(Error::Missing("status: it is a request")),
+        _ => return Err(Error::Missing("response status")),
     };
     let is_failure =
         status != Status::Success.code() || frame.class == names::SERVER_EXCEPTION_CLASS.as_bytes();
@@ -50,7 +54,7 @@ pub fn read_response<'a, T, X>(
     let header = HeaderMap::new(frame.header);
     let is_exception = header.get(names::RESPONSE_ERROR) == Some("true");
     if frame.head.codec != codec::HESSIAN2 {
-        // These codecs have one string for both kinds of error.
+        // These codecs report both exceptions and framework errors as a plain string.
         return if is_exception {
             Ok(CallResult::Error(
                 String::from_utf8_lossy(frame.content).into_owned(),
@@ -98,7 +102,8 @@ pub fn read_response<'a, T, X>(
     }
 }
 
-/// The reason in the `RpcServerException` of a failure; whatever else stands there is no reason to fail again.
+/// Returns the message of a failure's `RpcServerException`, or `None` if the content cannot be
+/// decoded.
 fn failure_message(frame: &Frame<'_>, limits: Limits) -> Option<String> {
     if frame.content.is_empty() {
         return None;

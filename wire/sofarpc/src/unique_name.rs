@@ -1,4 +1,4 @@
-/// The name a service is found by: `interface:version[:uniqueId]`
+/// Returns a service's unique name, `interface:version[:uniqueId]`
 /// (`sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/config/ConfigUniqueNameGenerator.java`).
 /// An empty version means the default, 1.0.
 pub fn unique_name(interface: &str, version: &str, unique_id: &str) -> String {

@@ -4,28 +4,32 @@ use diwan_hessian::{Dialect, Encode, Encoder, Throwable};
 use crate::classes::{request_class, response_class};
 use crate::names;
 
-/// What a request says besides its arguments.
+/// The fields of a request other than its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestHead<'a> {
     /// Unique name of the service.
     pub service: &'a str,
     /// Method name.
     pub method: &'a str,
-    /// Application called.
+    /// Name of the called application.
     pub target_app: Option<&'a str>,
-    /// `sync`, `oneway`, `callback` or `future`.
+    /// Invocation type: `sync`, `oneway`, `callback` or `future`.
     pub invoke_type: &'a str,
-    /// What is left of the caller's time, for the server to pass on.
+    /// The caller's remaining time in milliseconds, which the server propagates to its own calls.
     pub deadline_remain_ms: Option<i32>,
-    /// Further header entries: trace context, baggage, [`names::APP`]. Written as they are.
+    /// Additional header entries, such as trace context, baggage and [`names::APP`]. They are
+    /// written unchanged.
     pub entries: &'a [(String, String)],
 }
 
-/// Appends a request frame. With Hessian, `arguments` continues the stream of the request object and `signatures`
-/// tells the Java types; with another codec, `content` is the content.
+/// Appends a request frame.
+///
+/// With Hessian, `arguments` encodes the arguments after the request object, and `signatures` lists
+/// their Java types. With other codecs, `content` is the frame's content.
 ///
 /// # Errors
-/// When a part is too long for a frame.
+///
+/// Returns an error if a part is too long for a frame.
 pub fn write_request<'s>(
     out: &mut Vec<u8>,
     frame: Head,
@@ -45,7 +49,7 @@ pub fn write_request<'s>(
         write_entry(out, "protocol", "bolt");
         write_entry(out, "type", head.invoke_type);
         if let (Some(_), Some(remain)) = (content, head.deadline_remain_ms) {
-            // There is no other place for it.
+            // Without a Hessian request object, the deadline can only go in the header.
             write_entry(out, names::DEADLINE_REMAIN_MS, &remain.to_string());
         }
         for (key, value) in head.entries {
@@ -74,7 +78,7 @@ pub fn write_request<'s>(
     encoder.str("type");
     encoder.str(head.invoke_type);
     if let Some(remain) = head.deadline_remain_ms {
-        // The Java server reads it as an Integer and from here only.
+        // The Java server reads the deadline only from the properties, as an `Integer`.
         encoder.str(names::DEADLINE_REMAIN_MS);
         encoder.int(remain);
     }
@@ -91,7 +95,7 @@ pub fn write_request<'s>(
     writer.finish()
 }
 
-/// Header entries `PREFIX.KEY` as the map PREFIX of the request's properties.
+/// Writes the header entries named `PREFIX.KEY` as a nested map `PREFIX` in the request properties.
 fn write_nested(encoder: &mut Encoder<'_>, prefix: &str, entries: &[(String, String)]) {
     let nested = || {
         entries
@@ -110,7 +114,8 @@ fn write_nested(encoder: &mut Encoder<'_>, prefix: &str, entries: &[(String, Str
     encoder.map_end();
 }
 
-/// Header and content of a response that returns `value`. `entries` go with it: baggage.
+/// Writes the header and content of a response that returns `value`. `entries` is the response's
+/// baggage.
 pub fn write_value(writer: &mut FrameWriter<'_>, value: &dyn Encode, entries: &[(String, String)]) {
     write_entries(writer, entries);
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
@@ -126,7 +131,7 @@ pub fn write_value(writer: &mut FrameWriter<'_>, value: &dyn Encode, entries: &[
     encoder.map_end();
 }
 
-/// Header entries of a response.
+/// Writes the header entries of a response.
 pub fn write_entries(writer: &mut FrameWriter<'_>, entries: &[(String, String)]) {
     writer.header(|out| {
         for (key, value) in entries {
@@ -142,8 +147,10 @@ fn write_properties(encoder: &mut Encoder<'_>, entries: &[(String, String)]) {
     }
 }
 
-/// Header and content of a response that throws `exception`. A Java client tells it from a value by its class alone;
-/// other readers by the header. `entries` go with it, as with a value.
+/// Writes the header and content of a response that throws `exception`. `entries` is the response's
+/// baggage.
+///
+/// A Java client recognises an exception by its class alone. Other clients rely on the header.
 pub fn write_exception(
     writer: &mut FrameWriter<'_>,
     exception: &dyn Encode,
@@ -159,7 +166,8 @@ pub fn write_exception(
     write_error_property(&mut encoder, entries);
 }
 
-/// Header and content of a response in which the framework says that it could not call the method.
+/// Writes the header and content of a framework error, which means that the method could not be
+/// called.
 pub fn write_error(writer: &mut FrameWriter<'_>, message: &str) {
     writer.header(|out| write_entry(out, names::RESPONSE_ERROR, "true"));
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
@@ -178,13 +186,14 @@ fn write_error_property(encoder: &mut Encoder<'_>, entries: &[(String, String)])
     encoder.map_end();
 }
 
-/// Header and content of an error in a codec other than Hessian: the message is the content.
+/// Writes an error response for a codec other than Hessian. The message is the whole content.
 pub fn write_message(writer: &mut FrameWriter<'_>, message: &str) {
     writer.header(|out| write_entry(out, names::RESPONSE_ERROR, "true"));
     writer.content().extend_from_slice(message.as_bytes());
 }
 
-/// Content of a failure of the transport: an `RpcServerException`. Whatever codec was asked for, it is Hessian.
+/// Writes the content of a transport failure, an `RpcServerException`. It is always Hessian,
+/// regardless of the request's codec.
 pub fn write_failure(writer: &mut FrameWriter<'_>, message: &str) {
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
     Throwable::new(names::SERVER_EXCEPTION_CLASS, message).encode(&mut encoder);

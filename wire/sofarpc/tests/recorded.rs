@@ -1,5 +1,5 @@
-//! Frames that the originals sent each other, as recorded in `interop/frames`: all are understood, and no truncation or
-//! mutation of one does any harm.
+//! Tests with frames recorded between SOFARPC implementations in `interop/frames`. All must decode,
+//! and no truncation or mutation may cause a panic.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::Path;
@@ -11,7 +11,8 @@ use diwan_sofarpc::{
 };
 use proptest::prelude::*;
 
-/// Every frame of a folder with the name of its file; `>` is a request, `<` an answer.
+/// Returns every frame in a directory with the name of its file. In the files, `>` marks a request
+/// and `<` a response.
 fn recorded(folder: &str) -> Vec<(String, Vec<u8>)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../interop/frames")
@@ -168,7 +169,7 @@ fn a_request_is_read_as_it_was_written() {
         assert_eq!(request.header.get("rpc_req_baggage.user"), Some("ann"));
         match request.signatures {
             Some(signatures) => {
-                // Java's servers find their caller there only.
+                // Java servers read the caller's name only from the request properties.
                 let object: Value<'_> = Decoder::new(frame.content).get().unwrap();
                 let properties = object.get("requestProps").unwrap();
                 let app = properties
@@ -183,7 +184,7 @@ fn a_request_is_read_as_it_was_written() {
     }
 }
 
-/// As npm's sofa-rpc-node sends it.
+/// npm's sofa-rpc-node sends the trace context in the body.
 #[test]
 fn the_trace_of_a_body_counts_if_the_header_has_none() {
     let trace = Value::map(

@@ -10,7 +10,7 @@ use rawzip::{
     CompressionMethod, ZipArchive, ZipArchiveEntryWayfinder, ZipArchiveWriter, ZipSliceArchive,
 };
 
-/// The limit of the zip format without its 64-bit extension.
+/// Maximum number of entries in a zip file without the ZIP64 extension.
 const ENTRIES_MAX: usize = 65_535;
 
 /// A zip file cannot be read.

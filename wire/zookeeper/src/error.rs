@@ -2,60 +2,61 @@ use std::fmt;
 
 use thiserror::Error;
 
-/// Why bytes are no packet. Offsets count from the beginning of the packet, behind its length.
+/// Error from decoding a packet. Offsets are relative to the start of the packet, after its length
+/// field.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The bytes end too soon.
+    /// The packet is truncated.
     #[error("{needed} bytes are needed at byte {offset}, {left} are left")]
     Truncated {
-        /// Where.
+        /// Byte offset of the truncated field.
         offset: usize,
-        /// So many for what stands there.
+        /// Number of bytes that the field needs.
         needed: usize,
-        /// So many are there.
+        /// Number of bytes left.
         left: usize,
     },
-    /// A length that is negative or above what is allowed.
-    #[error("the length {length} at byte {offset} is not within 0 and {limit}")]
+    /// A length is negative or exceeds its limit.
+    #[error("the length {length} at byte {offset} is not between 0 and {limit}")]
     Length {
-        /// Where.
+        /// Byte offset of the length.
         offset: usize,
-        /// What stands there.
+        /// The invalid length.
         length: i32,
-        /// The most that is taken.
+        /// Maximum allowed length.
         limit: usize,
     },
     /// A boolean that is neither 0 nor 1.
-    #[error("byte {offset} is {value}, neither false nor true")]
+    #[error("invalid boolean {value} at byte {offset}")]
     Bool {
-        /// Where.
+        /// Byte offset of the boolean.
         offset: usize,
-        /// What stands there.
+        /// The invalid byte.
         value: u8,
     },
-    /// A text that is not in UTF-8.
-    #[error("the text at byte {offset} is not UTF-8")]
+    /// A string is not valid UTF-8.
+    #[error("the string at byte {offset} is not valid UTF-8")]
     Text {
-        /// Where the text begins.
+        /// Byte offset of the string.
         offset: usize,
     },
-    /// A request of a kind that is not known here.
-    #[error("the operation {code} is not known")]
+    /// The request's operation is not supported.
+    #[error("unsupported operation {code}")]
     Operation {
-        /// Its number.
+        /// The operation code.
         code: i32,
     },
-    /// More bytes than the record has.
-    #[error("{left} bytes too many from byte {offset} on")]
+    /// The packet continues after the end of its record.
+    #[error("{left} trailing bytes at byte {offset}")]
     Trailing {
-        /// Where the record ends.
+        /// Byte offset of the end of the record.
         offset: usize,
-        /// How many are left.
+        /// Number of trailing bytes.
         left: usize,
     },
 }
 
-/// What a server answers instead of a result; zero is success (`KeeperException.Code`).
+/// A ZooKeeper error code (`KeeperException.Code`). Zero means success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ErrorCode(pub i32);
 
@@ -79,23 +80,23 @@ codes! {
     OK = 0, "ok";
     /// The server does not know the operation.
     UNIMPLEMENTED = -6, "not implemented";
-    /// A path or a flag is not acceptable.
+    /// A path or a flag is invalid.
     BAD_ARGUMENTS = -8, "bad arguments";
-    /// There is no such node, or the parent of a new one is missing.
+    /// The node does not exist, or the parent of a new node is missing.
     NO_NODE = -101, "no such node";
-    /// The session may not do that.
+    /// The session lacks permission for the operation.
     NO_AUTH = -102, "not permitted";
-    /// A node that lives with its session can have no children.
+    /// An ephemeral node cannot have children.
     NO_CHILDREN_FOR_EPHEMERALS = -108, "the parent is ephemeral";
-    /// There is such a node already.
+    /// The node already exists.
     NODE_EXISTS = -110, "the node exists";
     /// A node with children cannot be deleted.
     NOT_EMPTY = -111, "the node has children";
-    /// The server has forgotten the session.
+    /// The session has expired.
     SESSION_EXPIRED = -112, "the session has expired";
-    /// The access list of a new node is not acceptable.
+    /// The ACL of a new node is invalid.
     INVALID_ACL = -114, "invalid access list";
-    /// The session is at another server.
+    /// The session has moved to another server.
     SESSION_MOVED = -118, "the session has moved";
     /// The server is too busy.
     THROTTLED = -127, "too many requests";

@@ -1,4 +1,5 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
 
 use std::fmt::Debug;
 
@@ -9,7 +10,8 @@ use crate::{
 
 const PACKET_BYTES_MAX: usize = 1 << 20;
 
-/// Whatever is read of bytes, as any of the things they may be, is written in a form that is read again as the same.
+/// Decodes the input as every kind of packet, and checks that whatever decodes survives a round
+/// trip.
 pub fn fuzz_packets(data: &[u8]) {
     let _ = next_packet(data, PACKET_BYTES_MAX);
     again::<ConnectRequest>(data);
@@ -46,7 +48,7 @@ fn again<T: Record + PartialEq + Debug>(data: &[u8]) {
     }
 }
 
-/// One packet of each kind, to begin with.
+/// Returns the seed corpus: one packet of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let path = "/sofa-rpc/com.x.Hello/providers".to_owned();
     let about = PathRequest {

@@ -1,27 +1,32 @@
-//! Jute's binary form (apache/zookeeper:zookeeper-jute/src/main/java/org/apache/jute/BinaryInputArchive.java): big-endian
-//! numbers; texts, buffers and vectors behind their length, where -1 stands for null, which is read as empty.
+//! Jute's binary encoding
+//! (apache/zookeeper:zookeeper-jute/src/main/java/org/apache/jute/BinaryInputArchive.java).
+//!
+//! Numbers are big-endian. Strings, buffers and vectors have a length prefix. A length of -1 means
+//! null, which is decoded as empty.
 
 use crate::DecodeError;
 
-/// Longer vectors are refused.
+/// Maximum number of elements in a vector.
 pub const ELEMENTS_MAX: usize = 200_000;
 
-/// What stands at a place of a packet.
+/// A type with a Jute encoding.
 pub trait Record: Sized {
-    /// Appends it.
+    /// Appends the encoded value.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Reads it from where the reader is.
+    /// Decodes a value at the reader's position.
     ///
     /// # Errors
-    /// The bytes are something else.
+    ///
+    /// Returns an error if the bytes are malformed.
     #[doc(hidden)]
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 
-    /// Reads it from all of the bytes.
+    /// Decodes a value that fills `bytes`.
     ///
     /// # Errors
-    /// The bytes are something else, or more.
+    ///
+    /// Returns an error if the bytes are malformed or continue after the value.
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let record = Self::read(&mut reader)?;
@@ -30,7 +35,7 @@ pub trait Record: Sized {
     }
 }
 
-/// A place in a packet.
+/// Sequential reader of a packet.
 #[doc(hidden)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -121,7 +126,7 @@ impl Record for bool {
     }
 }
 
-/// Bytes of any meaning.
+/// An opaque byte buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buffer(pub Vec<u8>);
 
@@ -158,7 +163,7 @@ impl<T: Record> Record for Vec<T> {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        // Nothing is set aside for elements before they are there: each takes bytes.
+        // Do not preallocate, because the count is untrusted. Each element consumes input.
         let count = reader.length(ELEMENTS_MAX)?;
         (0..count).map(|_| T::read(reader)).collect()
     }
@@ -169,7 +174,7 @@ fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(bytes);
 }
 
-/// No server takes packets that come near to the largest length.
+/// Writes a length. Saturation is harmless, because no server accepts packets near that size.
 fn write_length(length: usize, out: &mut Vec<u8>) {
     i32::try_from(length).unwrap_or(i32::MAX).write(out);
 }

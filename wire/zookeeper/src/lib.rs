@@ -1,11 +1,15 @@
-//! What a ZooKeeper client and its server say to each other, as far as a registry of services needs it: sessions, nodes that
-//! live as long as their session, and watched lists of children. A packet is a length and a record in Jute; the first one each
-//! way is a [`ConnectRequest`] and a [`ConnectResponse`], later ones are [`Request`]s, and [`Incoming`] whose bodies are
-//! [`Response`]s. What they mean is the client's (`diwan-rpc`).
+//! The subset of the ZooKeeper client protocol that service discovery needs: sessions, ephemeral
+//! nodes and watches on lists of children.
 //!
-//! Records and numbers: apache/zookeeper:zookeeper-jute/src/main/resources/zookeeper.jute and
+//! A packet is a length followed by a Jute record. The first packets are a [`ConnectRequest`] and a
+//! [`ConnectResponse`]. After that, the client sends [`Request`]s and receives [`Incoming`]
+//! packets, whose bodies are [`Response`]s. The client logic is in `diwan-rpc`.
+//!
+//! Operations on data and ACLs, transactions, SASL and `setWatches` are not supported. A client
+//! restores its watches by listing the children again after it reconnects.
+//!
+//! Records and codes: apache/zookeeper:zookeeper-jute/src/main/resources/zookeeper.jute and
 //! zookeeper-server/src/main/java/org/apache/zookeeper/{ZooDefs,KeeperException,ClientCnxn}.java.
-//! Data, access lists, transactions, SASL, and setWatches are not here: who lists again after a reconnect watches again.
 
 mod error;
 #[doc(hidden)]

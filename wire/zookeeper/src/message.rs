@@ -22,115 +22,117 @@ macro_rules! records {
 }
 
 records! {
-    /// The first packet of a client: a session is to begin, or to go on.
+    /// A client's first packet, which creates or resumes a session.
     ConnectRequest {
-        /// 0.
+        /// Protocol version, always 0.
         protocol_version: i32,
-        /// The newest change that the client has seen. A server that knows less closes the connection.
+        /// Latest transaction ID that the client has seen. A server that lags behind it closes the
+        /// connection.
         last_zxid_seen: i64,
-        /// How long the session is to live without a connection, in milliseconds; the server has bounds for it.
+        /// Requested session timeout, in milliseconds. The server clamps it to its own limits.
         timeout_ms: i32,
-        /// 0 for a new session.
+        /// ID of the session to resume, or 0 for a new session.
         session_id: i64,
-        /// As the server gave it; 16 zeros for a new session.
+        /// Session password from the server, or 16 zero bytes for a new session.
         password: Buffer,
-        /// Whether a server will do that can only be read from.
+        /// Whether the client accepts a read-only server.
         read_only: bool,
     }
 
-    /// What a node is made of.
+    /// Request to create a node.
     CreateRequest {
-        /// Its path.
+        /// Path of the node.
         path: String,
-        /// What is in it.
+        /// Data of the node.
         data: Buffer,
-        /// Who may do what with it.
+        /// Access control list of the node.
         acl: Vec<Acl>,
-        /// 0, or [`EPHEMERAL`](Self::EPHEMERAL).
+        /// Creation flags: 0 or [`EPHEMERAL`](Self::EPHEMERAL).
         flags: i32,
     }
 
-    /// Who may do what.
+    /// An entry of an access control list.
     Acl {
-        /// Bits: read 1, write 2, create 4, delete 8, admin 16.
+        /// Permission bits: read 1, write 2, create 4, delete 8, admin 16.
         permissions: i32,
-        /// `world`, `digest`, `ip`.
+        /// Authentication scheme, such as `world`, `digest` or `ip`.
         scheme: String,
-        /// Who, in words of the scheme.
+        /// Identity within the scheme.
         id: String,
     }
 
-    /// A node is to go.
+    /// Request to delete a node.
     DeleteRequest {
-        /// Its path.
+        /// Path of the node.
         path: String,
-        /// Of its data; -1 for any.
+        /// Expected data version, or -1 for any version.
         version: i32,
     }
 
-    /// A question about a node.
+    /// Request to read information about a node.
     PathRequest {
-        /// Its path.
+        /// Path of the node.
         path: String,
-        /// The next change is to be told, once, on this connection.
+        /// Whether to set a one-time watch on this connection.
         watch: bool,
     }
 
-    /// What stands before every answer.
+    /// Header of every response.
     ReplyHeader {
-        /// Of the request; -1 for an event, -2 for a ping.
+        /// ID of the request. It is -1 for a watch event and -2 for a ping.
         xid: i32,
-        /// The newest change that the server knew, unless it is not positive.
+        /// The server's latest transaction ID. Valid only if positive.
         zxid: i64,
         /// An [`ErrorCode`].
         error: i32,
     }
 
-    /// What is known of a node beside its data.
+    /// Metadata of a node.
     Stat {
-        /// The change that made it.
+        /// ID of the transaction that created the node.
         czxid: i64,
-        /// The last change of its data.
+        /// ID of the transaction that last changed the node's data.
         mzxid: i64,
-        /// When it was made, in milliseconds since 1970.
+        /// Creation time, in milliseconds since the Unix epoch.
         ctime_ms: i64,
-        /// When its data changed.
+        /// Time of the last data change, in milliseconds since the Unix epoch.
         mtime_ms: i64,
-        /// Changes of its data.
+        /// Number of changes to the data.
         version: i32,
-        /// Changes of its children.
+        /// Number of changes to the children.
         children_version: i32,
-        /// Changes of its access list.
+        /// Number of changes to the ACL.
         acl_version: i32,
-        /// The session that it lives with; 0 if it stays.
+        /// ID of the session that owns an ephemeral node, or 0 for a persistent node.
         ephemeral_owner: i64,
-        /// Bytes of its data.
+        /// Length of the data in bytes.
         data_length: i32,
-        /// How many children.
+        /// Number of children.
         children: i32,
-        /// The last change of its children.
+        /// ID of the transaction that last changed the children.
         pzxid: i64,
     }
 
-    /// Something that was watched has changed. The watch is used up.
+    /// Notification that a watched node has changed. It consumes the watch.
     WatcherEvent {
-        /// 1 created, 2 deleted, 3 data, 4 children.
+        /// Event type: 1 created, 2 deleted, 3 data changed, 4 children changed.
         kind: i32,
-        /// 3: connected.
+        /// Connection state. 3 means connected.
         state: i32,
-        /// Of the node.
+        /// Path of the node.
         path: String,
     }
 
 }
 
 impl CreateRequest {
-    /// The node goes with its session.
+    /// Flag for a node that is deleted when its session ends.
     pub const EPHEMERAL: i32 = 1;
 }
 
 impl Acl {
-    /// Everybody may do everything: what SOFARPC sets without credentials (`ZooDefs.Ids.OPEN_ACL_UNSAFE`).
+    /// Returns the entry that grants all permissions to anyone (`ZooDefs.Ids.OPEN_ACL_UNSAFE`).
+    /// SOFARPC uses it when it has no credentials.
     pub fn open() -> Self {
         Self {
             permissions: 31,
@@ -143,15 +145,15 @@ impl Acl {
 /// The first packet of a server. A timeout of zero or less means that the session has expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectResponse {
-    /// 0.
+    /// Protocol version, always 0.
     pub protocol_version: i32,
-    /// How long the session lives without a connection, in milliseconds.
+    /// Negotiated session timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// Of the session.
+    /// ID of the session.
     pub session_id: i64,
-    /// It proves that the session is one's own.
+    /// Password that the client needs to resume the session.
     pub password: Buffer,
-    /// The server can only be read from. Servers before 3.4 do not say it.
+    /// Whether the server is read-only. Servers before 3.4 omit this field.
     pub read_only: bool,
 }
 
@@ -175,20 +177,21 @@ impl Record for ConnectResponse {
     }
 }
 
-/// Kinds of requests: the answer does not say which one it belongs to (`ZooDefs.OpCode`).
+/// Operation of a request (`ZooDefs.OpCode`). A response does not repeat it, so the client must
+/// remember it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// 1.
+    /// Creates a node (code 1).
     Create,
-    /// 2.
+    /// Deletes a node (code 2).
     Delete,
-    /// 3.
+    /// Checks whether a node exists (code 3).
     Exists,
-    /// 11.
+    /// Keeps the session alive (code 11).
     Ping,
-    /// 12.
+    /// Lists the children of a node (code 12).
     Children,
-    /// -11.
+    /// Closes the session (code -11).
     Close,
 }
 
@@ -203,28 +206,28 @@ impl Op {
     ];
 }
 
-/// What a client asks for.
+/// A request from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// A node is to be made.
+    /// Creates a node.
     Create(CreateRequest),
-    /// A node is to go.
+    /// Deletes a node.
     Delete(DeleteRequest),
-    /// Whether a node is there.
+    /// Checks whether a node exists.
     Exists(PathRequest),
-    /// The children of a node (`getChildren2`).
+    /// Lists the children of a node (`getChildren2`).
     Children(PathRequest),
-    /// The session lives on. Its number is [`PING_XID`](Self::PING_XID).
+    /// Keeps the session alive. Its request ID is [`PING_XID`](Self::PING_XID).
     Ping,
-    /// The session ends, and its nodes with it.
+    /// Closes the session, which deletes its ephemeral nodes.
     Close,
 }
 
 impl Request {
-    /// The number of a ping and of its answer.
+    /// Request ID of a ping and its response.
     pub const PING_XID: i32 = -2;
 
-    /// Its kind.
+    /// Returns the request's operation.
     pub fn op(&self) -> Op {
         match self {
             Self::Create(_) => Op::Create,
@@ -236,7 +239,7 @@ impl Request {
         }
     }
 
-    /// Appends it under a number.
+    /// Appends the request with the ID `xid`.
     pub fn write(&self, xid: i32, out: &mut Vec<u8>) {
         xid.write(out);
         let op = self.op();
@@ -250,10 +253,11 @@ impl Request {
         }
     }
 
-    /// Number and request of a packet.
+    /// Decodes a packet into its request ID and request.
     ///
     /// # Errors
-    /// The packet is no request of a kind that is known here.
+    ///
+    /// Returns an error if the packet is malformed or its operation is not supported.
     pub fn decode(packet: &[u8]) -> Result<(i32, Self), DecodeError> {
         let mut reader = Reader::new(packet);
         let (xid, code) = (i32::read(&mut reader)?, i32::read(&mut reader)?);
@@ -273,22 +277,23 @@ impl Request {
     }
 }
 
-/// What a server sends once the session stands.
+/// A packet that a server sends on an established session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
     /// A watched node has changed.
     Event(WatcherEvent),
-    /// An answer; with success [`Response::decode`] reads the rest of it.
+    /// The header of a response. On success, [`Response::decode`] decodes its body.
     Reply(ReplyHeader),
 }
 
 impl Incoming {
     const EVENT_XID: i32 = -1;
 
-    /// Reads a packet, of an answer only its header.
+    /// Decodes an event, or only the header of a response.
     ///
     /// # Errors
-    /// The packet is none.
+    ///
+    /// Returns an error if the packet is malformed.
     pub fn decode(packet: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(packet);
         let header = ReplyHeader::read(&mut reader)?;
@@ -313,30 +318,31 @@ impl Incoming {
 }
 
 impl ReplyHeader {
-    /// What came of the request.
+    /// Returns the result code of the request.
     pub fn code(&self) -> ErrorCode {
         ErrorCode(self.error)
     }
 }
 
-/// What a successful answer holds.
+/// The body of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// Nothing: a node went, a session lives on or has ended.
+    /// The empty response to a delete, ping or close request.
     Done,
-    /// The path of a node that was made.
+    /// Path of the created node.
     Created(String),
-    /// A node is there.
+    /// Metadata of an existing node.
     Stat(Stat),
-    /// Names of children.
+    /// Names of a node's children, with the node's metadata.
     Children(Vec<String>, Stat),
 }
 
 impl Response {
-    /// Reads what stands behind the header of a packet that answers such a request.
+    /// Decodes the body of a response to the operation `op`.
     ///
     /// # Errors
-    /// It is something else.
+    ///
+    /// Returns an error if the packet is malformed.
     pub fn decode(op: Op, packet: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(packet);
         ReplyHeader::read(&mut reader)?;
@@ -350,7 +356,7 @@ impl Response {
         Ok(response)
     }
 
-    /// Appends it behind its header.
+    /// Appends the header and the body of the response.
     pub fn write(&self, header: &ReplyHeader, out: &mut Vec<u8>) {
         header.write(out);
         match self {

@@ -1,6 +1,6 @@
 use crate::{DecodeError, Record};
 
-/// Appends a packet of what `write` writes.
+/// Appends a length-prefixed packet, calling `write` to append its content.
 pub fn write_packet(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let begin = out.len();
     out.extend([0; 4]);
@@ -9,10 +9,13 @@ pub fn write_packet(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out[begin..begin + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// The first packet of what was received, and how many bytes it takes with its length; `None` if it is not complete yet.
+/// Returns the first packet in `received`, and its size including the length field. Returns `None`
+/// if the packet is incomplete.
 ///
 /// # Errors
-/// It would be longer than `bytes_max`, or has a negative length: the connection is of no more use.
+///
+/// Returns an error if the length is negative or exceeds `bytes_max`. The caller must then close
+/// the connection.
 pub fn next_packet(
     received: &[u8],
     bytes_max: usize,

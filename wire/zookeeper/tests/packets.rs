@@ -1,4 +1,4 @@
-//! What ZooKeeper 3.9.5 answered, and packets of any content.
+//! Tests with responses recorded from ZooKeeper 3.9.5, and with arbitrary packets.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use diwan_zookeeper::{
@@ -74,7 +74,7 @@ fn an_expired_session_and_one_of_an_old_server() {
     let text = "00000000000000000000000000000000000000100000000000000000000000000000000000";
     let expired = ConnectResponse::decode(&hex(text)).unwrap();
     assert_eq!((expired.timeout_ms, expired.session_id), (0, 0));
-    // Before 3.4 the last byte was not there.
+    // Servers before 3.4 omit the last byte.
     let old = ConnectResponse::decode(&hex(&text[..text.len() - 2]));
     assert_eq!(old.unwrap(), expired);
 }
@@ -112,7 +112,7 @@ fn errors_say_where() {
         Response::decode(Op::Children, &many)
             .unwrap_err()
             .to_string(),
-        "the length 2147483647 at byte 16 is not within 0 and 200000"
+        "the length 2147483647 at byte 16 is not between 0 and 200000"
     );
     let odd = hex("00000001000000030000000161ff");
     assert_eq!(
@@ -126,7 +126,7 @@ fn errors_say_where() {
         next_packet(&[0x7f, 0, 0, 0], 1 << 20)
             .unwrap_err()
             .to_string(),
-        "the length 2130706432 at byte 0 is not within 0 and 1048576"
+        "the length 2130706432 at byte 0 is not between 0 and 1048576"
     );
     assert_eq!(
         Request::decode(&hex("0000000100000063")),

@@ -8,9 +8,10 @@ use serde_json::{Map, Value, json};
 use crate::{ApiError, ListQuery, TOTAL_HEADER};
 
 pub(super) struct Api {
-    /// Describes what a server writes. These schemas are named components.
+    /// Schema generator for response types. These schemas are named components.
     responses: SchemaGenerator,
-    /// Describes what a server accepts, where most fields are optional. These schemas are inline.
+    /// Schema generator for request types, in which most fields are optional. These schemas are
+    /// inlined.
     requests: SchemaGenerator,
     paths: Map<String, Value>,
 }

@@ -77,6 +77,6 @@ fn the_document_has_the_routes_of_the_permissions_page() {
     let differences: Vec<_> = listed.symmetric_difference(&documented).collect();
     assert!(
         differences.is_empty(),
-        "only in one of them: {differences:#?}"
+        "routes that are not in both docs/permissions.md and the OpenAPI document: {differences:#?}"
     );
 }

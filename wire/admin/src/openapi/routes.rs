@@ -50,7 +50,7 @@ fn node(api: &mut Api) {
         "Stream the responses of other routes whenever they change",
     )
     .returns_media("text/event-stream");
-    api.add("GET /livez", "Check that the node works")
+    api.add("GET /livez", "Check that the node is alive")
         .returns_media("text/plain");
     api.add("GET /readyz", "Check that the node can serve requests")
         .returns_media("text/plain");
@@ -255,19 +255,22 @@ fn registry(api: &mut Api) {
         .returns::<PushSwitch>();
     api.add(
         "GET /registry/v1/offline",
-        "List the clients that are offline",
+        "List the clients that were taken offline",
     )
     .list()
     .returns::<OfflineList>();
     api.add(
         "POST /registry/v1/offline",
-        "Hide the instances of a client",
+        "Take the instances of a client out of service",
     )
     .query::<ClientQuery>()
     .returns::<OfflineList>();
-    api.add("POST /registry/v1/online", "Let a client publish again")
-        .query::<ClientQuery>()
-        .returns::<OfflineList>();
+    api.add(
+        "POST /registry/v1/online",
+        "Put the instances of a client back in service",
+    )
+    .query::<ClientQuery>()
+    .returns::<OfflineList>();
     api.add(
         "GET /registry/v1/guard",
         "List the services with retained instances",
@@ -307,7 +310,7 @@ fn tx(api: &mut Api) {
     .returns::<Transaction>();
     api.add(
         "POST /tx/v1/transactions/{id}/{decision}",
-        "Apply an operator's decision",
+        "Retry, commit, roll back, stop, forget or unlock a transaction",
     )
     .choices(&["retry", "commit", "rollback", "stop", "forget", "unlock"])
     .query::<DecisionQuery>()
@@ -346,7 +349,7 @@ fn saga(api: &mut Api) {
     .returns::<SagaDrawing>();
     api.add(
         "POST /saga/v1/sagas/{id}/{operation}",
-        "Apply an operator's decision; the body replaces variables",
+        "Resume, skip, compensate, forget or reload a saga; the body replaces variables",
     )
     .choices(&["forward", "skip", "compensate", "forget", "reload"])
     .body::<Map<String, Value>>()
@@ -376,7 +379,7 @@ fn job(api: &mut Api) {
     .returns::<Killed>();
     api.add(
         "GET /job/v1/jobs/{name}/why",
-        "Explain why a job ran at a time, or did not",
+        "Explain why a job did or did not run at a given time",
     )
     .query::<WhyQuery>()
     .returns::<Explanation>();

@@ -1,4 +1,4 @@
-//! `#[hessian(..)]` on types, fields and variants.
+//! Parsing of `#[hessian(..)]` attributes on types, fields and variants.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -6,7 +6,7 @@ use syn::{Attribute, DeriveInput, Error, LitStr, Path, Result};
 
 use crate::names;
 
-/// What stands on a type.
+/// The `#[hessian(..)]` attributes of a type.
 pub(crate) struct TypeAttributes {
     pub(crate) class: Option<String>,
     pub(crate) throwable: bool,
@@ -37,19 +37,19 @@ impl TypeAttributes {
         Ok(found)
     }
 
-    /// The class name of a type that must have one.
+    /// Returns the Java class name, or an error if the `class` attribute is missing.
     pub(crate) fn required_class(&self, input: &DeriveInput) -> Result<String> {
         let missing = || {
             Error::new_spanned(
                 &input.ident,
-                "which Java class? #[hessian(class = \"com.x.Y\")]",
+                "missing Java class name; add #[hessian(class = \"com.x.Y\")]",
             )
         };
         self.class.clone().ok_or_else(missing)
     }
 }
 
-/// What stands on a field or variant.
+/// The `#[hessian(..)]` attributes of a field or variant.
 #[derive(Default)]
 pub(crate) struct MemberAttributes {
     pub(crate) rename: Option<String>,

@@ -1,4 +1,5 @@
-//! Enums: Java enums, and interfaces or superclasses by the classes that implement them.
+//! Derive for enums, which map to Java enums or to the implementations of an interface or
+//! superclass.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -22,7 +23,8 @@ pub(crate) fn derive(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream
     }
 }
 
-/// Unit variants: an object of one field `name` (`EnumSerializer`).
+/// Derives a Java enum from unit variants. Each constant is an object with one field, `name`
+/// (`EnumSerializer`).
 fn constants(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     let attributes = TypeAttributes::of(input)?;
     let class = attributes.required_class(input)?;
@@ -69,7 +71,7 @@ fn constants(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
                 fn decode(d: &mut __hessian::Decoder<'de>) -> __hessian::Result<Self> {
                     match __support::read_constant(d, &TYPED, CONSTANTS)? {
                         #(#indices => ::std::result::Result::Ok(Self::#variants),)*
-                        _ => ::std::unreachable!("an index into CONSTANTS"),
+                        _ => ::std::unreachable!("the index comes from CONSTANTS"),
                     }
                 }
             }
@@ -87,7 +89,7 @@ fn constants(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     })
 }
 
-/// One-field variants: the class name of the object picks one.
+/// Derives dispatch over single-field variants. The object's class name selects the variant.
 fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     let attributes = TypeAttributes::of(input)?;
     let class = attributes
@@ -104,7 +106,7 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
             if other.replace((&variant.ident, ty)).is_some() {
                 return Err(Error::new_spanned(
                     variant,
-                    "one variant takes all other classes",
+                    "only one variant can have #[hessian(other)]",
                 ));
             }
         } else {
@@ -175,7 +177,7 @@ fn only_type(variant: &Variant) -> Result<&Type> {
         Fields::Unnamed(fields) if fields.unnamed.len() == 1 => Ok(&fields.unnamed[0].ty),
         _ => Err(Error::new_spanned(
             variant,
-            "a variant of an interface holds one class: Circle(Circle)",
+            "each variant must have exactly one unnamed field, such as Circle(Circle)",
         )),
     }
 }

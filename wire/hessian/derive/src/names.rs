@@ -1,8 +1,9 @@
-//! Java's names for Rust's, and which types Java counts as primitive.
+//! Conversion of Rust names to Java names, and classification of field types for Java's field
+//! order.
 
 use syn::{Error, GenericArgument, Ident, LitStr, PathArguments, Result, Type};
 
-/// `order_id` as `orderId`.
+/// Converts `order_id` to `orderId`.
 pub(crate) fn camel_case(ident: &Ident) -> String {
     let ident = ident.to_string();
     let mut words = ident
@@ -18,7 +19,7 @@ pub(crate) fn camel_case(ident: &Ident) -> String {
     name
 }
 
-/// `DarkRed` as `DARK_RED`.
+/// Converts `DarkRed` to `DARK_RED`.
 pub(crate) fn constant_case(ident: &Ident) -> String {
     let ident = ident.to_string();
     let mut name = String::new();
@@ -31,20 +32,23 @@ pub(crate) fn constant_case(ident: &Ident) -> String {
     name
 }
 
-/// Names of derived classes are compared and written as constants, so they are ASCII.
+/// Validates a Java name. It must be ASCII, because derived code compares and writes names as byte
+/// constants.
 pub(crate) fn check(name: &LitStr) -> Result<String> {
     let text = name.value();
     if text.is_empty() || !text.is_ascii() {
         return Err(Error::new_spanned(
             name,
-            "a Java name of derived code is not empty and ASCII",
+            "a Java name must be non-empty and ASCII",
         ));
     }
     Ok(text)
 }
 
-/// Whether Java's writer puts a field of this type into the first group: primitives and what is in `java.lang`
-/// (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`). Decided by the type's name, aliases are not seen through.
+/// Returns whether Java serializes a field of this type in the first group, which contains
+/// primitives and `java.lang` types (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
+///
+/// Only the type's name is inspected, so type aliases are not resolved.
 pub(crate) fn is_simple(ty: &Type) -> bool {
     match ty {
         Type::Reference(reference) => is_simple(&reference.elem),

@@ -1,4 +1,4 @@
-//! Structs: classes with fields.
+//! Derive for structs, which map to Java classes with fields.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -10,7 +10,7 @@ use syn::{
 use crate::attributes::{MemberAttributes, TypeAttributes};
 use crate::names;
 
-/// A field that is on the wire.
+/// A serialized field.
 struct Field<'f> {
     ident: &'f Ident,
     ty: &'f Type,
@@ -19,9 +19,9 @@ struct Field<'f> {
     simple: bool,
 }
 
-/// The fields of a struct by what they are for.
+/// The fields of a struct, grouped by purpose.
 struct Members<'f> {
-    /// In Java's order: the primitive ones first.
+    /// Serialized fields in Java's order, with primitive and `java.lang` types first.
     fields: Vec<Field<'f>>,
     simple: usize,
     skipped: Vec<&'f Ident>,
@@ -72,7 +72,10 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
         Fields::Named(fields) => Some(&fields.named),
         Fields::Unit => None,
         Fields::Unnamed(_) => {
-            return Err(Error::new_spanned(&input.ident, "Java fields have names"));
+            return Err(Error::new_spanned(
+                &input.ident,
+                "tuple structs are not supported, because Java fields need names",
+            ));
         }
     };
     let mut members = Members {
@@ -91,14 +94,17 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
         if special && !throwable {
             return Err(Error::new_spanned(
                 ident,
-                "only a throwable has this: #[hessian(class = .., throwable)]",
+                "message, cause and stack require #[hessian(class = .., throwable)]",
             ));
         }
         if attributes.skip {
             members.skipped.push(ident);
         } else if attributes.extends {
             if members.parent.replace((ident, &field.ty)).is_some() {
-                return Err(Error::new_spanned(ident, "a Java class has one superclass"));
+                return Err(Error::new_spanned(
+                    ident,
+                    "only one field can have #[hessian(extends)]",
+                ));
             }
         } else if attributes.message {
             members.message = Some((ident, &field.ty));
@@ -113,7 +119,7 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
             if !name.is_ascii() {
                 return Err(Error::new_spanned(
                     ident,
-                    "a Java name of derived code is ASCII; use rename",
+                    "a Java field name must be ASCII; use #[hessian(rename = ..)]",
                 ));
             }
             let simple = names::is_simple(&field.ty);
@@ -129,7 +135,7 @@ fn members<'f>(input: &DeriveInput, data: &'f DataStruct, throwable: bool) -> Re
     if throwable && members.parent.is_some() && special_count(&members) > 0 {
         return Err(Error::new_spanned(
             &input.ident,
-            "message, cause and stack belong to the topmost throwable",
+            "message, cause and stack must be declared in the base throwable, not in a subclass",
         ));
     }
     members.fields.sort_by_key(|field| !field.simple);
@@ -143,12 +149,14 @@ fn special_count(members: &Members<'_>) -> usize {
         + usize::from(members.stack.is_some())
 }
 
-/// Whether the struct itself holds the fields of `java.lang.Throwable`, rather than its parent.
+/// Returns whether the struct holds the fields of `java.lang.Throwable` itself, rather than
+/// inheriting them.
 fn is_top_throwable(members: &Members<'_>, throwable: bool) -> bool {
     throwable && members.parent.is_none()
 }
 
-/// The constants: names by group, and the class with the bytes of its definition.
+/// Generates the constants: the field names of each group, and the class with its encoded
+/// definition.
 fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
     let (simple, compound) = members.fields.split_at(members.simple);
     let mut simple: Vec<&str> = simple.iter().map(|field| field.name.as_str()).collect();
@@ -180,7 +188,7 @@ fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStre
     };
     quote! {
         #groups
-        /// The fields this struct holds itself, in the order of its slots.
+        /// The struct's own fields, excluding inherited ones, in slot order.
         const OWN: &[&str] = &[#(#own),*];
         const NAME: &str = #class;
         const FIELDS: &[&str] =
@@ -197,7 +205,7 @@ fn description(members: &Members<'_>, class: &str, throwable: bool) -> TokenStre
     }
 }
 
-/// The struct of optional fields that is filled while an object is read by name.
+/// Generates the struct of optional fields that is filled while an object is decoded by field name.
 fn slots(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenStream {
     let generics = &input.generics;
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
@@ -248,7 +256,7 @@ fn slot(ident: &Ident) -> Ident {
     format_ident!("slot_{}", ident)
 }
 
-/// A type that mentions every generic parameter.
+/// Returns a type that uses every generic parameter, for `PhantomData`.
 fn phantom(generics: &Generics) -> TokenStream {
     let parts = generics.params.iter().filter_map(|param| match param {
         GenericParam::Type(param) => {
@@ -264,7 +272,7 @@ fn phantom(generics: &Generics) -> TokenStream {
     quote!((#(#parts,)*))
 }
 
-/// The generics with a bound on every type parameter.
+/// Returns the generics with `bound` added to every type parameter.
 pub(crate) fn bounded(generics: &Generics, bound: &TokenStream) -> Generics {
     let mut generics = generics.clone();
     for param in &mut generics.params {
@@ -275,7 +283,8 @@ pub(crate) fn bounded(generics: &Generics, bound: &TokenStream) -> Generics {
     generics
 }
 
-/// The generics for reading: `'de` outlives every lifetime, every type parameter can be read.
+/// Returns the generics of a `Decode` impl: `'de` outlives every lifetime, and every type parameter
+/// implements `Decode`.
 pub(crate) fn reading(generics: &Generics) -> Generics {
     let mut bounded = bounded(generics, &quote!(__hessian::Decode<'de>));
     let lifetimes: Vec<Lifetime> = generics
@@ -360,7 +369,7 @@ fn encode(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenS
 fn decode(input: &DeriveInput, members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
     let ident = &input.ident;
     let mut generics = reading(&input.generics);
-    // Reading goes through `Fields`, which is also what writing is made of.
+    // Decoding uses the `Fields` trait, whose impl requires `Encode`.
     for param in &mut generics.params {
         if let GenericParam::Type(param) = param {
             param.bounds.push(parse_quote!(__hessian::Encode));
@@ -408,7 +417,8 @@ fn decode(input: &DeriveInput, members: &Members<'_>, class: &str, throwable: bo
     }
 }
 
-/// The usual case: the class was defined as it is declared, so the fields are read one after the other.
+/// Generates the fast path for a class definition that matches the struct exactly. It reads the
+/// fields in order, without name lookups.
 fn exact(members: &Members<'_>, throwable: bool) -> TokenStream {
     if members.parent.is_some() || throwable {
         return TokenStream::new();
@@ -446,7 +456,8 @@ fn read_field(members: &Members<'_>, throwable: bool) -> TokenStream {
         },
         None => quote!(::std::result::Result::Ok(false)),
     };
-    // A superclass may have a field of the same name: it comes second and is not this struct's.
+    // A superclass may have a field of the same name. It is the second occurrence on the wire, so
+    // it is passed on to the parent.
     quote! {
         match __support::find(OWN, name, guess) {
             #(::std::option::Option::Some(#indices) if slots.#prefixed.is_none() => {

@@ -1,4 +1,4 @@
-//! Lists and maps, item by item.
+//! Incremental decoding of lists and maps.
 
 use std::borrow::Cow;
 
@@ -8,18 +8,18 @@ use super::reference::Open;
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 
-/// A list that is being read; from [`Decoder::list_begin`].
+/// State of a list that is being decoded. Returned by [`Decoder::list_begin`].
 #[derive(Debug)]
 pub struct ListHead<'de> {
     open: Open,
     class: &'de [u8],
-    /// Items still to come, if the list said how many.
+    /// Number of remaining items, if the list declared its length.
     left: Option<u32>,
-    /// The tag behind the last item, if there is one.
+    /// Tag that terminates the list, if it has one.
     end: Option<u8>,
 }
 
-/// A map that is being read; from [`Decoder::map_begin`].
+/// State of a map that is being decoded. Returned by [`Decoder::map_begin`].
 #[derive(Debug)]
 pub struct MapHead<'de> {
     open: Open,
@@ -28,12 +28,13 @@ pub struct MapHead<'de> {
 }
 
 impl<'de> ListHead<'de> {
-    /// Items still to come, as far as the list says; never more than the bytes left can hold.
+    /// Returns the number of remaining items, or 0 if the list declared no length. The declared
+    /// length was checked against the remaining input.
     pub fn len_hint(&self) -> usize {
         self.left.unwrap_or(0) as usize
     }
 
-    /// Java class of the list, empty when it has none.
+    /// Returns the list's Java class, or an empty string if it has none.
     pub fn class_name(&self) -> Cow<'de, str> {
         name_text(self.class)
     }
@@ -46,12 +47,12 @@ impl<'de> ListHead<'de> {
         self.open.number
     }
 
-    /// Items that may still come.
+    /// Returns an upper bound on the number of remaining items.
     pub(super) fn left_max(&self) -> u32 {
         self.left.unwrap_or(u32::MAX)
     }
 
-    /// Notes that `count` items were read, at most as many as were to come.
+    /// Records that `count` items were read. `count` must not exceed the number of remaining items.
     pub(super) fn passed(&mut self, count: u32) {
         if let Some(left) = &mut self.left {
             *left -= count;
@@ -60,7 +61,7 @@ impl<'de> ListHead<'de> {
 }
 
 impl<'de> MapHead<'de> {
-    /// Java class of the map, empty when it has none.
+    /// Returns the map's Java class, or an empty string if it has none.
     pub fn class_name(&self) -> Cow<'de, str> {
         name_text(self.class)
     }
@@ -75,13 +76,14 @@ impl<'de> MapHead<'de> {
 }
 
 impl<'de> Decoder<'de> {
-    /// Begins a list, `None` for null. A back reference to a list is read again from there.
+    /// Starts decoding a list, or returns `None` for null. A back reference is followed, and its
+    /// target is decoded again.
     pub fn list_begin(&mut self) -> Result<Option<ListHead<'de>>> {
         let byte = self.byte()?;
         if byte == tag::NULL {
             return Ok(None);
         }
-        // What a Java client writes of an `ArrayList`.
+        // Fast path for the encoding that a Java client uses for an `ArrayList`.
         if byte == tag::LIST
             && self.dialect == Some(Dialect::Draft)
             && let Some(&[draft::LENGTH_BYTE, length, ..]) = self.input.get(self.position..)
@@ -99,7 +101,8 @@ impl<'de> Decoder<'de> {
         self.head(byte, Self::list_after, "a list").map(Some)
     }
 
-    /// The container that `byte` starts, or that the back reference which `byte` starts points to: `after` reads one.
+    /// Opens the container that starts with `byte`, following a back reference if necessary.
+    /// `after` parses the container's header.
     #[inline]
     pub(super) fn head<H>(
         &mut self,
@@ -120,7 +123,7 @@ impl<'de> Decoder<'de> {
         Err(self.unexpected(expected))
     }
 
-    /// The list that `byte` starts, if it does.
+    /// Parses a list header if `byte` is a list tag.
     pub(crate) fn list_after(
         &mut self,
         byte: u8,
@@ -175,7 +178,7 @@ impl<'de> Decoder<'de> {
         }))
     }
 
-    /// Whether another item follows; `false` has consumed the end.
+    /// Returns whether another item follows. If not, consumes the end of the list.
     #[inline]
     pub fn list_more(&mut self, head: &mut ListHead<'de>) -> Result<bool> {
         match &mut head.left {
@@ -201,7 +204,8 @@ impl<'de> Decoder<'de> {
         Ok(false)
     }
 
-    /// Begins a map, `None` for null. A back reference to a map is read again from there.
+    /// Starts decoding a map, or returns `None` for null. A back reference is followed, and its
+    /// target is decoded again.
     pub fn map_begin(&mut self) -> Result<Option<MapHead<'de>>> {
         let byte = self.byte()?;
         if byte == tag::NULL {
@@ -210,7 +214,7 @@ impl<'de> Decoder<'de> {
         self.head(byte, Self::map_after, "a map").map(Some)
     }
 
-    /// The map that `byte` starts, if it does.
+    /// Parses a map header if `byte` is a map tag.
     pub(crate) fn map_after(
         &mut self,
         byte: u8,
@@ -230,7 +234,7 @@ impl<'de> Decoder<'de> {
         Ok(Some(MapHead { open, class, end }))
     }
 
-    /// The class of a map whose tag was read.
+    /// Reads the class name that follows a map's tag.
     pub(super) fn map_class(&mut self) -> Result<&'de [u8]> {
         match self.settle(tag::MAP) {
             Dialect::Draft => self.draft_type(),
@@ -238,7 +242,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Whether another key and value follow; `false` has consumed the end.
+    /// Returns whether another entry follows. If not, consumes the end of the map.
     #[inline]
     pub fn map_more(&mut self, head: &mut MapHead<'de>) -> Result<bool> {
         if self.peek()? != head.end {
@@ -250,7 +254,8 @@ impl<'de> Decoder<'de> {
         Ok(false)
     }
 
-    /// The draft's optional type: `t` and a name, or a number (`sofa-hessian@3.x:Hessian2Input.readType`).
+    /// Reads the draft dialect's optional type: `t` and a name, or a type reference
+    /// (`sofa-hessian@3.x:Hessian2Input.readType`).
     fn draft_type(&mut self) -> Result<&'de [u8]> {
         match self.peek()? {
             draft::TYPE => {
@@ -266,7 +271,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The final version's type: a string the first time, a number afterwards.
+    /// Reads a type in the final dialect: a string on first use, and an index afterwards.
     fn final_type(&mut self) -> Result<&'de [u8]> {
         let byte = self.byte()?;
         match self.string_head(byte)? {
@@ -306,7 +311,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The draft's optional length: `n` and a byte, or `l` and four (`Hessian2Input.readLength`).
+    /// Reads the draft dialect's optional length: `n` and one byte, or `l` and four bytes
+    /// (`Hessian2Input.readLength`).
     fn draft_length(&mut self) -> Result<Option<u32>> {
         let length = match self.peek()? {
             draft::LENGTH_BYTE => {
@@ -327,7 +333,7 @@ impl<'de> Decoder<'de> {
         self.checked_length(i64::from(length))
     }
 
-    /// A length the bytes left can hold: every item takes one at least.
+    /// Validates a length against the remaining input. Every item takes at least one byte.
     fn checked_length(&self, length: i64) -> Result<u32> {
         match u32::try_from(length) {
             Ok(length) if length as usize <= self.left() => Ok(length),

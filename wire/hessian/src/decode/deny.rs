@@ -1,11 +1,12 @@
-//! Class names that a relay does not let through.
+//! A deny list of Java class names, for relays.
 
 use std::collections::BTreeSet;
 
-/// Names and package prefixes of classes to refuse.
+/// Class names and package prefixes to reject while decoding.
 ///
-/// Nothing here ever constructs a class by name; the list is for relays in front of Java, whose readers do. Java's own
-/// list is `sofastack/sofa-hessian@3.x:src/main/resources/security/serialize.blacklist`.
+/// This crate never instantiates a class by name. The list protects Java applications behind a
+/// relay, whose deserializers do. SOFA Hessian's own list is
+/// `sofastack/sofa-hessian@3.x:src/main/resources/security/serialize.blacklist`.
 #[derive(Clone, Debug, Default)]
 pub struct DenyList {
     names: BTreeSet<Box<str>>,
@@ -13,7 +14,8 @@ pub struct DenyList {
 }
 
 impl DenyList {
-    /// A list of entries: a class name, or a prefix when it ends with `.` (`org.apache.commons.collections.`).
+    /// Creates a list from class names and package prefixes. An entry is a prefix if it ends with
+    /// `.`, such as `org.apache.commons.collections.`.
     pub fn new<'e>(entries: impl IntoIterator<Item = &'e str>) -> Self {
         let mut list = DenyList::default();
         for entry in entries {
@@ -26,7 +28,7 @@ impl DenyList {
         list
     }
 
-    /// Whether a class is on the list. An array is denied with the class of its items.
+    /// Returns whether a class is denied. An array is denied if its element class is.
     pub fn denies(&self, class: &str) -> bool {
         let class = class.trim_start_matches('[');
         self.names.contains(class)

@@ -1,4 +1,4 @@
-//! Reading: a cursor over one body that never copies what it can lend.
+//! The decoder: a cursor over one body that borrows from the input wherever possible.
 
 mod container;
 mod deny;
@@ -27,10 +27,10 @@ use crate::value::new_id;
 use object::ClassSlot;
 use reference::{ContainerSlot, SharedTable};
 
-/// Reads values of one body, in order.
+/// Decodes the values of one body, in order.
 ///
-/// Nothing is allocated for up to eight classes, eight type names and sixteen containers. A reader that gives up half
-/// way through a value simply drops the decoder.
+/// The decoder does not allocate for up to eight classes, eight type names and sixteen containers.
+/// To abandon a partly decoded value, drop the decoder.
 pub struct Decoder<'de> {
     input: &'de [u8],
     position: usize,
@@ -38,10 +38,11 @@ pub struct Decoder<'de> {
     limits: Limits,
     depth: u32,
     elements_left: u32,
-    /// Back references that are being read again from where their container stands: nothing is numbered meanwhile.
+    /// Number of back references that are currently being followed. While it is nonzero, no
+    /// containers, classes or types are registered.
     replays: u32,
     classes: SmallVec<[ClassSlot<'de>; 8]>,
-    /// Field names of the classes read, one after the other.
+    /// Field names of all decoded class definitions, concatenated.
     fields: SmallVec<[&'de [u8]; 32]>,
     types: SmallVec<[&'de [u8]; 8]>,
     containers: SmallVec<[ContainerSlot; 16]>,
@@ -49,35 +50,40 @@ pub struct Decoder<'de> {
     denied: Option<&'de DenyList>,
     /// Whether a class or field name has surrogates, so that its bytes are not UTF-8.
     surrogate_names: bool,
-    /// Units that four bytes of UTF-8 count in this body, once a string has told; see `measure`.
+    /// Number of length units that a four-byte UTF-8 sequence counts for in this body, once
+    /// detected. See `measure`.
     beyond_bmp_units: Option<usize>,
-    /// Id of the arenas of the `Value`s read, zero as long as there are none.
+    /// ID of the arenas of the `Value`s decoded from this body, or 0 before the first one.
     body_id: u64,
-    /// A run of ASCII found in the input, and where it starts.
+    /// The most recently found run of ASCII in the input. It starts at `ascii_start`.
     ascii: &'de [AsciiChar],
     ascii_start: usize,
 }
 
-/// A value that can be read.
+/// A type that can be decoded from Hessian.
 pub trait Decode<'de>: Sized {
-    /// Reads one value.
+    /// Decodes one value.
     fn decode(d: &mut Decoder<'de>) -> Result<Self>;
 
-    /// The value of a field that the sender's class does not have. `None` leaves it to `Default`.
+    /// Returns the value to use for a field that the sender's class lacks. `None` falls back to
+    /// `Default`.
     fn absent() -> Option<Self> {
         None
     }
 }
 
 impl<'de> Decoder<'de> {
-    /// A reader of a body whose dialect its first distinguishing tag settles, with the default limits.
+    /// Creates a decoder with the default limits. It detects the dialect from the first tag that
+    /// differs between dialects.
     #[inline]
     pub fn new(input: &'de [u8]) -> Self {
         Self::with(input, None, Limits::default())
     }
 
-    /// A reader of a body in `dialect`; what [`dialect`](Self::dialect) said after an earlier body of the same
-    /// connection belongs here.
+    /// Creates a decoder with the given dialect and limits.
+    ///
+    /// Pass the result of [`dialect`](Self::dialect) from an earlier body on the same connection,
+    /// or `None` to detect the dialect.
     #[inline]
     pub fn with(input: &'de [u8], dialect: Option<Dialect>, limits: Limits) -> Self {
         Decoder {
@@ -102,18 +108,19 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Refuses the classes of `denied` wherever they are named: for relays in front of readers that would construct them.
+    /// Rejects any body that names a class in `denied`. Intended for relays in front of
+    /// deserializers that would instantiate the class.
     pub fn deny(&mut self, denied: &'de DenyList) {
         self.denied = Some(denied);
     }
 
-    /// The dialect, once it was given or a tag told it.
+    /// Returns the dialect, if it was specified or has been detected.
     #[inline]
     pub fn dialect(&self) -> Option<Dialect> {
         self.dialect
     }
 
-    /// Id of the arenas of the `Value`s read.
+    /// Returns the arena ID for `Value`s decoded from this body, allocating it on first use.
     pub(crate) fn body_id(&mut self) -> u64 {
         if self.body_id == 0 {
             self.body_id = new_id();
@@ -121,30 +128,31 @@ impl<'de> Decoder<'de> {
         self.body_id
     }
 
-    /// Whether the bytes of some class or field name are not UTF-8.
+    /// Returns whether any class or field name contains surrogates and is therefore not valid
+    /// UTF-8.
     pub(crate) fn has_surrogate_names(&self) -> bool {
         self.surrogate_names
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes consumed.
     #[inline]
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// Whether the whole input was read.
+    /// Returns whether the whole input has been consumed.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.position >= self.input.len()
     }
 
-    /// Reads one value of any type: `d.get::<T>()` is `T::decode(&mut d)`.
+    /// Decodes one value. `d.get::<T>()` is equivalent to `T::decode(&mut d)`.
     #[inline]
     pub fn get<T: Decode<'de>>(&mut self) -> Result<T> {
         T::decode(self)
     }
 
-    /// Consumes a null if it is next.
+    /// Consumes the next value if it is null, and returns whether it was.
     #[inline]
     pub fn take_null(&mut self) -> Result<bool> {
         let null = self.peek()? == crate::dialect::tag::NULL;
@@ -152,7 +160,7 @@ impl<'de> Decoder<'de> {
         Ok(null)
     }
 
-    /// The next byte, left in place.
+    /// Returns the next byte without consuming it.
     #[inline]
     pub(crate) fn peek(&self) -> Result<u8> {
         match self.input.get(self.position) {
@@ -161,7 +169,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The next byte.
+    /// Consumes the next byte.
     #[inline]
     pub(crate) fn byte(&mut self) -> Result<u8> {
         let byte = self.peek()?;
@@ -169,7 +177,7 @@ impl<'de> Decoder<'de> {
         Ok(byte)
     }
 
-    /// The next `len` bytes.
+    /// Consumes the next `len` bytes.
     #[inline]
     fn take(&mut self, len: usize) -> Result<&'de [u8]> {
         match self
@@ -213,7 +221,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// An error about the tag just read.
+    /// Returns an unexpected-tag error for the byte just consumed.
     #[cold]
     fn unexpected(&self, expected: &'static str) -> Error {
         let offset = self.position - 1;
@@ -224,7 +232,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The dialect a tag just read is to be understood in; settles it when the tag tells. Undecided means draft.
+    /// Returns the dialect in which to interpret a tag just consumed, and detects the dialect from
+    /// the tag if possible. Defaults to the draft.
     #[inline]
     fn settle(&mut self, tag: u8) -> Dialect {
         match self.dialect {
@@ -239,7 +248,8 @@ impl<'de> Decoder<'de> {
         self.dialect.unwrap_or(Dialect::Draft)
     }
 
-    /// Takes what a `T` costs beyond an element from the budget: a byte of input may become a large struct.
+    /// Charges the element budget for a large `T`, because one byte of input can expand to a large
+    /// struct.
     #[inline]
     pub(crate) fn charge_size<T>(&mut self) -> Result<()> {
         let extra = const { size_of::<T>() / 32 };
@@ -250,7 +260,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Takes `count` from the element budget.
+    /// Deducts `count` from the element budget.
     #[inline]
     pub(crate) fn charge(&mut self, count: usize) -> Result<()> {
         match u32::try_from(count)
@@ -268,7 +278,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Strings and bytes cost extra while they are read again: the input's length does not bound them then.
+    /// Charges for strings and bytes that are decoded again through a back reference, because the
+    /// input's length does not bound them.
     #[inline]
     fn charge_replayed(&mut self, bytes: usize) -> Result<()> {
         if self.replays > 0 {

@@ -1,4 +1,4 @@
-//! Class definitions and objects.
+//! Decoding of class definitions and objects.
 
 use std::borrow::Cow;
 
@@ -10,16 +10,16 @@ use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 use crate::words::is_ascii;
 
-/// UTF-16 units a name may have: what one chunk holds.
+/// Maximum length of a name in UTF-16 units, which is the size of one string chunk.
 const NAME_UNITS_MAX: usize = 0x8000;
 
-/// A class definition that was read.
+/// A decoded class definition.
 #[derive(Clone, Copy)]
 pub(super) struct ClassSlot<'de> {
     name: &'de [u8],
-    /// The class known at compile time whose definition this is, byte by byte.
+    /// The compile-time class whose definition matches this one byte for byte, if any.
     known: Option<&'static Typed>,
-    /// Its names in `Decoder::fields`, unless it is a known class.
+    /// Index of the first field name in `Decoder::fields`. Unused for a known class.
     first_field: u32,
     field_count: u32,
 }
@@ -36,7 +36,7 @@ impl ClassSlot<'_> {
     }
 }
 
-/// An object that is being read; from [`Decoder::object_begin`].
+/// State of an object that is being decoded. Returned by [`Decoder::object_begin`].
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectHead {
     open: Open,
@@ -54,31 +54,32 @@ impl ObjectHead {
     }
 }
 
-/// What stands for an object.
+/// The wire representation found where an object was expected.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Found<'de> {
-    /// An object, and whether its class was defined as the known one is.
+    /// An object, and whether its class definition matches the expected one exactly.
     Object(ObjectHead, bool),
-    /// A map whose keys are names of fields.
+    /// A map whose keys are field names.
     Map(MapHead<'de>),
 }
 
-/// Field names of a class as they stand in the input.
+/// The field names of a class, from a compile-time constant or from the input.
 #[derive(Clone, Copy)]
 pub(crate) enum Names<'n, 'de> {
     Known(&'static [&'static str]),
     Read(&'n [&'de [u8]]),
 }
 
-/// A name as text. Names were checked when they were read: they have no lone surrogates.
+/// Converts a name to a string. Names are validated during decoding, so they have no lone
+/// surrogates.
 pub(crate) fn name_text(name: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(name) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => {
             let mut units = Vec::new();
             let run = super::text::Run::of_name(name);
-            // Checked when it was read.
+            // The name was validated during decoding.
             let _ = run.push_units(&mut units);
             Cow::Owned(String::from_utf16_lossy(&units))
         }
@@ -86,15 +87,19 @@ pub(crate) fn name_text(name: &[u8]) -> Cow<'_, str> {
 }
 
 impl<'de> Decoder<'de> {
-    /// Begins an object: reads the class definitions in front of it and its tag; `None` for null. A back reference to
-    /// an object is read again from there. The fields follow in the order of the class.
+    /// Starts decoding an object, or returns `None` for null.
+    ///
+    /// Consumes any preceding class definitions and the object's tag. A back reference is followed,
+    /// and its target is decoded again. The caller then reads the fields in the order of the class
+    /// definition.
     pub fn object_begin(&mut self) -> Result<Option<ObjectHead>> {
         self.object(None)
     }
 
-    /// [`object_begin`](Self::object_begin) for a class known at compile time: `true` if the object's class was
-    /// defined by exactly its bytes, so that the fields are the declared ones in the declared order. Another class is
-    /// an error.
+    /// Like [`object_begin`](Self::object_begin), for a class known at compile time.
+    ///
+    /// The flag is `true` if the sender's class definition matches `typed` exactly, so that the
+    /// declared fields follow in the declared order. An object of another class is an error.
     #[inline]
     pub fn object_of(&mut self, typed: &'static Typed) -> Result<Option<(ObjectHead, bool)>> {
         self.known_definition(typed);
@@ -104,7 +109,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// [`object_of`](Self::object_of), or a map of that class or none, which Java takes for the object, too.
+    /// Like [`object_of`](Self::object_of), but also accepts a map that is untyped or has that
+    /// class, as Java does.
     #[doc(hidden)]
     #[inline]
     pub fn object_or_map(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
@@ -134,7 +140,7 @@ impl<'de> Decoder<'de> {
         })
     }
 
-    /// Whether a map or a back reference to one is next.
+    /// Returns whether the next value is a map or a back reference to one.
     fn is_map_next(&mut self) -> Result<bool> {
         let start = self.position;
         let byte = self.byte()?;
@@ -162,7 +168,7 @@ impl<'de> Decoder<'de> {
         Err(self.other_class(head, typed.class.name))
     }
 
-    /// Takes the definition that is next if it is the one of `typed`, byte by byte.
+    /// Consumes the next class definition if it matches `typed` byte for byte.
     #[inline]
     fn known_definition(&mut self, typed: &'static Typed) {
         let Some(left) = self.input.get(self.position..) else {
@@ -182,7 +188,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Begins the object that is next if it is one of `typed`, its class among the first ones.
+    /// Fast path that opens the next object if its class is `typed` and has a one-byte class index.
     #[inline]
     fn known_object(&mut self, typed: &'static Typed) -> Result<Option<ObjectHead>> {
         let offset = self.position;
@@ -208,7 +214,7 @@ impl<'de> Decoder<'de> {
         }))
     }
 
-    /// [`object_of`](Self::object_of) for a class that has a name of its own in each dialect.
+    /// Like [`object_of`](Self::object_of), for a class that has a different name in each dialect.
     pub(crate) fn object_of_any(
         &mut self,
         draft: &'static Typed,
@@ -239,7 +245,7 @@ impl<'de> Decoder<'de> {
         Err(self.other_class(head, draft.class.name))
     }
 
-    /// The object that comes is none of the expected classes.
+    /// Returns the error for an object of an unexpected class.
     #[doc(hidden)]
     #[cold]
     pub fn other_class(&self, head: ObjectHead, expected: &'static str) -> Error {
@@ -264,7 +270,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Whether `byte`, just read, starts a class definition.
+    /// Returns whether `byte`, which was just consumed, starts a class definition.
     #[inline]
     pub(crate) fn is_definition(&mut self, byte: u8) -> bool {
         matches!(byte, draft::CLASS | last::CLASS)
@@ -274,7 +280,7 @@ impl<'de> Decoder<'de> {
             )
     }
 
-    /// The object that `byte` starts, if it does.
+    /// Opens an object if `byte` is an object tag.
     pub(crate) fn object_after(
         &mut self,
         byte: u8,
@@ -294,7 +300,7 @@ impl<'de> Decoder<'de> {
         }))
     }
 
-    /// Class number of the object that `byte` starts, if it does.
+    /// Reads the class index if `byte` is an object tag.
     #[inline]
     fn class_after(&mut self, byte: u8) -> Result<Option<u32>> {
         let offset = self.position - 1;
@@ -318,7 +324,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads the class definitions that are next, if any.
+    /// Consumes any class definitions at the current position.
     pub(crate) fn definitions(&mut self) -> Result<()> {
         loop {
             let byte = self.byte()?;
@@ -330,7 +336,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a class definition whose tag was read.
+    /// Reads a class definition whose tag was just consumed.
     pub(crate) fn definition(&mut self, typed: Option<&'static Typed>) -> Result<()> {
         if let Some(typed) = typed {
             let bytes = if self.dialect == Some(Dialect::Draft) {
@@ -397,13 +403,14 @@ impl<'de> Decoder<'de> {
     }
 
     fn add_class(&mut self, class: ClassSlot<'de>) {
-        // What is read again was defined the first time.
+        // When following a back reference, the class is already registered.
         if self.replays == 0 {
             self.classes.push(class);
         }
     }
 
-    /// Reads field names, `max` at most, up to the first one that is not up to 31 ASCII characters; returns how many.
+    /// Fast path that reads up to `max` field names of at most 31 ASCII characters each. Returns
+    /// the number read.
     fn short_names(&mut self, max: u32) -> u32 {
         let mut left = self.input.get(self.position..).unwrap_or_default();
         let before = left.len();
@@ -429,7 +436,7 @@ impl<'de> Decoder<'de> {
         count
     }
 
-    /// A name written as a string of one chunk.
+    /// Reads a name that is encoded as a single-chunk string.
     fn name_string(&mut self) -> Result<&'de [u8]> {
         let byte = self.byte()?;
         match self.string_head(byte)? {
@@ -441,7 +448,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The bytes of a name, UTF-8 or CESU-8 without lone surrogates.
+    /// Reads the bytes of a name, which must be UTF-8 or CESU-8 without lone surrogates.
     pub(super) fn name(&mut self, units: usize) -> Result<&'de [u8]> {
         let offset = self.position;
         if units > NAME_UNITS_MAX && units <= self.left() {
@@ -455,7 +462,7 @@ impl<'de> Decoder<'de> {
         Ok(run.bytes)
     }
 
-    /// Refuses a class name that is on the list.
+    /// Rejects a class name that is on the deny list.
     pub(super) fn check_denied(&self, name: &[u8]) -> Result<()> {
         match self.denied {
             Some(list) => self.check_listed(list, name),
@@ -475,23 +482,23 @@ impl<'de> Decoder<'de> {
         Ok(())
     }
 
-    /// Java class of an object.
+    /// Returns the Java class name of an object.
     pub fn class_name(&self, head: ObjectHead) -> Cow<'de, str> {
         name_text(self.classes[head.class as usize].name)
     }
 
-    /// Fields of an object.
+    /// Returns the number of fields of an object.
     #[inline]
     pub fn field_count(&self, head: ObjectHead) -> usize {
         head.fields as usize
     }
 
-    /// Name of field `index` of an object.
+    /// Returns the name of field `index` of an object.
     pub fn field_name(&self, head: ObjectHead, index: usize) -> Cow<'de, str> {
         name_text(self.field_bytes(head, index))
     }
 
-    /// Name of field `index` of an object, as it stands in the input.
+    /// Returns the name of field `index` of an object as raw bytes.
     #[inline]
     pub fn field_bytes(&self, head: ObjectHead, index: usize) -> &'de [u8] {
         let slot = &self.classes[head.class as usize];
@@ -501,7 +508,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Name and field names of class `index`.
+    /// Returns the name and the field names of class `index`.
     pub(crate) fn class(&self, index: usize) -> (&'de [u8], Names<'_, 'de>) {
         let slot = &self.classes[index];
         let names = match slot.known {
@@ -514,15 +521,17 @@ impl<'de> Decoder<'de> {
         (slot.name, names)
     }
 
-    /// Ends an object whose fields were all read.
+    /// Finishes an object after all its fields have been read.
     #[inline]
     pub fn object_end(&mut self, head: ObjectHead) -> Result<()> {
         self.close(head.open);
         Ok(())
     }
 
-    /// Class of the object or map that is next, left in place; `None` if it is null, a map without a class, or neither.
-    /// Follows a back reference.
+    /// Returns the class of the next object or map without consuming the value. Follows a back
+    /// reference.
+    ///
+    /// Returns `None` for null, an untyped map or any other kind of value.
     pub fn peek_class(&mut self) -> Result<Option<Cow<'de, str>>> {
         self.definitions()?;
         let start = self.position;
@@ -539,10 +548,10 @@ impl<'de> Decoder<'de> {
         Ok(class.map(name_text))
     }
 
-    /// Class of the object or map that `byte` starts, if it has one.
+    /// Returns the class name of the object or map that starts with `byte`, if it has one.
     fn class_name_after(&mut self, byte: u8) -> Result<Option<&'de [u8]>> {
         if byte == tag::MAP {
-            // The name is noted when the map is read, not now.
+            // Do not register the type name yet. That happens when the map is decoded.
             let types = self.types.len();
             let class = self.map_class()?;
             self.types.truncate(types);

@@ -1,4 +1,4 @@
-//! Containers by number: where each started, whether it is still open, and how a back reference is read again.
+//! Tracking of containers (lists, maps and objects) by number, for resolving back references.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -8,31 +8,33 @@ use super::Decoder;
 use crate::dialect::{Dialect, draft, last};
 use crate::error::{Error, Result};
 
-/// A list, map or object read so far; its index is its number.
+/// A list, map or object that was encountered in the input. Its index is its reference number.
 pub(super) struct ContainerSlot {
-    /// Where its tag stands (after the class definitions in front of it).
+    /// Byte offset of the container's tag, after any preceding class definitions.
     offset: usize,
-    /// Whether its end is still to come: a reference to it is a cycle.
+    /// Whether the container is still being decoded. A reference to an open container is a cycle.
     open: bool,
 }
 
-/// What `Shared` values were made of containers: type-erased `Arc<OnceLock<T>>`, weak while the container is open.
-/// `None` until there is one, because dropping even an empty map costs every body some nanoseconds.
+/// The `Shared` values decoded so far, by container number, as type-erased `Arc<OnceLock<T>>`.
+///
+/// References to a container that is still open become weak. The table is `None` until first use,
+/// because even dropping an empty map costs a few nanoseconds per body.
 pub(super) type SharedTable = Option<BTreeMap<u32, Arc<dyn Any + Send + Sync>>>;
 
-/// An open container: how to leave it.
+/// State needed to close an open container.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Open {
     pub(super) number: u32,
-    /// Where to go on afterwards when a back reference led here, or [`STAY`].
+    /// Position at which to resume after following a back reference, or [`STAY`].
     resume: usize,
 }
 
-/// Nothing to go back to: the container stood where it was read.
+/// Value of `resume` for a container that was not reached through a back reference.
 const STAY: usize = usize::MAX;
 
 impl<'de> Decoder<'de> {
-    /// Number of the container that a back reference `byte` names, if it is one.
+    /// Reads the container number if `byte` is a back reference tag.
     pub(crate) fn reference_after(&mut self, byte: u8) -> Result<Option<u32>> {
         if !matches!(
             byte,
@@ -59,7 +61,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The back reference that is next, if one is.
+    /// Consumes the next value if it is a back reference, and returns its container number.
     pub(crate) fn take_reference(&mut self) -> Result<Option<u32>> {
         let start = self.position;
         let byte = self.byte()?;
@@ -70,7 +72,8 @@ impl<'de> Decoder<'de> {
         Ok(reference)
     }
 
-    /// Goes to where container `number` starts, to read it again; the reference ended at the current position.
+    /// Jumps to the start of container `number` to decode it again. Returns the position at which
+    /// to resume.
     pub(crate) fn follow(&mut self, number: u32) -> Result<usize> {
         let slot = &self.containers[number as usize];
         if slot.open {
@@ -86,7 +89,7 @@ impl<'de> Decoder<'de> {
         Ok(resume)
     }
 
-    /// Numbers the container whose tag is at `offset` and goes one deeper.
+    /// Registers the container whose tag is at `offset`, and increases the nesting depth.
     #[inline(always)]
     pub(super) fn open(&mut self, offset: usize, resume: Option<usize>) -> Result<Open> {
         if self.depth >= self.limits.depth_max {
@@ -110,14 +113,15 @@ impl<'de> Decoder<'de> {
         })
     }
 
-    /// Number of the container that was read at `offset` before.
+    /// Returns the number of the previously decoded container at `offset`.
     fn number_at(&self, offset: usize) -> Result<u32> {
         match self
             .containers
             .binary_search_by_key(&offset, |slot| slot.offset)
         {
             Ok(number) => Ok(number as u32),
-            // Only reached when a container is read again past what was read of it, that is, inside itself.
+            // Reached only if a back reference leads past the decoded part of a container, which
+            // implies a cycle.
             Err(_) => Err(Error::Cycle {
                 offset: self.position,
                 target: offset,
@@ -125,7 +129,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Ends a container.
+    /// Closes a container, and jumps back if it was reached through a back reference.
     #[inline]
     pub(super) fn close(&mut self, open: Open) {
         self.depth -= 1;
@@ -136,7 +140,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Number the value that is next will have if it is a container.
+    /// Returns the number that the next value will have if it is a container.
     pub(crate) fn next_number(&mut self) -> Result<u32> {
         if self.replays == 0 {
             return Ok(self.containers.len() as u32);
@@ -145,22 +149,22 @@ impl<'de> Decoder<'de> {
         Ok(self.number_at(self.position).unwrap_or(u32::MAX))
     }
 
-    /// Whether container `number` was begun.
+    /// Returns whether container `number` has been registered.
     pub(crate) fn was_begun(&self, number: u32) -> bool {
         (number as usize) < self.containers.len()
     }
 
-    /// Containers numbered so far.
+    /// Returns the number of registered containers.
     pub(crate) fn container_count(&self) -> u32 {
         self.containers.len() as u32
     }
 
-    /// The `Shared` value made of container `number`.
+    /// Returns the `Shared` value that was decoded from container `number`.
     pub(crate) fn shared(&self, number: u32) -> Option<&Arc<dyn Any + Send + Sync>> {
         self.shared.as_ref()?.get(&number)
     }
 
-    /// Notes the `Shared` value that container `number` becomes, or takes the note back.
+    /// Sets or removes the `Shared` value of container `number`, and returns the previous one.
     pub(crate) fn set_shared(
         &mut self,
         number: u32,
@@ -172,19 +176,19 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Where container `number` starts.
+    /// Returns the byte offset of container `number`.
     pub(crate) fn offset_of(&self, number: u32) -> usize {
         self.containers[number as usize].offset
     }
 
-    /// Whether container `number` is still being read.
+    /// Returns whether container `number` is still being decoded.
     pub(crate) fn is_open(&self, number: u32) -> bool {
         self.containers
             .get(number as usize)
             .is_some_and(|slot| slot.open)
     }
 
-    /// Goes back to `position`, where a reference was read that somebody else is to follow.
+    /// Moves back to `position`, so that another decoding function can read the same value.
     pub(crate) fn rewind(&mut self, position: usize) {
         self.position = position;
     }

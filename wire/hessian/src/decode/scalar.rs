@@ -1,10 +1,10 @@
-//! Booleans, numbers, dates.
+//! Decoding of booleans, numbers and dates.
 
 use super::Decoder;
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 
-/// A number or what Java's readers take for one.
+/// A number, or a value that Java's deserializer converts to a number.
 #[derive(Clone, Copy)]
 pub(crate) enum Number {
     Null,
@@ -15,7 +15,8 @@ pub(crate) enum Number {
 }
 
 impl<'de> Decoder<'de> {
-    /// Reads a boolean; null is false, a number is true unless zero (`Hessian2Input.readBoolean`).
+    /// Reads a boolean. Null is false, and a number is true unless it is zero
+    /// (`Hessian2Input.readBoolean`).
     #[inline]
     pub fn bool(&mut self) -> Result<bool> {
         match self.byte()? {
@@ -31,7 +32,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads an `int`; null is zero, longs and doubles are taken when nothing is lost.
+    /// Reads an `int`. Null is zero. Longs and doubles are accepted if they convert without loss.
     #[inline]
     pub fn int(&mut self) -> Result<i32> {
         match self.byte()? {
@@ -61,7 +62,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a `long`; null is zero, ints and doubles are taken when nothing is lost.
+    /// Reads a `long`. Null is zero. Ints and doubles are accepted if they convert without loss.
     #[inline]
     pub fn long(&mut self) -> Result<i64> {
         match self.byte()? {
@@ -78,7 +79,7 @@ impl<'de> Decoder<'de> {
             Number::Bool(value) => Ok(i64::from(value)),
             Number::Int(value) => Ok(i64::from(value)),
             Number::Long(value) => Ok(value),
-            // 2^63 itself saturates and compares equal, so it is left out.
+            // Exclude 2^63, which would saturate in the cast and still compare equal.
             Number::Double(value) if value.abs() < 9.2e18 && value as i64 as f64 == value => {
                 Ok(value as i64)
             }
@@ -89,7 +90,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a `double`; null is zero, ints and longs are taken when nothing is lost.
+    /// Reads a `double`. Null is zero. Ints and longs are accepted if they convert without loss.
     #[inline]
     pub fn double(&mut self) -> Result<f64> {
         match self.byte()? {
@@ -119,7 +120,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a date, milliseconds since 1970 UTC; null is zero.
+    /// Reads a date as milliseconds since the Unix epoch. Null is zero.
     pub fn date_ms(&mut self) -> Result<i64> {
         let byte = self.byte()?;
         if byte == draft::DATE && self.dialect == Some(Dialect::Draft) {
@@ -134,7 +135,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The date that `byte` starts, if it does.
+    /// Reads a date if `byte` is a date tag.
     pub(crate) fn date_after(&mut self, byte: u8) -> Result<Option<i64>> {
         match (self.settle(byte), byte) {
             (Dialect::Draft, draft::DATE) | (Dialect::Final, last::DATE) => {
@@ -147,7 +148,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The number that `byte`, just read, starts.
+    /// Reads the number whose tag `byte` was just consumed.
     fn number(&mut self, byte: u8, expected: &'static str) -> Result<Number> {
         match self.number_after(byte)? {
             Some(number) => Ok(number),
@@ -155,7 +156,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The number that `byte` starts, if it does (`Hessian2Constants.java` of both lines).
+    /// Reads a number if `byte` is a number tag (`Hessian2Constants.java` of both dialects).
     #[inline]
     pub(crate) fn number_after(&mut self, byte: u8) -> Result<Option<Number>> {
         Ok(Some(match byte {
@@ -196,7 +197,8 @@ impl<'de> Decoder<'de> {
                 (Dialect::Draft, draft::DOUBLE_FLOAT) => {
                     Number::Double(f64::from(f32::from_be_bytes(self.array()?)))
                 }
-                // Multiplied as Java does it: 0.001 * mills is not mills / 1000 in the last bit.
+                // Multiply as Java does: `0.001 * mills` can differ from `mills / 1000` in the last
+                // bit.
                 (Dialect::Final, last::DOUBLE_MILLS) => {
                     Number::Double(0.001 * f64::from(i32::from_be_bytes(self.array()?)))
                 }

@@ -1,4 +1,4 @@
-//! Walking over a value without building it.
+//! Skipping of values without decoding them.
 
 use smallvec::SmallVec;
 
@@ -8,8 +8,10 @@ use crate::error::Result;
 use crate::words::is_ascii;
 
 impl<'de> Decoder<'de> {
-    /// Walks over one value. Its class definitions, type names and containers are noted, so that what follows can
-    /// refer to them; back references in it are not followed.
+    /// Skips one value.
+    ///
+    /// Its class definitions, type names and containers are registered, so that later values can
+    /// refer to them. Back references inside it are not followed.
     pub fn skip(&mut self) -> Result<()> {
         if self.skip_leaves(1) == 1 {
             return Ok(());
@@ -25,7 +27,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Walks over leaves and the ends of containers; `false` once all containers ended, otherwise another value follows.
+    /// Skips scalars and container ends. Returns `false` once all containers are closed, and `true`
+    /// if another value follows.
     fn skip_to_container(&mut self, open: &mut SmallVec<[Walk<'de>; 8]>) -> Result<bool> {
         while let Some(walk) = open.last_mut() {
             self.skip_leaves_of(walk);
@@ -39,7 +42,7 @@ impl<'de> Decoder<'de> {
         Ok(false)
     }
 
-    /// Walks over the leaves that are next in a container, as far as the element budget allows.
+    /// Skips consecutive scalars in a container, as far as the element budget allows.
     fn skip_leaves_of(&mut self, walk: &mut Walk<'de>) {
         match walk {
             Walk::Object { left, .. } => *left -= self.skip_leaves(*left),
@@ -50,7 +53,7 @@ impl<'de> Decoder<'de> {
                 head.passed(count);
             }
             Walk::Map { value, .. } => {
-                // A key pays for its value, too.
+                // The budget for a map value was already charged with its key.
                 let paid = u32::from(*value);
                 let count = self.skip_leaves(paid + (self.elements_left & !1));
                 if count >= paid {
@@ -62,7 +65,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Walks over values whose tags tell their lengths, as nearly all do, and `max` at most; returns how many.
+    /// Skips up to `max` values whose length follows from their tag, and returns how many were
+    /// skipped.
     #[inline]
     fn skip_leaves(&mut self, max: u32) -> u32 {
         let mut left = self.input.get(self.position..).unwrap_or_default();
@@ -82,7 +86,7 @@ impl<'de> Decoder<'de> {
         count
     }
 
-    /// Walks over a value without content; of a container to where its content starts.
+    /// Skips a scalar or back reference, or opens a container and returns its traversal state.
     fn skip_to_content(&mut self) -> Result<Option<Walk<'de>>> {
         let mut byte = self.byte()?;
         if self.is_definition(byte) {
@@ -114,7 +118,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Walks over the string that `byte` starts, if it does.
+    /// Skips a string if `byte` is a string tag.
     fn skip_text(&mut self, byte: u8) -> Result<bool> {
         let Some((mut units, mut more)) = self.string_head(byte)? else {
             return Ok(false);
@@ -132,7 +136,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Walks over the bytes that `byte` starts, if it does.
+    /// Skips a byte array if `byte` is a binary tag.
     fn skip_bytes(&mut self, byte: u8) -> Result<bool> {
         let Some((mut len, mut more)) = self.bytes_head(byte)? else {
             return Ok(false);
@@ -151,14 +155,16 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// The tags up to here are strings of so many characters.
+/// Highest tag of a short string. The tag is the string's length.
 const STRING_SHORT_MAX: u8 = 0x1f;
 
-/// The tags from there up to here are bytes.
+/// Highest tag of a short byte array. These tags start at 0x20.
 const BYTES_SHORT_MAX: u8 = 0x2f;
 
-/// Bytes of a value without content, its tag included, by its tag: of those that are the same in both dialects. Zero
-/// for all others. A string has as many if it is ASCII.
+/// Encoded length of a scalar including its tag, indexed by tag.
+///
+/// Zero for tags that differ between the dialects or do not determine the length. A string's entry
+/// is valid only if the string is ASCII.
 static LEAF_BYTES: [u8; 256] = {
     let mut bytes = [0; 256];
     let mut tag = 0;

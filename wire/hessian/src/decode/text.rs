@@ -1,4 +1,5 @@
-//! Strings and bytes: lent when they are one chunk of plain UTF-8, put together otherwise.
+//! Decoding of strings and byte arrays. A single chunk of plain UTF-8 is borrowed, and anything
+//! else is copied.
 
 use std::borrow::Cow;
 
@@ -9,17 +10,18 @@ use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 use crate::words::{ascii_len, beyond_bmp, continuations, is_ascii};
 
-/// A string as the wire can carry it.
+/// A decoded string, which may contain lone surrogates.
 #[derive(Clone, Debug)]
 pub(crate) enum Text<'de> {
-    /// UTF-8: lent if it was one chunk without surrogates.
+    /// Valid Unicode. Borrowed if it was a single chunk without surrogates.
     Utf8(Cow<'de, str>),
     /// UTF-16 units with at least one lone surrogate.
     Lone(Vec<u16>),
 }
 
 impl<'de> Decoder<'de> {
-    /// Reads a string, `None` for null. Lone surrogates are an error here; `Value` keeps them.
+    /// Reads a string, or returns `None` for null. Lone surrogates are an error; decode a `Value`
+    /// to keep them.
     #[inline]
     pub fn str(&mut self) -> Result<Option<Cow<'de, str>>> {
         match self.short_text() {
@@ -28,7 +30,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a string of its own; null is empty.
+    /// Reads an owned string. Null is the empty string.
     #[inline]
     pub(crate) fn string(&mut self) -> Result<String> {
         match self.short_text() {
@@ -37,9 +39,10 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Nearly every string of a call: up to 31 ASCII characters, lent. `None` leaves the position where it was.
+    /// Fast path that borrows a string of up to 31 ASCII characters, the most common case. Returns
+    /// `None` without consuming input otherwise.
     ///
-    /// An option and not a result, because this is what fits into two registers.
+    /// It returns an `Option` rather than a `Result`, because that fits in two registers.
     #[inline]
     pub(crate) fn short_text(&mut self) -> Option<&'de str> {
         let len = match self.input.get(self.position) {
@@ -55,7 +58,7 @@ impl<'de> Decoder<'de> {
         Some(text)
     }
 
-    /// `len` bytes from `start` as text, if they lie in the run of ASCII found last.
+    /// Returns `len` bytes at `start` as a string, if they are within the cached ASCII run.
     #[inline]
     fn ascii_at(&self, start: usize, len: usize) -> Option<&'de str> {
         let start = start.checked_sub(self.ascii_start)?;
@@ -63,10 +66,10 @@ impl<'de> Decoder<'de> {
         Some(<&AsciiStr>::from(text).as_str())
     }
 
-    /// Finds the run of ASCII at `start` and `len` bytes of it as text, if it is that long.
+    /// Caches the ASCII run at `start`, and returns its first `len` bytes if it is long enough.
     ///
-    /// The length of a short string is ASCII too, so a run spans many of them, and checking one long run takes less
-    /// than checking each of them.
+    /// The length tag of a short string is itself ASCII, so one run spans many strings. Validating
+    /// one long run is faster than validating each string.
     #[inline(never)]
     fn find_ascii(&mut self, start: usize, len: usize) -> Option<&'de str> {
         let left = self.input.get(start..)?;
@@ -92,7 +95,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads a string, or walks over another value and gives `None`; also for a string that is no text.
+    /// Reads a string. Skips any other value, or a string with lone surrogates, and returns `None`.
     pub(crate) fn text_or_skip(&mut self) -> Result<Option<Cow<'de, str>>> {
         let byte = self.byte()?;
         match self.text_after(byte)? {
@@ -106,7 +109,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The string that `byte` starts, if it does.
+    /// Reads a string if `byte` is a string tag.
     pub(crate) fn text_after(&mut self, byte: u8) -> Result<Option<Text<'de>>> {
         let Some((units, more)) = self.string_head(byte)? else {
             return Ok(None);
@@ -124,8 +127,11 @@ impl<'de> Decoder<'de> {
         Ok(Some(text))
     }
 
-    /// `units` UTF-16 units as text, if they are plain UTF-8 without characters beyond the BMP, as nearly all text is.
-    /// `None` leaves the position where it was, for [`run`](Self::run) to find out what else it is.
+    /// Fast path that borrows `units` UTF-16 units if they are plain UTF-8 within the Basic
+    /// Multilingual Plane (BMP).
+    ///
+    /// Otherwise returns `None` without consuming input, and the caller falls back to
+    /// [`run`](Self::run).
     fn plain_text(&mut self, units: usize) -> Option<&'de str> {
         let left = self.input.get(self.position..)?;
         let ascii = left.get(..units)?;
@@ -138,7 +144,8 @@ impl<'de> Decoder<'de> {
         Some(text)
     }
 
-    /// Units of the chunk that `byte` starts and whether more chunks follow.
+    /// If `byte` is a string tag, returns the chunk's length in UTF-16 units and whether more
+    /// chunks follow.
     pub(super) fn string_head(&mut self, byte: u8) -> Result<Option<(usize, bool)>> {
         Ok(Some(match byte {
             0x00..=0x1f => (usize::from(byte), false),
@@ -162,11 +169,11 @@ impl<'de> Decoder<'de> {
         Ok(usize::from(u16::from_be_bytes(self.array()?)))
     }
 
-    /// The bytes of `units` UTF-16 units and whether there are surrogates among them.
+    /// Consumes the bytes of `units` UTF-16 units, and records whether they contain surrogates.
     pub(super) fn run(&mut self, units: usize) -> Result<Run<'de>> {
         let start = self.position;
         let left = self.input.get(start..).unwrap_or_default();
-        // A unit is a byte at least, so a length beyond the bytes left is a lie.
+        // Each unit takes at least one byte, so a length beyond the remaining input is invalid.
         if units > left.len() {
             return Err(Error::Length {
                 offset: start,
@@ -189,8 +196,11 @@ impl<'de> Decoder<'de> {
         })
     }
 
-    /// Bytes that `units` units take. Four bytes of UTF-8 count twice, as JavaScript's library has it, or once, as those of Go and Python:
-    /// nothing says which. The first string that has some tells, by how the whole body can be read.
+    /// Returns the byte length of `units` length units.
+    ///
+    /// JavaScript's library counts a four-byte UTF-8 sequence as two units, while Go's and Python's
+    /// count it as one, and the wire does not say which applies. At the first such string, the
+    /// decoder tries both and keeps the one under which the whole body parses.
     fn measure(&mut self, left: &[u8], units: usize, surrogates: &mut bool) -> Result<usize> {
         let start = self.position;
         let (cost, mut beyond) = (self.beyond_bmp_units.unwrap_or(2), false);
@@ -203,7 +213,8 @@ impl<'de> Decoder<'de> {
         let counts_once = match (&twice, self.is_whole_if(2), self.is_whole_if(1)) {
             (_, _, false) => false,
             (Err(_), ..) | (_, false, true) => true,
-            // Behind the last value: more text, or more values than anybody reads.
+            // Both readings parse. Count once if counting twice would end the string just before
+            // another multi-byte character.
             (Ok(len), true, true) => left.get(*len).is_some_and(|byte| sequence_len(*byte) > 1),
         };
         self.beyond_bmp_units = Some(if counts_once { 1 } else { 2 });
@@ -214,7 +225,8 @@ impl<'de> Decoder<'de> {
         twice
     }
 
-    /// Whether the input is values from its beginning to its end, if characters beyond the basic plane count so many units.
+    /// Returns whether the whole input parses if each character outside the BMP counts as
+    /// `beyond_bmp_units` units.
     fn is_whole_if(&self, beyond_bmp_units: usize) -> bool {
         let mut all = Decoder::with(self.input, self.dialect, self.limits);
         all.beyond_bmp_units = Some(beyond_bmp_units);
@@ -235,8 +247,8 @@ impl<'de> Decoder<'de> {
         Ok(Text::Utf8(Cow::Borrowed(run.text()?)))
     }
 
-    /// The rest of a string whose first chunk was read. A pair may be split between chunks, so surrogates are put
-    /// together from units.
+    /// Reads the remaining chunks of a string. A surrogate pair may span two chunks, so strings
+    /// with surrogates are assembled as UTF-16.
     #[cold]
     fn string_chunks(&mut self, first: Run<'de>) -> Result<Text<'de>> {
         let mut text = String::new();
@@ -264,7 +276,7 @@ impl<'de> Decoder<'de> {
         Ok(units.map_or(Text::Utf8(Cow::Owned(text)), text_of_units))
     }
 
-    /// Reads `byte[]`, `None` for null.
+    /// Reads a `byte[]`, or returns `None` for null.
     pub fn bytes(&mut self) -> Result<Option<Cow<'de, [u8]>>> {
         let byte = self.byte()?;
         if byte == tag::NULL {
@@ -276,7 +288,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// The bytes that `byte` starts, if it does.
+    /// Reads a byte array if `byte` is a binary tag.
     pub(crate) fn bytes_after(&mut self, byte: u8) -> Result<Option<Cow<'de, [u8]>>> {
         let Some((len, mut more)) = self.bytes_head(byte)? else {
             return Ok(None);
@@ -297,7 +309,7 @@ impl<'de> Decoder<'de> {
         Ok(Some(Cow::Owned(all)))
     }
 
-    /// Length of the chunk that `byte` starts and whether more chunks follow.
+    /// If `byte` is a binary tag, returns the chunk's length and whether more chunks follow.
     pub(super) fn bytes_head(&mut self, byte: u8) -> Result<Option<(usize, bool)>> {
         Ok(Some(match byte {
             0x20..=0x2f => (usize::from(byte) - 0x20, false),
@@ -347,7 +359,8 @@ impl<'de> Run<'de> {
         }
     }
 
-    /// Whether the run can be a name: pairs are fine, lone surrogates are not.
+    /// Checks that the run is a valid name. Surrogate pairs are allowed, but lone surrogates are
+    /// not.
     #[cold]
     pub(super) fn check_name(&self, offset: usize) -> Result<()> {
         if !self.surrogates {
@@ -367,7 +380,8 @@ impl<'de> Run<'de> {
         })
     }
 
-    /// Appends the UTF-16 units. The lead bytes were checked when the run was measured, what follows them is here.
+    /// Appends the run as UTF-16 units. Validates the continuation bytes; the lead bytes were
+    /// validated when the run was measured.
     pub(super) fn push_units(&self, units: &mut Vec<u16>) -> Result<()> {
         let mut at = 0;
         while let Some(&lead) = self.bytes.get(at) {
@@ -397,11 +411,13 @@ impl<'de> Run<'de> {
     }
 }
 
-/// Bytes to look ahead for a run of ASCII.
+/// Maximum number of bytes to scan ahead for an ASCII run.
 const ASCII_RUN_MAX: usize = 256;
 
-/// Bytes that `units` UTF-16 units take. Characters beyond the BMP come as two three-byte surrogates (CESU-8, what
-/// Java writes) or as the four bytes of UTF-8, which count as `beyond_units`.
+/// Returns the byte length of `units` UTF-16 units.
+///
+/// A character outside the BMP is either two three-byte surrogates (CESU-8, which Java writes) or
+/// four bytes of UTF-8, which count as `beyond_units` units.
 fn utf8_len(
     bytes: &[u8],
     units: usize,
@@ -443,8 +459,8 @@ fn utf8_len(
     Ok(at)
 }
 
-/// Bytes that `units` characters take, if the bytes are UTF-8 and none of them is beyond the BMP; otherwise anything or
-/// `None`.
+/// Returns the byte length of `units` characters, assuming valid UTF-8 within the BMP. For other
+/// input, the result is `None` or unspecified.
 fn plain_len(bytes: &[u8], units: usize) -> Option<usize> {
     let (mut at, mut left) = (0, units);
     while left >= 8
@@ -457,7 +473,7 @@ fn plain_len(bytes: &[u8], units: usize) -> Option<usize> {
         at += 8;
         left -= 8 - continuations(word);
     }
-    // Back to the start of the character that the last block may have ended in.
+    // The last block may have ended inside a character, so move back to its start.
     if at > 0 && bytes.get(at).is_some_and(|&b| (b as i8) < -0x40) {
         let behind = bytes[..at].iter().rposition(|&b| b as i8 >= -0x40)?;
         at = behind;
@@ -474,7 +490,8 @@ fn plain_len(bytes: &[u8], units: usize) -> Option<usize> {
     (at <= bytes.len()).then_some(at)
 }
 
-/// Bytes of the sequence a lead byte starts, zero if it starts none.
+/// Returns the length of the UTF-8 sequence that starts with `lead`, or 0 if `lead` is not a valid
+/// lead byte.
 fn sequence_len(lead: u8) -> usize {
     match lead {
         0x00..=0x7f => 1,

@@ -1,4 +1,4 @@
-//! Walking through containers without recursion, for what reads any value.
+//! Non-recursive traversal of containers, used to skip or decode values of any type.
 
 use super::Decoder;
 use super::container::{ListHead, MapHead};
@@ -6,14 +6,19 @@ use super::object::ObjectHead;
 use crate::dialect::{last, tag};
 use crate::error::Result;
 
-/// A container that is being walked through.
+/// Traversal state of an open container.
 pub(crate) enum Walk<'de> {
-    /// An object and its fields to come.
-    Object { head: ObjectHead, left: u32 },
-    /// A list.
+    /// An object, with the number of remaining fields.
+    Object {
+        head: ObjectHead,
+        left: u32,
+    },
     List(ListHead<'de>),
-    /// A map; whether the value of a key comes next.
-    Map { head: MapHead<'de>, value: bool },
+    /// A map. `value` is true if a value comes next, and false if a key does.
+    Map {
+        head: MapHead<'de>,
+        value: bool,
+    },
 }
 
 impl Walk<'_> {
@@ -27,7 +32,7 @@ impl Walk<'_> {
 }
 
 impl<'de> Decoder<'de> {
-    /// The container that `byte` starts, if it does.
+    /// Opens a container if `byte` is a container tag.
     pub(crate) fn walk_after(
         &mut self,
         byte: u8,
@@ -49,7 +54,8 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Whether another value follows; `false` has consumed the end.
+    /// Returns whether another value follows in the container. If not, consumes the container's
+    /// end.
     #[inline]
     pub(crate) fn walk_next(&mut self, walk: &mut Walk<'de>) -> Result<bool> {
         match walk {

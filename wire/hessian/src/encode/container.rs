@@ -1,4 +1,4 @@
-//! Lists, maps, class definitions, objects, and the numbers back references use.
+//! Encoding of lists, maps, class definitions, objects and back references.
 
 use super::{ClassSlot, Encoder, SEARCHED_MAX, Span};
 use crate::class::{Class, Typed};
@@ -6,13 +6,15 @@ use crate::dialect::{draft, last, tag};
 use crate::encode::text::utf16_len;
 
 impl Encoder<'_> {
-    /// Begins a list of `len` items that follow; `class` is null for `java.util.ArrayList`, `[int` and the like for
-    /// Java arrays. Close with [`list_end`](Self::list_end).
+    /// Starts a list of `len` items. Write the items, then call [`list_end`](Self::list_end).
+    ///
+    /// `class` is `None` for `java.util.ArrayList`, and a name such as `[int` for a Java array.
     pub fn list_begin(&mut self, class: Option<&str>, len: usize) {
         self.next_reference += 1;
-        // An empty name is no type: the draft's writer skips it, the final one refuses it.
+        // Treat an empty name as untyped. Java's draft encoder omits it, and the final one rejects
+        // it.
         let class = class.filter(|name| !name.is_empty());
-        let len = i32::try_from(len).expect("a list of more than 2^31 items fits no frame");
+        let len = i32::try_from(len).expect("a list cannot have more than 2^31 items");
         let ends = if self.is_draft() {
             self.draft_list(class, len)
         } else {
@@ -21,8 +23,8 @@ impl Encoder<'_> {
         self.lists.push(ends);
     }
 
-    /// A type that is known makes a list without an end, any other one ends with `z`
-    /// (`sofa-hessian@3.x:Hessian2Output.writeListBegin`).
+    /// Writes a draft list header, and returns whether the list needs the end tag `z`. A list of a
+    /// previously written type does not (`sofa-hessian@3.x:Hessian2Output.writeListBegin`).
     fn draft_list(&mut self, class: Option<&str>, len: i32) -> bool {
         if let Some(name) = class {
             if let Some(index) = self.type_index(name) {
@@ -68,13 +70,14 @@ impl Encoder<'_> {
 
     /// Ends the innermost open list.
     pub fn list_end(&mut self) {
-        // Only the draft has lists that end with a tag: the length is always known here.
+        // The length is always known, so only draft lists can need an end tag.
         if self.lists.pop().expect("list_end without list_begin") {
             self.out.push(draft::END);
         }
     }
 
-    /// Begins a map whose keys and values follow in turn; `class` is null for `java.util.HashMap`.
+    /// Starts a map. Write alternating keys and values, then call `map_end`. `class` is `None` for
+    /// `java.util.HashMap`.
     pub fn map_begin(&mut self, class: Option<&str>) {
         self.next_reference += 1;
         match class.filter(|name| !name.is_empty()) {
@@ -100,7 +103,8 @@ impl Encoder<'_> {
         });
     }
 
-    /// Begins an object: the class definition the first time, the object tag always. The fields follow in class order.
+    /// Starts an object, writing its class definition on first use. The caller then writes the
+    /// fields in class order.
     pub fn object(&mut self, class: &'static Class) {
         let known = self
             .classes
@@ -114,7 +118,7 @@ impl Encoder<'_> {
         self.object_tag(index);
     }
 
-    /// [`object`](Self::object) for a class whose definition bytes are constants.
+    /// Like [`object`](Self::object), for a class with a precomputed definition.
     #[inline]
     pub fn object_of(&mut self, typed: &'static Typed) {
         let class = &typed.class;
@@ -137,13 +141,13 @@ impl Encoder<'_> {
         self.object_tag(index);
     }
 
-    /// [`object`](Self::object) for a class known at run time only.
+    /// Like [`object`](Self::object), for a class that is known only at run time.
     pub fn object_dyn(&mut self, name: &str, fields: &[&str]) {
         let index = self.define(name.as_bytes(), fields.iter().map(|field| field.as_bytes()));
         self.object_tag(index);
     }
 
-    /// Number of a class by its names in UTF-8, writing its definition the first time.
+    /// Returns the index of a class, writing its definition on first use. The names must be UTF-8.
     pub(crate) fn define<'n>(
         &mut self,
         name: &[u8],
@@ -161,7 +165,7 @@ impl Encoder<'_> {
         self.class_index(None, start)
     }
 
-    /// Tag of an object of class `index`, which was defined before.
+    /// Writes the tag of an object of the previously defined class `index`.
     pub(crate) fn object_tag(&mut self, index: usize) {
         self.next_reference += 1;
         if self.is_draft() {
@@ -177,7 +181,7 @@ impl Encoder<'_> {
     fn definition_head(&mut self, name: &str, fields: usize) -> usize {
         let start = self.out.len();
         if self.is_draft() {
-            // The draft writes the class name with an int length and in one piece.
+            // The draft writes the class name as an int length followed by a single chunk.
             let units = utf16_len(name);
             self.out.push(draft::CLASS);
             self.int(units as i32);
@@ -190,10 +194,11 @@ impl Encoder<'_> {
         start
     }
 
-    /// Number of the class whose definition was just written at `start`; takes it back when it had been written before.
+    /// Returns the index of the class whose definition was just written at `start`. Removes that
+    /// definition again if it is a duplicate.
     ///
-    /// Java looks classes up by name alone; the bytes also tell apart two classes of one name and different fields,
-    /// which only data read from elsewhere can contain.
+    /// Java looks classes up by name only. Comparing the bytes also distinguishes two classes with
+    /// the same name and different fields. That can occur only in re-encoded data.
     fn class_index(&mut self, class: Option<&'static Class>, start: usize) -> usize {
         let definition = Span {
             start,
@@ -237,7 +242,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Number the next list, map or object gets.
+    /// Returns the reference number of the next list, map or object.
     pub(crate) fn next_reference(&self) -> u32 {
         self.next_reference
     }
@@ -262,7 +267,7 @@ impl Encoder<'_> {
         }
         let units = utf16_len(name);
         let length =
-            u16::try_from(units).expect("a type name of more than 65,535 units is no Java class");
+            u16::try_from(units).expect("a Java type name cannot exceed 65,535 UTF-16 units");
         self.out.push(draft::TYPE);
         self.out.extend_from_slice(&length.to_be_bytes());
         self.type_name(name, units);
@@ -291,7 +296,7 @@ impl Encoder<'_> {
     }
 }
 
-/// A name as text; whoever hands one over has made it of text.
+/// Converts a name to a string. Callers pass only valid UTF-8.
 fn text(name: &[u8]) -> &str {
     std::str::from_utf8(name).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Writing: appends values to the caller's buffer in the forms the Java writers pick.
+//! The encoder, which appends values to a buffer and chooses the same encodings as Java.
 
 mod container;
 mod scalar;
@@ -15,40 +15,42 @@ use crate::class::Class;
 use crate::dialect::Dialect;
 use crate::value::Written;
 
-/// Writes values of one body: class definitions, type names and reference numbers are shared between them.
+/// Encodes the values of one body, which share class definitions, type names and reference numbers.
 ///
-/// Nothing is allocated for up to eight classes, eight type names and sixteen open lists.
+/// The encoder does not allocate for up to eight classes, eight type names and sixteen open lists.
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     dialect: Dialect,
-    /// Number of the next list, map or object.
+    /// Reference number of the next list, map or object.
     next_reference: u32,
     classes: SmallVec<[ClassSlot; 8]>,
-    /// Where in `out` the type names stand that may be referred to.
+    /// Locations in `out` of the type names written so far.
     types: SmallVec<[Span; 8]>,
-    /// For each open list whether it ends with an end tag.
+    /// For each open list, whether it needs an end tag.
     lists: SmallVec<[bool; 16]>,
-    /// What few bodies need, on the heap once it is needed.
+    /// Rarely needed state, allocated on first use.
     rare: Option<Box<Rare>>,
 }
 
 #[derive(Default)]
 struct Rare {
-    /// Numbers of class definitions and type names by their bytes, once they are too many to search one by one.
+    /// Indexes of class definitions by their bytes, for those beyond `SEARCHED_MAX`. `type_numbers`
+    /// does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
     type_numbers: BTreeMap<Box<[u8]>, u32>,
-    /// Numbers of the `Shared` containers written, by address; the handle keeps the address from being used again.
+    /// Reference numbers of the `Shared` values written so far, by address. The stored handle
+    /// prevents the address from being reused.
     shared: BTreeMap<usize, (u32, Arc<dyn Any + Send + Sync>)>,
-    /// What was written of the arenas of `Value`s, by arena.
+    /// The parts of each `Value` arena that have been written, by arena ID.
     written: BTreeMap<u64, Written>,
 }
 
 /// A class definition that was written.
 #[derive(Clone, Copy)]
 struct ClassSlot {
-    /// The static class it came from, compared by address first.
+    /// The static class of this definition, if any. Lookups compare its address first.
     class: Option<&'static Class>,
-    /// Its bytes in `out`, without the leading tag: the same bytes are the same class.
+    /// Location of the definition in `out`. Definitions with equal bytes are the same class.
     definition: Span,
 }
 
@@ -59,17 +61,18 @@ struct Span {
     end: usize,
 }
 
-/// Classes and types that are searched one by one. What has more was read from somewhere and may be meant to be slow.
+/// Number of classes and types that are searched linearly. Further ones use a map, so that
+/// re-encoding hostile input is not quadratic.
 const SEARCHED_MAX: usize = 16;
 
-/// A value that can be written. Writing cannot fail.
+/// A type that can be encoded as Hessian. Encoding cannot fail.
 pub trait Encode {
     /// Appends the value.
     fn encode(&self, e: &mut Encoder<'_>);
 }
 
 impl<'a> Encoder<'a> {
-    /// A writer of one body that appends to `out`.
+    /// Creates an encoder that appends one body to `out`.
     #[inline]
     pub fn new(dialect: Dialect, out: &'a mut Vec<u8>) -> Self {
         Encoder {
@@ -83,13 +86,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The dialect that is written.
+    /// Returns the encoder's dialect.
     #[inline]
     pub fn dialect(&self) -> Dialect {
         self.dialect
     }
 
-    /// Appends a value: `e.value(&x)` is `x.encode(&mut e)`.
+    /// Appends a value. `e.value(&x)` is equivalent to `x.encode(&mut e)`.
     #[inline]
     pub fn value<T: Encode + ?Sized>(&mut self, value: &T) {
         value.encode(self);

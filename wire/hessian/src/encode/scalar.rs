@@ -1,4 +1,5 @@
-//! Null, booleans, numbers, dates: always the shortest form, as `Hessian2Output` of both lines picks it.
+//! Encoding of null, booleans, numbers and dates. Always uses the shortest form, like
+//! `Hessian2Output` in both dialects.
 
 use super::Encoder;
 use crate::dialect::{draft, last, tag};
@@ -16,7 +17,7 @@ impl Encoder<'_> {
         self.out.push(if value { tag::TRUE } else { tag::FALSE });
     }
 
-    /// Writes a 32-bit integer, Java's `byte`, `short` and `int` alike.
+    /// Writes a 32-bit integer. Used for Java's `byte`, `short` and `int`.
     #[inline]
     pub fn int(&mut self, value: i32) {
         let [b3, b2, b1, b0] = value.to_be_bytes();
@@ -51,9 +52,10 @@ impl Encoder<'_> {
         }
     }
 
-    /// Writes a double, Java's `float` and `double` alike.
+    /// Writes a double. Used for Java's `float` and `double`.
     ///
-    /// As in Java -0.0 becomes 0.0: `Hessian2Output.writeDouble` compares the integer part by value.
+    /// As in Java, -0.0 becomes 0.0, because `Hessian2Output.writeDouble` compares the integer part
+    /// by value.
     pub fn double(&mut self, value: f64) {
         let [zero, one, byte, short] = if self.is_draft() {
             [
@@ -90,7 +92,7 @@ impl Encoder<'_> {
                     .extend_from_slice(&[draft::DOUBLE_FLOAT, b3, b2, b1, b0]);
             }
         } else {
-            // Out of range saturates as in Java and then fails the comparison.
+            // An out-of-range value saturates, as in Java, and then fails the comparison.
             let mills = (value * 1000.0) as i32;
             if 0.001 * f64::from(mills) == value {
                 let [b3, b2, b1, b0] = mills.to_be_bytes();
@@ -102,7 +104,8 @@ impl Encoder<'_> {
         self.tagged(tag::DOUBLE, value.to_be_bytes());
     }
 
-    /// Writes a date, milliseconds since 1970 UTC. The final version shortens whole minutes.
+    /// Writes a date given in milliseconds since the Unix epoch. The final dialect has a shorter
+    /// form for whole minutes.
     pub fn date_ms(&mut self, value: i64) {
         if self.is_draft() {
             return self.tagged(draft::DATE, value.to_be_bytes());

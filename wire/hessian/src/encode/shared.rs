@@ -1,4 +1,4 @@
-//! Containers written once and referred to afterwards.
+//! Encoding of shared values, which are written once and then referenced.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -7,10 +7,11 @@ use super::Encoder;
 use crate::value::Written;
 
 impl Encoder<'_> {
-    /// Writes what `handle` points to: `write` the first time, a back reference after that.
+    /// Writes the value behind `handle`: by calling `write` the first time, and as a back reference
+    /// afterwards.
     ///
-    /// The number is known before `write` runs, so a cycle back to it becomes a reference. The handle is kept until
-    /// the writer is dropped: another value cannot take its address meanwhile.
+    /// The reference number is registered before `write` runs, so cycles become references. The
+    /// encoder keeps the handle until it is dropped, so no other value can reuse the address.
     pub(crate) fn shared<T: Send + Sync + 'static>(
         &mut self,
         handle: &Arc<T>,
@@ -24,13 +25,14 @@ impl Encoder<'_> {
         let kept: Arc<dyn Any + Send + Sync> = handle.clone();
         self.rare().shared.insert(address, (number, kept));
         write(self);
-        // Strings, numbers and null take no number: nothing can refer to them.
+        // Strings, numbers and null have no reference number, so they cannot be referenced.
         if self.next_reference() == number {
             self.rare().shared.remove(&address);
         }
     }
 
-    /// Takes out what was written of an arena; [`put_written`](Self::put_written) gives it back.
+    /// Removes and returns the write state of an arena. [`put_written`](Self::put_written) restores
+    /// it.
     pub(crate) fn take_written(&mut self, arena: u64) -> Option<Written> {
         self.rare.as_mut()?.written.remove(&arena)
     }

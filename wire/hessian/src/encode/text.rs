@@ -1,19 +1,21 @@
-//! Strings and bytes: lengths, chunks, CESU-8.
+//! Encoding of strings and byte arrays, including chunking and CESU-8.
 
 use super::Encoder;
 use crate::dialect::{draft, last, tag};
 use crate::words::{beyond_bmp, continuations, is_ascii};
 
-/// UTF-16 units in a chunk, both dialects (`Hessian2Output.writeString`).
+/// Maximum UTF-16 units per string chunk in both dialects (`Hessian2Output.writeString`).
 const STRING_CHUNK_UNITS: usize = 0x8000;
-/// Bytes in a chunk of the draft (`sofa-hessian@3.x:Hessian2Output.writeBytes`).
+/// Maximum bytes per binary chunk in the draft dialect
+/// (`sofa-hessian@3.x:Hessian2Output.writeBytes`).
 const BYTES_CHUNK_DRAFT: usize = 0x8000;
-/// Bytes in a chunk of the final version: what is left of Java's 4,096 byte buffer after the head, which hessian.js
-/// repeats (`node-modules/hessian.js:lib/v2/encoder.js`).
+/// Maximum bytes per binary chunk in the final dialect: Java's 4,096-byte buffer minus the chunk
+/// header. hessian.js uses the same size (`node-modules/hessian.js:lib/v2/encoder.js`).
 const BYTES_CHUNK_FINAL: usize = 4093;
 
 impl Encoder<'_> {
-    /// Writes a string. Lengths count UTF-16 units, characters beyond the BMP become two three-byte surrogates.
+    /// Writes a string. Its length is counted in UTF-16 units, and characters outside the BMP
+    /// become two three-byte surrogates.
     #[inline]
     pub fn str(&mut self, value: &str) {
         if value.len() <= 0x1f && is_ascii(value.as_bytes()) {
@@ -42,7 +44,7 @@ impl Encoder<'_> {
         self.cesu8(value, units);
     }
 
-    /// Writes a string by its UTF-16 units, lone surrogates included.
+    /// Writes a string given as UTF-16 units, which may include lone surrogates.
     pub fn str_utf16(&mut self, mut value: &[u16]) {
         while value.len() > STRING_CHUNK_UNITS {
             let cut = STRING_CHUNK_UNITS - usize::from(is_high(value[STRING_CHUNK_UNITS - 1]));
@@ -104,7 +106,7 @@ impl Encoder<'_> {
             .extend_from_slice(&[tag, (len >> 8) as u8, len as u8]);
     }
 
-    /// UTF-8 is CESU-8 as long as no character needs four bytes, which the two lengths tell.
+    /// Appends `text` as CESU-8, which is identical to UTF-8 unless a character needs four bytes.
     pub(super) fn cesu8(&mut self, text: &str, units: usize) {
         if units == text.len() || !text.bytes().any(|b| b >= 0xf0) {
             return self.out.extend_from_slice(text.as_bytes());
@@ -141,13 +143,14 @@ impl Encoder<'_> {
     }
 }
 
-/// UTF-16 units of a string.
+/// Returns the length of a string in UTF-16 units.
 pub(crate) fn utf16_len(text: &str) -> usize {
     utf16_units(text).0
 }
 
-/// UTF-16 units of a string, and how many of its characters take two: every byte that is no continuation starts one,
-/// a four-byte lead starts two.
+/// Returns the length of a string in UTF-16 units, and its number of surrogate pairs.
+///
+/// Each non-continuation byte starts one unit, and a four-byte lead starts two.
 fn utf16_units(text: &str) -> (usize, usize) {
     if text.is_ascii() {
         return (text.len(), 0);
@@ -164,7 +167,8 @@ fn utf16_units(text: &str) -> (usize, usize) {
     (units, pairs)
 }
 
-/// Byte position and units of the first chunk; a pair is never split, so it may be a unit short.
+/// Returns the length of the first chunk in bytes and in UTF-16 units. A surrogate pair is never
+/// split, so the chunk may be one unit short.
 fn chunk_end(text: &str) -> (usize, usize) {
     let mut units = 0;
     for (at, c) in text.char_indices() {

@@ -1,19 +1,20 @@
-//! What must hold for any bytes at all.
+//! Fuzz targets: properties that must hold for arbitrary input.
 
 use crate::types::{BigDecimal, BigInteger, Date, Shared, Throwable};
 use crate::{Decode, Decoder, Dialect, Encode, Encoder, Hessian, Limits, Value};
 
-/// Fuzz target of the draft.
+/// Fuzz target for the draft dialect.
 pub fn fuzz_draft(data: &[u8]) {
     fuzz(Dialect::Draft, data);
 }
 
-/// Fuzz target of the final version.
+/// Fuzz target for the final dialect.
 pub fn fuzz_final(data: &[u8]) {
     fuzz(Dialect::Final, data);
 }
 
-/// Nothing panics; what can be read can be skipped to the same place, and written and read again to the same value.
+/// Checks that nothing panics, that skipping a decodable value ends at the same position, and that
+/// the value survives a round trip.
 fn fuzz(dialect: Dialect, data: &[u8]) {
     let decoder = || Decoder::with(data, Some(dialect), LIMITS);
     let mut d = decoder();
@@ -21,12 +22,16 @@ fn fuzz(dialect: Dialect, data: &[u8]) {
     let mut skipper = decoder();
     let skipped = skipper.skip();
     if let Ok(value) = value {
-        // Skipping checks less (no string is decoded, no reference followed), never more.
-        skipped.expect("what can be read can be skipped");
-        assert_eq!(skipper.position(), d.position(), "skipping ends elsewhere");
+        // Skipping validates less than decoding: it decodes no strings and follows no references.
+        skipped.expect("a decodable value must be skippable");
+        assert_eq!(
+            skipper.position(),
+            d.position(),
+            "skipping and decoding ended at different positions"
+        );
         again(dialect, &value);
     }
-    // A body of several values, by way of an undecided reader too.
+    // Also decode the input as several values, with dialect detection.
     let _ = Decoder::with(data, None, LIMITS).values(3);
     typed::<Vec<Value<'static>>>(dialect, data);
     typed::<Vec<Vec<String>>>(dialect, data);
@@ -42,7 +47,7 @@ fn fuzz(dialect: Dialect, data: &[u8]) {
     typed::<crate::types::ZonedDateTime>(dialect, data);
 }
 
-/// A class of `generate`, with identity.
+/// A class that `generate` produces, decoded with object identity.
 #[derive(Hessian)]
 #[hessian(crate = "crate", class = "com.x.Node")]
 struct Node {
@@ -50,7 +55,7 @@ struct Node {
     value: Value<'static>,
 }
 
-/// Another one, read again at every reference.
+/// A class that `generate` produces, decoded again at every back reference.
 #[derive(Hessian)]
 #[hessian(crate = "crate", class = "com.x.Wide")]
 struct Wide {
@@ -70,7 +75,7 @@ enum Either {
     Other(Value<'static>),
 }
 
-/// Smaller than the default, so that one bomb does not stop a fuzzer for seconds.
+/// Limits below the defaults, so that a reference bomb does not stall the fuzzer for seconds.
 const LIMITS: Limits = Limits {
     depth_max: 64,
     elements_max: 100_000,
@@ -86,8 +91,12 @@ fn again(dialect: Dialect, value: &Value<'_>) {
     let mut bytes = Vec::new();
     value.encode(&mut Encoder::new(dialect, &mut bytes));
     let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-    let second = d.value().expect("what was written can be read");
+    let second = d.value().expect("an encoded value must be decodable");
     assert!(d.is_empty(), "bytes left after the value that was written");
     assert_eq!(*value, second);
-    assert_eq!(value.describe(), second.describe(), "identity is kept");
+    assert_eq!(
+        value.describe(),
+        second.describe(),
+        "the round trip must preserve object identity"
+    );
 }

@@ -2,17 +2,17 @@
 
 use crate::value::{Builder, NodeId, Value};
 
-/// A small generator of numbers (splitmix64): the same everywhere, which is all it has to be.
+/// A small deterministic random number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Starts from a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Random(seed)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -21,20 +21,22 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub fn below(&mut self, bound: usize) -> usize {
         (self.number() % bound as u64) as usize
     }
 }
 
-/// A random value that the wire can carry: every kind, every compact form and its edges, classes, shared references
-/// and cycles.
+/// Generates a random Hessian value. Covers every type, the boundaries of every compact encoding,
+/// classes, shared references and cycles.
 pub fn generate(seed: u64) -> Value<'static> {
     Generator::new(seed, false).finish()
 }
 
-/// A random value that Java and JavaScript read without loss: arrays hold what their class says, keys are strings,
-/// decimals are decimals, no classes that a reader knows better, no lone surrogates, dates of our time.
+/// Generates a random value that Java and JavaScript decode without loss.
+///
+/// Array elements match their class, map keys are strings, and dates are recent. There are no lone
+/// surrogates, and no classes that those libraries treat specially.
 pub fn generate_readable(seed: u64) -> Value<'static> {
     Generator::new(seed, true).finish()
 }
@@ -42,14 +44,15 @@ pub fn generate_readable(seed: u64) -> Value<'static> {
 struct Generator {
     random: Random,
     b: Builder<'static>,
-    /// Containers so far, open ones included: targets of references.
+    /// All containers generated so far, including open ones. References choose their targets from
+    /// this list.
     containers: Vec<NodeId>,
-    /// Nodes still to make.
+    /// Remaining budget of nodes.
     left: usize,
     readable: bool,
 }
 
-/// Classes with their fields, so that one class always has the same ones.
+/// Class names with fixed field lists.
 const CLASSES: &[(&str, &[&str])] = &[
     ("com.x.Empty", &[]),
     ("com.x.Node", &["next", "value"]),
@@ -65,7 +68,7 @@ const CLASSES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Those of them that no reader has a class for.
+/// Indexes into `CLASSES` of the classes that no other library treats specially.
 const CLASSES_READABLE: &[usize] = &[1, 4];
 
 const LIST_CLASSES: &[&str] = &[
@@ -134,7 +137,8 @@ impl Generator {
         }
     }
 
-    /// A number at or beside an edge of some compact form, or anywhere.
+    /// Returns a number at or next to the boundary of a compact encoding, or sometimes an arbitrary
+    /// one.
     fn edge(&mut self) -> i64 {
         const EDGES: &[i64] = &[
             0,
@@ -201,7 +205,7 @@ impl Generator {
             .flat_map(|_| self.units(alphabet))
             .take(length)
             .collect();
-        // A pair that was cut is half of one.
+        // Truncation may have split a surrogate pair.
         let cut = self.readable
             && units
                 .last()
@@ -209,7 +213,7 @@ impl Generator {
         self.b.str_utf16(&units[..units.len() - usize::from(cut)])
     }
 
-    /// A character, or part of one.
+    /// Returns the UTF-16 units of a random character, or a lone surrogate.
     fn units(&mut self, alphabet: usize) -> Vec<u16> {
         match (alphabet, self.random.below(40)) {
             (3, 0) => vec![0xd800 + self.random.below(0x800) as u16],
@@ -238,7 +242,7 @@ impl Generator {
         }
     }
 
-    /// Reserves a node for a container, so that what is inside can refer to it.
+    /// Reserves a node for a container, so that its children can refer to it.
     fn begin(&mut self) -> NodeId {
         let node = self.b.reserve();
         self.containers.push(node);
@@ -262,7 +266,7 @@ impl Generator {
         node
     }
 
-    /// An item that a list of `class` can hold in Java.
+    /// Generates an item that is valid in a Java list of `class`.
     fn item_of(&mut self, class: &str, depth: usize) -> NodeId {
         match class {
             "[int" => {
@@ -283,7 +287,7 @@ impl Generator {
         let entries: Vec<_> = (0..self.children())
             .map(|index| (self.key(index), self.value(depth + 1)))
             .collect();
-        // A Hashtable holds no null.
+        // Java's `Hashtable` cannot contain null.
         let class = MAP_CLASSES
             .get(self.random.below(2 * MAP_CLASSES.len()))
             .copied()
@@ -293,7 +297,7 @@ impl Generator {
         node
     }
 
-    /// Different keys, so that every language keeps all entries.
+    /// Generates a key that is unique within its map, so that every language keeps all entries.
     fn key(&mut self, index: usize) -> NodeId {
         match self.random.below(3) {
             0 if !self.readable => self.b.int(index as i32),

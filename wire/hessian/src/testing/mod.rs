@@ -1,4 +1,4 @@
-//! What tests, fuzzers and examples share. No part of the API.
+//! Helpers for tests, fuzzers and examples. Not part of the public API.
 
 mod fuzz;
 mod generate;

@@ -1,8 +1,9 @@
-//! Broken bytes from good ones.
+//! Random corruption of valid input.
 
 use super::Random;
 
-/// Damages `bytes` in one to four places: flipped bits, other tags, lying lengths, pieces cut, doubled or moved.
+/// Corrupts `bytes` in one to four places by flipping bits, changing tags, falsifying lengths, or
+/// removing or duplicating ranges.
 pub fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
     for _ in 0..=random.below(4) {
         if bytes.is_empty() {
@@ -23,11 +24,11 @@ pub fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
                 bytes.splice(to..to, piece);
             }
             6 => bytes.insert(at, TAGS[random.below(TAGS.len())]),
-            // A length of two or four bytes, if that is what stands here.
+            // Produces an extreme value if these bytes are a length field.
             _ => bytes[at..end].fill(if random.below(2) == 0 { 0xff } else { 0x7f }),
         }
     }
 }
 
-/// Tags that begin something with a length, a number or an end.
+/// Tags that introduce a length or a number, or that end a container.
 const TAGS: &[u8] = b"NTFILDSsRBbAVvMHOoCJKQUWXYZzdtunl\x51\x60\x70\x78\x7f\x90\xc8\xd4";

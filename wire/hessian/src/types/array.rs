@@ -1,4 +1,4 @@
-//! Java arrays: lists whose class starts with `[`.
+//! Java arrays, which are encoded as lists whose class name starts with `[`.
 
 use std::borrow::Cow;
 
@@ -8,8 +8,9 @@ use crate::encode::{Encode, Encoder};
 use crate::error::Result;
 use crate::java_type::{JavaType, array_class, array_of};
 
-/// A Java array of `T`: `JavaArray<i32>` is `int[]`, `JavaArray<String>` is `String[]`. (`byte[]` is
-/// [`Bytes`](super::Bytes), `char[]` a string.)
+/// A Java array of `T`. `JavaArray<i32>` is `int[]`, and `JavaArray<String>` is `String[]`.
+///
+/// Use [`Bytes`](super::Bytes) for `byte[]`, and a string for `char[]`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct JavaArray<T>(pub Vec<T>);
 
@@ -36,7 +37,7 @@ impl<T: Encode + JavaType> Encode for JavaArray<T> {
     }
 }
 
-/// A list or array of any class; null is empty.
+/// Decodes a list or array of any class. Null decodes as an empty array.
 impl<'de, T: Decode<'de>> Decode<'de> for JavaArray<T> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         Vec::from_list(d).map(JavaArray)
@@ -53,7 +54,8 @@ impl<T: JavaType> JavaType for JavaArray<T> {
     }
 }
 
-/// Reading a list whatever `T` is: `Vec<u8>` itself reads bytes.
+/// Decodes a `Vec<T>` as a list for any `T`. The `Decode` impl of `Vec<u8>` reads a byte array
+/// instead.
 trait FromList<'de>: Sized {
     fn from_list(d: &mut Decoder<'de>) -> Result<Self>;
 }

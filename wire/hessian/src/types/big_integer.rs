@@ -1,4 +1,4 @@
-//! `java.math.BigInteger`, which travels as its sign and magnitude.
+//! `java.math.BigInteger`, which is encoded as a sign and a magnitude.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,14 +10,16 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// Digits of a decimal text that is read: turning text into a magnitude takes the square of its length.
+/// Maximum number of decimal digits to parse, because parsing takes quadratic time.
 const DIGITS_MAX: usize = 10_000;
 
-/// `java.math.BigInteger`; null is zero. Printing takes the square of its length, which a sender chooses.
+/// A `java.math.BigInteger`. Null decodes as zero.
+///
+/// Formatting takes time quadratic in the length, which the sender controls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BigInteger {
     negative: bool,
-    /// Most significant first, no leading zeros: Java's `mag`.
+    /// Magnitude with the most significant limb first and no leading zeros, like Java's `mag`.
     magnitude: Vec<u32>,
 }
 
@@ -31,7 +33,7 @@ impl BigInteger {
         }
     }
 
-    /// Java's `signum`.
+    /// Returns -1, 0 or 1 for a negative, zero or positive number.
     pub fn signum(&self) -> i32 {
         match (self.magnitude.is_empty(), self.negative) {
             (true, _) => 0,
@@ -56,7 +58,8 @@ impl From<i128> for BigInteger {
     }
 }
 
-/// Decimal text, as Java's `new BigInteger(String)` takes it; the error is the offending text.
+/// Parses a decimal string, like Java's `new BigInteger(String)`. The error contains the invalid
+/// input.
 impl FromStr for BigInteger {
     type Err = String;
 
@@ -68,7 +71,7 @@ impl FromStr for BigInteger {
         {
             return Err(text.into());
         }
-        // Least significant first while it grows.
+        // The limbs are stored least significant first during parsing.
         let mut limbs: Vec<u32> = Vec::new();
         for digit in digits.bytes() {
             let mut carry = u64::from(digit - b'0');
@@ -109,8 +112,8 @@ impl fmt::Display for BigInteger {
     }
 }
 
-/// Sign and magnitude, the fields that every Java reads (`java.math.BigInteger`, by reflection; Java 8 writes four
-/// deprecated ones besides).
+/// Encodes the fields `signum` and `mag`, which every Java version reads by reflection. Java 8 also
+/// writes four deprecated fields.
 impl Encode for BigInteger {
     fn encode(&self, e: &mut Encoder<'_>) {
         e.object_of(Self::typed());
@@ -123,7 +126,8 @@ impl Encode for BigInteger {
     }
 }
 
-/// An object of sign and magnitude or of a decimal `value`, or the bare decimal text.
+/// Decodes an object with a sign and a magnitude, an object with a decimal `value` field, or a
+/// plain decimal string.
 impl<'de> Decode<'de> for BigInteger {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let offset = d.position();

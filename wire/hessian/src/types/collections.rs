@@ -9,7 +9,8 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// Room to reserve for the items a list declares: a length is only a claim, so never more than the bytes left.
+/// Returns the capacity to reserve for a list. The declared length is untrusted, so the allocation
+/// is capped at the size of the remaining input.
 fn capacity<T>(d: &Decoder<'_>, head: &ListHead<'_>) -> usize {
     head.len_hint().min(d.left() / size_of::<T>().max(1))
 }
@@ -24,7 +25,7 @@ pub(super) fn encode_items<'i, T: Encode + 'i>(
     e.list_end();
 }
 
-/// Reads a list of any class into any collection; null is empty.
+/// Decodes a list of any class, passing each item to `push`. Null is an empty list.
 fn decode_items<'de, T: Decode<'de>>(d: &mut Decoder<'de>, mut push: impl FnMut(T)) -> Result<()> {
     let start = d.position();
     let mut head = match d.list_begin() {
@@ -43,9 +44,11 @@ fn decode_items<'de, T: Decode<'de>>(d: &mut Decoder<'de>, mut push: impl FnMut(
     Ok(())
 }
 
-/// What some collections put in their place: an object whose field `elements` is an array of what they hold, so `EnumSet` and Guava's
-/// `ImmutableList`. `error` is what stands there otherwise. `List.of(..)` of Java 9 and later writes an object without its elements, which
-/// are lost to every reader.
+/// Decodes a serialization proxy: an object whose `elements` field holds the items of a collection
+/// such as `EnumSet` or Guava's `ImmutableList`.
+///
+/// Returns `error` if the value is not an object. `List.of(..)` of Java 9 and later writes a proxy
+/// without its elements, so no decoder can recover them.
 #[cold]
 fn decode_proxy<'de, T: Decode<'de>>(
     d: &mut Decoder<'de>,
@@ -98,7 +101,7 @@ fn encode_entries<'i, K: Encode + 'i, V: Encode + 'i>(
     e.map_end();
 }
 
-/// Reads a map of any class into any collection; null is empty.
+/// Decodes a map of any class, passing each entry to `insert`. Null is an empty map.
 fn decode_entries<'de, K: Decode<'de>, V: Decode<'de>>(
     d: &mut Decoder<'de>,
     mut insert: impl FnMut(K, V),
@@ -114,7 +117,7 @@ fn decode_entries<'de, K: Decode<'de>, V: Decode<'de>>(
     Ok(())
 }
 
-/// `java.util.ArrayList`: a list without a class.
+/// Encodes an untyped list, which Java decodes as `java.util.ArrayList`.
 impl<T: Encode> Encode for Vec<T> {
     #[inline]
     fn encode(&self, e: &mut Encoder<'_>) {
@@ -128,7 +131,7 @@ impl<T: Encode> Encode for [T] {
     }
 }
 
-/// A list, set or array of any class; null is empty.
+/// Decodes a list, set or array of any class. Null decodes as an empty vector.
 impl<'de, T: Decode<'de>> Decode<'de> for Vec<T> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let start = d.position();
@@ -176,7 +179,7 @@ macro_rules! set {
             }
         }
 
-        /// A list, set or array of any class; null is empty.
+        /// Decodes a list, set or array of any class. Null decodes as an empty set.
         impl<'de, T: Decode<'de> + $($key)*> Decode<'de> for $set {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
                 let mut set = Self::default();
@@ -204,14 +207,14 @@ set!(BTreeSet<T>, "java.util.TreeSet", [], [Ord]);
 
 macro_rules! map {
     ($map:ty, [$($hasher:tt)*], [$($key:tt)*]) => {
-        /// `java.util.HashMap`: a map without a class.
+        /// Encodes an untyped map, which Java decodes as `java.util.HashMap`.
         impl<K: Encode, V: Encode $($hasher)*> Encode for $map {
             fn encode(&self, e: &mut Encoder<'_>) {
                 encode_entries(e, self.iter());
             }
         }
 
-        /// A map of any class; null is empty.
+        /// Decodes a map of any class. Null decodes as an empty map.
         impl<'de, K: Decode<'de> + $($key)*> Decode<'de> for $map {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
                 let mut map = Self::default();
@@ -237,7 +240,7 @@ macro_rules! map {
 map!(HashMap<K, V, S>, [, S], [Eq + Hash, V: Decode<'de>, S: BuildHasher + Default]);
 map!(BTreeMap<K, V>, [], [Ord, V: Decode<'de>]);
 
-/// A map that keeps the order and the duplicates of its entries.
+/// A map that preserves the order of its entries and any duplicate keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JavaMap<K, V>(pub Vec<(K, V)>);
 
@@ -253,7 +256,7 @@ impl<K: Encode, V: Encode> Encode for JavaMap<K, V> {
     }
 }
 
-/// A map of any class; null is empty.
+/// Decodes a map of any class. Null decodes as an empty map.
 impl<'de, K: Decode<'de>, V: Decode<'de>> Decode<'de> for JavaMap<K, V> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let mut entries = Vec::new();

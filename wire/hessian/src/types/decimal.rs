@@ -1,4 +1,4 @@
-//! Java types that travel as an object with one text field.
+//! Java types that are encoded as an object with a single string field.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,7 +10,8 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// Reads an object of one text field, of either line's class, or the bare text; null is empty.
+/// Reads an object with one string field, using the class of either dialect, or a plain string.
+/// Null is the empty string.
 fn decode_text<'de>(
     d: &mut Decoder<'de>,
     draft: &'static Typed,
@@ -39,7 +40,7 @@ fn decode_text<'de>(
     Ok(text)
 }
 
-/// The class in the dialect that is written.
+/// Returns the class to use in `dialect`.
 pub(super) fn handle(
     dialect: Dialect,
     draft: &'static Typed,
@@ -51,7 +52,7 @@ pub(super) fn handle(
     }
 }
 
-/// Begins an object of either class.
+/// Starts decoding an object whose class is `draft` or `last`.
 pub(super) fn begin_handle(
     d: &mut Decoder<'_>,
     draft: &'static Typed,
@@ -70,14 +71,15 @@ macro_rules! text_class {
         pub struct $rust(String);
 
         impl $rust {
-            /// Takes the text if it is one Java would take.
+            /// Creates a value from its string form, or returns `None` if Java would reject the
+            /// string.
             pub fn new(text: impl Into<String>) -> Option<Self> {
                 let text = text.into();
                 let check: fn(&str) -> bool = $check;
                 check(&text).then_some($rust(text))
             }
 
-            /// The text, as Java's `toString` gives it.
+            /// Returns the string form of the value, as it is sent on the wire.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -131,24 +133,28 @@ macro_rules! text_class {
 }
 
 text_class!(
-    /// `java.math.BigDecimal` by its decimal text, digits and scale as written; null is zero.
+    /// A `java.math.BigDecimal` stored as a decimal string, which preserves its digits and scale.
+    /// Null decodes as zero.
     ///
-    /// An object of one field `value` (`StringValueSerializer`).
+    /// It is encoded as an object with one field, `value` (`StringValueSerializer`).
     BigDecimal, "java.math.BigDecimal", "java.math.BigDecimal", "java.math.BigDecimal", "value", is_decimal, "0"
 );
 text_class!(
-    /// `java.util.Locale` by its text, `zh_CN`; null is the root locale.
+    /// A `java.util.Locale` stored as a string such as `zh_CN`. Null decodes as the root locale.
     ///
-    /// Java writes a handle in its place (`LocaleSerializer`, `LocaleHandle`), each line with a class of its own.
+    /// Java encodes it as a handle object (`LocaleSerializer`, `LocaleHandle`), whose class differs
+    /// between the dialects.
     Locale, "java.util.Locale", "com.caucho.hessian.io.LocaleHandle",
     "com.alibaba.com.caucho.hessian.io.LocaleHandle", "value", |_| true, ""
 );
 text_class!(
-    /// `java.lang.Class`: the name of a class. An object of one field `name` (`ClassSerializer`).
+    /// A `java.lang.Class` stored as a class name. It is encoded as an object with one field,
+    /// `name` (`ClassSerializer`).
     JavaClass, "java.lang.Class", "java.lang.Class", "java.lang.Class", "name", |_| true, ""
 );
 
-/// What `new BigDecimal(String)` takes: digits with at most one point, then perhaps an exponent.
+/// Returns whether `new BigDecimal(String)` accepts `text`: digits with at most one decimal point,
+/// and an optional exponent.
 fn is_decimal(text: &str) -> bool {
     let bytes = text.as_bytes();
     let signed = |at: usize| usize::from(matches!(bytes.get(at), Some(b'+' | b'-')));

@@ -1,4 +1,4 @@
-//! What Rust types are in Java, and the Java types that have no Rust counterpart.
+//! Mappings of Rust types to Java types, and Java types that have no Rust counterpart.
 
 mod array;
 mod big_integer;

@@ -1,4 +1,4 @@
-//! References, boxes and options: no bytes of their own.
+//! References, boxes and options, which are encoded as their contents.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl<'de, T: Decode<'de>> Decode<'de> for Arc<T> {
     }
 }
 
-/// `None` is null.
+/// Encodes `None` as null.
 impl<T: Encode> Encode for Option<T> {
     #[inline]
     fn encode(&self, e: &mut Encoder<'_>) {

@@ -7,7 +7,8 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// One primitive: how it is written, how it is read, its Java names, and what a missing field is.
+/// Implements the traits for a primitive type, given its Java names and its encoding and decoding
+/// expressions.
 macro_rules! primitive {
     ($rust:ty, $java:literal, $boxed:literal, |$e:ident, $v:ident| $write:expr, |$d:ident| $read:expr) => {
         impl Encode for $rust {
@@ -88,13 +89,14 @@ fn narrow<T: TryFrom<i32>>(d: &mut Decoder<'_>, wanted: &'static str) -> Result<
     T::try_from(d.int()?).map_err(|_| Error::Range { offset, wanted })
 }
 
-/// A float is written as the double of the same value, so the way back rounds nothing. A double that is no float was
-/// computed as one elsewhere; Java casts it.
+/// Reads a `float`. Floats are encoded as doubles, so a round trip is exact. Any other double is
+/// rounded, as by a Java cast.
 fn float(d: &mut Decoder<'_>) -> Result<f32> {
     d.double().map(|value| value as f32)
 }
 
-/// A `char` is a string of one unit (`BasicSerializer`, code CHARACTER); null is NUL.
+/// Reads a `char`, which is encoded as a one-unit string (`BasicSerializer`, code CHARACTER). Null
+/// is NUL.
 fn character(d: &mut Decoder<'_>) -> Result<char> {
     let offset = d.position();
     let Some(text) = d.str()? else {
@@ -111,7 +113,7 @@ fn character(d: &mut Decoder<'_>) -> Result<char> {
     }
 }
 
-/// What a `void` method returns.
+/// Encodes null, the result of a `void` method.
 impl Encode for () {
     fn encode(&self, e: &mut Encoder<'_>) {
         e.null();

@@ -1,4 +1,4 @@
-//! Identity: one object that several fields, or the object itself, refer to.
+//! Object identity: values that several fields, or the value itself, refer to.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -11,45 +11,48 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// A value with Java's object identity: written once and referred to afterwards, read as one value however many
-/// references lead to it.
+/// A value with Java object identity. It is encoded once and then referenced, and all references
+/// decode to the same value.
 ///
-/// A reference read while its target is still open (a child's `parent`) becomes weak, any other one strong. Strong
-/// edges so lead only to values finished earlier, and no cycle keeps itself alive.
+/// A reference to a value that is still being decoded, such as a child's `parent`, becomes weak.
+/// All other references are strong. Strong references therefore point only to completed values, so
+/// cycles do not leak memory.
 pub struct Shared<T>(Edge<T>);
 
-/// The cell is empty only while its value is being read.
+/// A strong or weak reference. The cell is empty only while its value is being decoded.
 enum Edge<T> {
     Strong(Arc<OnceLock<T>>),
     Weak(Weak<OnceLock<T>>),
 }
 
-/// A live value of a [`Shared`].
+/// A strong reference to the value of a [`Shared`].
 pub struct SharedRef<T>(Arc<OnceLock<T>>);
 
 impl<T> Shared<T> {
-    /// A value of its own.
+    /// Wraps a value, giving it a new identity.
     pub fn new(value: T) -> Self {
         Shared(Edge::Strong(Arc::new(OnceLock::from(value))))
     }
 
-    /// A value that can refer to itself: `make` gets a weak reference to what it is about to return.
+    /// Creates a value that can refer to itself. `make` receives a weak reference to the value that
+    /// it returns.
     pub fn new_cyclic(make: impl FnOnce(Shared<T>) -> T) -> Self {
         let cell = Arc::new(OnceLock::new());
         let value = make(Shared(Edge::Weak(Arc::downgrade(&cell))));
-        // The cell is new: nobody else has set it.
+        // The cell is new, so setting it cannot fail.
         let _ = cell.set(value);
         Shared(Edge::Strong(cell))
     }
 
-    /// The value; `None` if this is a weak edge whose target is gone or not finished.
+    /// Returns the value, or `None` if this is a weak reference whose target has been dropped or is
+    /// incomplete.
     pub fn get(&self) -> Option<SharedRef<T>> {
         let cell = self.cell()?;
         cell.get()?;
         Some(SharedRef(cell))
     }
 
-    /// A weak edge to the same value.
+    /// Returns a weak reference to the same value.
     pub fn downgrade(&self) -> Self {
         match &self.0 {
             Edge::Strong(cell) => Shared(Edge::Weak(Arc::downgrade(cell))),
@@ -57,12 +60,12 @@ impl<T> Shared<T> {
         }
     }
 
-    /// Whether this edge alone does not keep the value alive.
+    /// Returns whether this is a weak reference, which does not keep the value alive.
     pub fn is_weak(&self) -> bool {
         matches!(self.0, Edge::Weak(_))
     }
 
-    /// Whether both lead to one value.
+    /// Returns whether both references point to the same value.
     pub fn ptr_eq(&self, other: &Self) -> bool {
         match (self.cell(), other.cell()) {
             (Some(a), Some(b)) => Arc::ptr_eq(&a, &b),
@@ -97,7 +100,8 @@ impl<T> Deref for SharedRef<T> {
     }
 }
 
-/// A weak edge prints as `Shared(..)`: its target may be the value that is being printed.
+/// Prints a weak reference as `Shared(..)`, because its target may be the value that is being
+/// printed.
 impl<T: fmt::Debug> fmt::Debug for Shared<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
@@ -107,7 +111,7 @@ impl<T: fmt::Debug> fmt::Debug for Shared<T> {
     }
 }
 
-/// A dangling weak edge is null.
+/// Encodes a dangling weak reference as null.
 impl<T: Encode + Send + Sync + 'static> Encode for Shared<T> {
     fn encode(&self, e: &mut Encoder<'_>) {
         match self.cell() {
@@ -128,7 +132,7 @@ impl<'de, T: Decode<'de> + Send + Sync + 'static> Decode<'de> for Shared<T> {
             if let Some(edge) = known(d, number) {
                 return Ok(edge);
             }
-            // Read before as another type: read it again as this one.
+            // The target was decoded as another type, so decode it again as `T`.
             d.rewind(start);
             return read(d, number);
         }
@@ -141,7 +145,7 @@ impl<'de, T: Decode<'de> + Send + Sync + 'static> Decode<'de> for Shared<T> {
     }
 }
 
-/// The value container `number` became, if it became one of this type.
+/// Returns the value that was decoded from container `number`, if it has type `T`.
 fn known<T: Send + Sync + 'static>(d: &Decoder<'_>, number: u32) -> Option<Shared<T>> {
     let cell = d.shared(number)?.clone().downcast::<OnceLock<T>>().ok()?;
     Some(Shared(if d.is_open(number) {
@@ -151,7 +155,8 @@ fn known<T: Send + Sync + 'static>(d: &Decoder<'_>, number: u32) -> Option<Share
     }))
 }
 
-/// Reads the value that will be container `number`, if it is a container.
+/// Decodes a value and registers it as container `number`, unless it turns out not to be a
+/// container.
 fn read<'de, T: Decode<'de> + Send + Sync + 'static>(
     d: &mut Decoder<'de>,
     number: u32,

@@ -24,7 +24,7 @@ impl Encode for String {
     }
 }
 
-/// Null is the empty string; `Option<String>` keeps the difference.
+/// Decodes null as the empty string. Use `Option<String>` to distinguish them.
 impl<'de> Decode<'de> for String {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
@@ -55,7 +55,7 @@ impl Encode for Cow<'_, str> {
     }
 }
 
-/// Lent from the input where it can be; null is the empty string.
+/// Borrows from the input where possible. Decodes null as the empty string.
 impl<'de: 'a, 'a> Decode<'de> for Cow<'a, str> {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
@@ -73,7 +73,7 @@ impl JavaType for Cow<'_, str> {
     }
 }
 
-/// Java's `byte[]`. (`Vec<u8>` is one too; this newtype says so.)
+/// A Java `byte[]`. `Vec<u8>` has the same encoding; this newtype makes it explicit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Bytes(pub Vec<u8>);
 
@@ -83,7 +83,7 @@ impl Encode for Bytes {
     }
 }
 
-/// Null is the empty array.
+/// Decodes null as an empty array.
 impl<'de> Decode<'de> for Bytes {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         Ok(Bytes(d.bytes()?.map(Cow::into_owned).unwrap_or_default()))
@@ -106,7 +106,7 @@ impl Encode for Cow<'_, [u8]> {
     }
 }
 
-/// Lent from the input where it can be; null is the empty array.
+/// Borrows from the input where possible. Decodes null as an empty array.
 impl<'de: 'a, 'a> Decode<'de> for Cow<'a, [u8]> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         Ok(d.bytes()?.unwrap_or_default())
@@ -135,7 +135,7 @@ impl Encode for [u8] {
     }
 }
 
-/// Null is the empty array.
+/// Decodes null as an empty array.
 impl<'de> Decode<'de> for Vec<u8> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         Ok(d.bytes()?.map(Cow::into_owned).unwrap_or_default())

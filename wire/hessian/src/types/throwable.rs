@@ -10,38 +10,39 @@ use crate::error::Result;
 use crate::java_type::JavaType;
 use crate::value::Value;
 
-/// An exception of any class: what Java's own fields say, and the rest as values.
+/// A Java exception of any class, with the fields of `Throwable` and any additional fields as
+/// dynamic values.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Throwable {
-    /// Java class.
+    /// Name of the exception's Java class.
     pub class: String,
-    /// `detailMessage`.
+    /// The exception's message (`detailMessage`).
     pub message: Option<String>,
-    /// `cause`. Java's field points to the exception itself when there is none.
+    /// The exception's cause. Java encodes a missing cause as a reference to the exception itself.
     pub cause: Option<Box<Throwable>>,
-    /// `stackTrace`, innermost call first.
+    /// The stack trace (`stackTrace`), innermost call first.
     pub stack: Vec<StackFrame>,
-    /// `suppressedExceptions`.
+    /// Suppressed exceptions (`suppressedExceptions`).
     pub suppressed: Vec<Throwable>,
-    /// Fields of the class itself.
+    /// Additional fields declared by subclasses of `Throwable`.
     pub fields: Vec<(String, Value<'static>)>,
 }
 
-/// `java.lang.StackTraceElement`.
+/// A frame of a Java stack trace (`java.lang.StackTraceElement`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StackFrame {
     /// Class the method belongs to.
     pub declaring_class: String,
-    /// Method.
+    /// Name of the method.
     pub method_name: String,
     /// Source file, if known.
     pub file_name: Option<String>,
-    /// Line, negative if unknown.
+    /// Line number, or a negative value if unknown.
     pub line_number: i32,
 }
 
 impl fmt::Display for Throwable {
-    /// `class: message`, as Java's `toString`.
+    /// Formats the exception as `class: message`, like Java's `toString`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.class)?;
         match &self.message {
@@ -58,7 +59,7 @@ impl std::error::Error for Throwable {
 }
 
 impl Throwable {
-    /// An exception of `class` with a message, nothing else.
+    /// Creates an exception of `class` with a message and no cause or stack trace.
     pub fn new(class: impl Into<String>, message: impl Into<String>) -> Self {
         Throwable {
             class: class.into(),
@@ -68,8 +69,8 @@ impl Throwable {
     }
 }
 
-/// Fields in the order of Java's writer: what is primitive or of `java.lang` first, the subclass before `Throwable`
-/// (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
+/// Writes the fields in Java's order: primitive and `java.lang` fields first, and subclass fields
+/// before those of `Throwable` (`sofastack/sofa-hessian@3.x:JavaSerializer.introspect`).
 impl Encode for Throwable {
     fn encode(&self, e: &mut Encoder<'_>) {
         let (simple, compound): (Vec<_>, Vec<_>) =
@@ -88,7 +89,7 @@ impl Encode for Throwable {
     }
 }
 
-/// Writes `detailMessage` and `cause` of the throwable that is container `number`.
+/// Writes the `detailMessage` and `cause` fields. `number` is the throwable's reference number.
 #[doc(hidden)]
 pub fn write_head(
     e: &mut Encoder<'_>,
@@ -102,7 +103,8 @@ pub fn write_head(
     }
     match cause {
         Some(cause) => cause.encode(e),
-        // `Throwable.cause` is `this` until one is set; null would forbid to set one.
+        // In Java, `Throwable.cause` is `this` until it is set. Null would prevent setting a cause
+        // later.
         None => e.reference(number),
     }
 }
@@ -116,7 +118,8 @@ pub fn write_tail(e: &mut Encoder<'_>, stack: &[StackFrame], suppressed: &[Throw
     suppressed.encode(e);
 }
 
-/// Reads `cause` of the throwable that is container `number`: a reference to itself is none.
+/// Reads the `cause` field of the throwable with reference number `number`. A self-reference means
+/// no cause.
 #[doc(hidden)]
 pub fn read_cause(d: &mut Decoder<'_>, number: u32) -> Result<Option<Box<Throwable>>> {
     let start = d.position();
@@ -166,7 +169,9 @@ impl JavaType for Throwable {
 }
 
 impl StackFrame {
-    /// The four fields of Java 8. Later Javas have three more, which their reader takes as null when missing
+    /// Returns the class with the four fields of Java 8.
+    ///
+    /// Later Java versions have three more fields, which default to null when missing
     /// (`sofa-hessian@3.x:throwable/StackTraceElementDeserializer.java`).
     fn typed() -> &'static Typed {
         typed!(

@@ -1,4 +1,4 @@
-//! Dates and `java.time`, which travels as handles of plain numbers.
+//! Dates and the `java.time` types, which are encoded as handle objects with numeric fields.
 
 use std::borrow::Cow;
 
@@ -9,8 +9,10 @@ use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
 
-/// `java.util.Date`: milliseconds since 1970 UTC; null is 1970. What JDBC puts in its place is read, too: `java.sql.Timestamp`, `Date`
-/// and `Time`, which travel as objects.
+/// A `java.util.Date`, in milliseconds since the Unix epoch. Null decodes as the epoch.
+///
+/// It also decodes JDBC's subclasses `java.sql.Timestamp`, `Date` and `Time`, which are encoded as
+/// objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Date(pub i64);
 
@@ -39,8 +41,9 @@ impl<'de> Decode<'de> for Date {
     }
 }
 
-/// An object whose field `value` is a date (sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/SqlDateSerializer.java).
-/// `error` is what stands there otherwise.
+/// Decodes an object whose `value` field is a date
+/// (sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/SqlDateSerializer.java). Returns
+/// `error` if the value is not an object.
 #[cold]
 fn sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
     let offset = d.position();
@@ -122,7 +125,7 @@ macro_rules! handles {
 
 macro_rules! decoded {
     ($($rust:ident: $decode:expr,)*) => {$(
-        /// Null is the zero value.
+        /// Decodes null as the default value.
         impl<'de> Decode<'de> for $rust {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
                 $decode(d)
@@ -152,8 +155,10 @@ decoded! {
     ZonedDateTime: Self::decode_handle,
 }
 
-/// Whether a handle of this class is next. `java.time.ZoneOffset` is a `ZoneId`, and either may be written as the other: hessian's
-/// `SerializerFactory` looks at the class of the value, not of the field.
+/// Returns whether the next value is a handle of this class.
+///
+/// `java.time.ZoneOffset` is a subclass of `ZoneId`, so either handle may appear: Hessian's
+/// `SerializerFactory` uses the class of the value, not the declared type of the field.
 fn is_next(d: &mut Decoder<'_>, handle: &str) -> Result<bool> {
     let class = d.peek_class()?;
     Ok(class.is_some_and(|class| class.rsplit('.').next() == Some(handle)))
@@ -189,7 +194,8 @@ fn zone_offset(d: &mut Decoder<'_>) -> Result<ZoneOffset> {
     Ok(ZoneOffset { seconds })
 }
 
-/// `Z`, `+08:00` or `-03:30:15`, as `ZoneOffset.getId` gives it.
+/// Parses an offset such as `Z`, `+08:00` or `-03:30:15`, as returned by `ZoneOffset.getId`, into
+/// seconds.
 fn offset_seconds(id: &str) -> Option<i32> {
     if id == "Z" {
         return Some(0);
@@ -216,32 +222,32 @@ handles! {
     LocalDate "java.time.LocalDate" "LocalDateHandle" {
         /// Proleptic year.
         year "year": i32,
-        /// 1 to 12.
+        /// Month of the year, from 1 to 12.
         month "month": i32,
-        /// 1 to 31.
+        /// Day of the month, from 1 to 31.
         day "day": i32,
     }
     /// `java.time.LocalTime`.
     LocalTime "java.time.LocalTime" "LocalTimeHandle" {
-        /// 0 to 23.
+        /// Hour of the day, from 0 to 23.
         hour "hour": i32,
-        /// 0 to 59.
+        /// Minute of the hour, from 0 to 59.
         minute "minute": i32,
-        /// 0 to 59.
+        /// Second of the minute, from 0 to 59.
         second "second": i32,
         /// Nanoseconds within the second.
         nano "nano": i32,
     }
     /// `java.time.LocalDateTime`.
     LocalDateTime "java.time.LocalDateTime" "LocalDateTimeHandle" {
-        /// Its date.
+        /// The date part.
         date "date": LocalDate,
-        /// Its time of day.
+        /// The time of day.
         time "time": LocalTime,
     }
     /// `java.time.Instant`.
     Instant "java.time.Instant" "InstantHandle" {
-        /// Seconds since 1970 UTC.
+        /// Seconds since the Unix epoch.
         seconds "seconds": i64,
         /// Nanoseconds within the second.
         nanos "nanos": i32,
@@ -271,14 +277,14 @@ handles! {
     YearMonth "java.time.YearMonth" "YearMonthHandle" {
         /// Proleptic year.
         year "year": i32,
-        /// 1 to 12.
+        /// Month of the year, from 1 to 12.
         month "month": i32,
     }
     /// `java.time.MonthDay`.
     MonthDay "java.time.MonthDay" "MonthDayHandle" {
-        /// 1 to 12.
+        /// Month of the year, from 1 to 12.
         month "month": i32,
-        /// 1 to 31.
+        /// Day of the month, from 1 to 31.
         day "day": i32,
     }
     /// `java.time.ZoneOffset`.
@@ -288,30 +294,30 @@ handles! {
     }
     /// `java.time.ZoneId` of a region.
     ZoneId "java.time.ZoneId" "ZoneIdHandle" {
-        /// `Asia/Shanghai`.
+        /// Time zone ID, such as `Asia/Shanghai`.
         id "zoneId": String,
     }
     /// `java.time.OffsetTime`.
     OffsetTime "java.time.OffsetTime" "OffsetTimeHandle" {
-        /// Its time of day.
+        /// The local time of day.
         time "localTime": LocalTime,
-        /// Its offset.
+        /// The offset from UTC.
         offset "zoneOffset": ZoneOffset,
     }
     /// `java.time.OffsetDateTime`.
     OffsetDateTime "java.time.OffsetDateTime" "OffsetDateTimeHandle" {
-        /// Its date and time.
+        /// The local date and time.
         date_time "dateTime": LocalDateTime,
-        /// Its offset.
+        /// The offset from UTC.
         offset "offset": ZoneOffset,
     }
     /// `java.time.ZonedDateTime`.
     ZonedDateTime "java.time.ZonedDateTime" "ZonedDateTimeHandle" {
-        /// Its zone: a region, or the offset again.
+        /// Time zone ID: a region, or the offset as a string.
         zone_id "zoneId": String,
-        /// Its date and time.
+        /// The local date and time.
         date_time "dateTime": LocalDateTime,
-        /// Its offset.
+        /// The offset from UTC.
         offset "offset": ZoneOffset,
     }
 }

@@ -1,4 +1,4 @@
-//! Making values by hand.
+//! Construction of dynamic values.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::{Arena, Children, NO_NAME, Node, Repr, SEARCHED_MAX, Value, ValueRef, new_id};
 
-/// Builds one value node by node, for shared references and cycles; the constructors of [`Value`] do for trees.
+/// Builds a value node by node, which allows shared references and cycles. For plain trees, use the
+/// constructors of [`Value`].
 ///
 /// ```
 /// use diwan_hessian::Builder;
@@ -22,7 +23,7 @@ pub struct Builder<'a> {
     arena: Arena<'a>,
 }
 
-/// A node of a [`Builder`].
+/// Identifier of a node in a [`Builder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeId(u32);
 
@@ -33,7 +34,7 @@ impl Default for Builder<'_> {
 }
 
 impl<'a> Builder<'a> {
-    /// An empty builder.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Builder {
             arena: Arena::new(new_id()),
@@ -65,7 +66,7 @@ impl<'a> Builder<'a> {
         self.node(Node::Double(value))
     }
 
-    /// Adds a date in milliseconds since 1970 UTC.
+    /// Adds a date given in milliseconds since the Unix epoch.
     pub fn date_ms(&mut self, value: i64) -> NodeId {
         self.node(Node::Date(value))
     }
@@ -75,7 +76,7 @@ impl<'a> Builder<'a> {
         self.node(Node::str(value.into()))
     }
 
-    /// Adds a string by its UTF-16 units.
+    /// Adds a string given as UTF-16 units, which may include lone surrogates.
     pub fn str_utf16(&mut self, units: &[u16]) -> NodeId {
         match String::from_utf16(units) {
             Ok(text) => self.str(text),
@@ -116,24 +117,25 @@ impl<'a> Builder<'a> {
         self.node(Node::Object { class, children })
     }
 
-    /// Adds a node that [`put`](Self::put) fills later; null until then.
+    /// Adds a placeholder node, which is null until [`put`](Self::put) fills it.
     pub fn reserve(&mut self) -> NodeId {
         self.null()
     }
 
-    /// Moves `node` to the place that was reserved: what refers to `reserved` refers to it.
+    /// Moves `node` into the placeholder `reserved`, so that all references to the placeholder
+    /// point to it.
     pub fn put(&mut self, reserved: NodeId, node: NodeId) {
         let content = std::mem::replace(&mut self.arena.nodes[node.0 as usize], Node::Null);
         self.arena.nodes[reserved.0 as usize] = content;
     }
 
-    /// Adds a copy of a value, its shared references and cycles as they are.
+    /// Adds a copy of a value, preserving its shared references and cycles.
     pub fn copy(&mut self, value: &Value<'a>) -> NodeId {
         let (source, root) = match &value.0 {
             Repr::Leaf(node) => return self.node(node.clone()),
             Repr::Tree { arena, root } => (&**arena, *root),
         };
-        // Nodes are added first and their children filled in afterwards, so depth costs no stack.
+        // Add the nodes first and link their children afterwards, to avoid recursion.
         let mut copies: BTreeMap<u32, u32> = BTreeMap::new();
         let mut pending = vec![root];
         while let Some(id) = pending.pop() {
@@ -181,12 +183,12 @@ impl<'a> Builder<'a> {
         NodeId(copies[&root])
     }
 
-    /// The value with `root` at its top.
+    /// Finishes the builder and returns the value rooted at `root`.
     pub fn finish(self, root: NodeId) -> Value<'a> {
         Value::tree(&Arc::new(self.arena), root.0)
     }
 
-    /// Index of the next node, which is also the number of a container made as such.
+    /// Returns the index of the next node. A new container also uses it as its number.
     fn next(&self) -> u32 {
         self.arena.nodes.len() as u32
     }
@@ -232,47 +234,47 @@ fn owned(name: &str) -> Cow<'static, [u8]> {
 }
 
 impl<'a> Value<'a> {
-    /// Null.
+    /// Creates a null value.
     pub fn null() -> Self {
         Self::leaf(Node::Null)
     }
 
-    /// A boolean.
+    /// Creates a boolean value.
     pub fn bool(value: bool) -> Self {
         Self::leaf(Node::Bool(value))
     }
 
-    /// An `int`.
+    /// Creates an `int` value.
     pub fn int(value: i32) -> Self {
         Self::leaf(Node::Int(value))
     }
 
-    /// A `long`.
+    /// Creates a `long` value.
     pub fn long(value: i64) -> Self {
         Self::leaf(Node::Long(value))
     }
 
-    /// A `double`.
+    /// Creates a `double` value.
     pub fn double(value: f64) -> Self {
         Self::leaf(Node::Double(value))
     }
 
-    /// A date in milliseconds since 1970 UTC.
+    /// Creates a date from milliseconds since the Unix epoch.
     pub fn date_ms(value: i64) -> Self {
         Self::leaf(Node::Date(value))
     }
 
-    /// A string.
+    /// Creates a string value.
     pub fn str(value: impl Into<Cow<'a, str>>) -> Self {
         Self::leaf(Node::str(value.into()))
     }
 
-    /// `byte[]`.
+    /// Creates a `byte[]` value.
     pub fn bytes(value: impl Into<Cow<'a, [u8]>>) -> Self {
         Self::leaf(Node::bytes(value.into()))
     }
 
-    /// A list of copies of `items`.
+    /// Creates a list that contains copies of `items`.
     pub fn list(class: Option<&str>, items: impl IntoIterator<Item = Value<'a>>) -> Self {
         let mut b = Builder::new();
         let items: Vec<_> = items.into_iter().map(|item| b.copy(&item)).collect();
@@ -280,7 +282,7 @@ impl<'a> Value<'a> {
         b.finish(root)
     }
 
-    /// A map of copies of `entries`.
+    /// Creates a map that contains copies of `entries`.
     pub fn map(
         class: Option<&str>,
         entries: impl IntoIterator<Item = (Value<'a>, Value<'a>)>,
@@ -294,7 +296,7 @@ impl<'a> Value<'a> {
         b.finish(root)
     }
 
-    /// An object with copies of the values of `fields`.
+    /// Creates an object that contains copies of the values in `fields`.
     pub fn object<'n>(class: &str, fields: impl IntoIterator<Item = (&'n str, Value<'a>)>) -> Self {
         let mut b = Builder::new();
         let fields: Vec<_> = fields
@@ -305,7 +307,8 @@ impl<'a> Value<'a> {
         b.finish(root)
     }
 
-    /// The value that `node`, found in this one, is the top of. It shares this value's arena.
+    /// Returns the sub-value rooted at `node`, sharing this value's arena. Returns `None` if `node`
+    /// belongs to another value.
     pub fn at(&self, node: ValueRef<'_>) -> Option<Value<'a>> {
         match &self.0 {
             Repr::Leaf(leaf) => std::ptr::addr_eq(leaf, node.node()).then(|| self.clone()),

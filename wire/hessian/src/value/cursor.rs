@@ -1,8 +1,10 @@
-//! Looking into a value.
+//! Read access to the contents of a dynamic value.
 
 use super::{Arena, EMPTY, NO_NAME, Node, Repr, Value, text};
 
-/// A place in a value. Cycles make the walk endless: whoever recurses bounds it.
+/// A borrowed reference to a node of a value.
+///
+/// Values may contain cycles, so a recursive traversal must limit its depth or track visited nodes.
 #[derive(Clone, Copy)]
 pub struct ValueRef<'v> {
     arena: &'v Arena<'v>,
@@ -10,7 +12,7 @@ pub struct ValueRef<'v> {
     id: u32,
 }
 
-/// What stands at a place.
+/// The type of a node, with its content if it is a scalar.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind<'v> {
     /// Null.
@@ -23,11 +25,11 @@ pub enum Kind<'v> {
     Long(i64),
     /// A `float` or `double`.
     Double(f64),
-    /// A date in milliseconds since 1970 UTC.
+    /// A date in milliseconds since the Unix epoch.
     Date(i64),
     /// A string.
     Str(&'v str),
-    /// A string with lone surrogates, by its UTF-16 units.
+    /// A string that contains lone surrogates, as UTF-16 units.
     Utf16(&'v [u16]),
     /// `byte[]`.
     Bytes(&'v [u8]),
@@ -40,7 +42,7 @@ pub enum Kind<'v> {
 }
 
 impl<'v> ValueRef<'v> {
-    /// What stands here.
+    /// Returns the type and scalar content of this node.
     pub fn kind(self) -> Kind<'v> {
         match self.node() {
             Node::Null => Kind::Null,
@@ -60,7 +62,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// Class of an object, or of a list or map that has one.
+    /// Returns the class name of an object, a typed list or a typed map.
     pub fn class_name(self) -> Option<&'v str> {
         let name = match *self.node() {
             Node::List { class, .. } | Node::Map { class, .. } => class,
@@ -70,7 +72,7 @@ impl<'v> ValueRef<'v> {
         (name != NO_NAME).then(|| self.arena.text(name))
     }
 
-    /// Items of a list, entries of a map, fields of an object; zero for anything else.
+    /// Returns the number of list items, map entries or object fields. Returns 0 for a scalar.
     pub fn len(self) -> usize {
         match self.node() {
             Node::Map { .. } => self.children().len() / 2,
@@ -78,12 +80,12 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// Whether there are no items, entries or fields.
+    /// Returns whether the node has no items, entries or fields.
     pub fn is_empty(self) -> bool {
         self.children().is_empty()
     }
 
-    /// Items of a list, in order; none of anything else.
+    /// Returns the items of a list in order. The iterator is empty for other types.
     pub fn items(self) -> impl ExactSizeIterator<Item = ValueRef<'v>> + use<'v> {
         let items = if matches!(self.node(), Node::List { .. }) {
             self.children()
@@ -93,7 +95,7 @@ impl<'v> ValueRef<'v> {
         items.iter().map(move |&id| self.go(id))
     }
 
-    /// Keys and values of a map, in order; none of anything else.
+    /// Returns the entries of a map in order. The iterator is empty for other types.
     pub fn entries(self) -> impl ExactSizeIterator<Item = (ValueRef<'v>, ValueRef<'v>)> + use<'v> {
         let entries = if matches!(self.node(), Node::Map { .. }) {
             self.children()
@@ -105,7 +107,8 @@ impl<'v> ValueRef<'v> {
             .map(move |pair| (self.go(pair[0]), self.go(pair[1])))
     }
 
-    /// Names and values of an object's fields, in class order; none of anything else.
+    /// Returns the names and values of an object's fields in class order. The iterator is empty for
+    /// other types.
     pub fn fields(self) -> impl ExactSizeIterator<Item = (&'v str, ValueRef<'v>)> + use<'v> {
         let names = match *self.node() {
             Node::Object { class, .. } => self.arena.fields(class),
@@ -122,7 +125,7 @@ impl<'v> ValueRef<'v> {
             .map(move |(name, &id)| (text(name), self.go(id)))
     }
 
-    /// Field of an object, or entry of a map with this string as its key.
+    /// Returns the object field or the map entry with this name.
     pub fn get(self, name: &str) -> Option<ValueRef<'v>> {
         match self.node() {
             Node::Map { .. } => self
@@ -136,7 +139,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// The text of a string without lone surrogates.
+    /// Returns the string, if this is a string without lone surrogates.
     pub fn as_str(self) -> Option<&'v str> {
         match self.kind() {
             Kind::Str(text) => Some(text),
@@ -144,7 +147,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// A boolean.
+    /// Returns the value if this is a boolean.
     pub fn as_bool(self) -> Option<bool> {
         match self.kind() {
             Kind::Bool(value) => Some(value),
@@ -152,7 +155,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// An `int` or `long`.
+    /// Returns the value if this is an `int` or a `long`.
     pub fn as_i64(self) -> Option<i64> {
         match self.kind() {
             Kind::Int(value) => Some(i64::from(value)),
@@ -161,7 +164,7 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// Any number, rounded if it is a large `long`.
+    /// Returns the value if this is a number. A large `long` is rounded.
     pub fn as_f64(self) -> Option<f64> {
         match self.kind() {
             Kind::Double(value) => Some(value),
@@ -169,12 +172,13 @@ impl<'v> ValueRef<'v> {
         }
     }
 
-    /// Whether this is null.
+    /// Returns whether this is null.
     pub fn is_null(self) -> bool {
         matches!(self.node(), Node::Null)
     }
 
-    /// Whether both are one container, Java's `==`: within a value, and between values read of one body.
+    /// Returns whether both refer to the same container, like Java's `==`. Works within one value
+    /// and across values decoded from the same body.
     pub fn ptr_eq(self, other: ValueRef<'_>) -> bool {
         match (self.number(), other.number()) {
             (Some(number), Some(other_number)) => {
@@ -205,7 +209,7 @@ impl<'v> ValueRef<'v> {
         self.node
     }
 
-    /// The nodes below this one.
+    /// Returns the indexes of the child nodes.
     pub(super) fn children(self) -> &'v [u32] {
         match *self.node() {
             Node::List { children, .. }
@@ -225,7 +229,7 @@ impl<'v> ValueRef<'v> {
 }
 
 impl<'a> Value<'a> {
-    /// The top of the value.
+    /// Returns a reference to the root node.
     pub fn root(&self) -> ValueRef<'_> {
         match &self.0 {
             Repr::Leaf(node) => ValueRef {
@@ -241,7 +245,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What the value is.
+    /// Returns the type and scalar content of the root node.
     pub fn kind(&self) -> Kind<'_> {
         self.root().kind()
     }
@@ -291,12 +295,13 @@ impl<'a> Value<'a> {
         self.root().as_f64()
     }
 
-    /// Whether the value is null.
+    /// Returns whether the value is null.
     pub fn is_null(&self) -> bool {
         self.root().is_null()
     }
 
-    /// Whether Java's writer counts a field of this value among the primitive ones.
+    /// Returns whether Java serializes a field with this value in the group of primitive and
+    /// `java.lang` fields.
     pub(crate) fn is_simple(&self) -> bool {
         !matches!(
             self.kind(),

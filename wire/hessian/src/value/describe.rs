@@ -1,11 +1,12 @@
-//! The canonical text of a value: one line, the same whatever language prints it.
+//! The canonical one-line description of a value, for comparing implementations in different
+//! languages.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::{Kind, Value, ValueRef};
 
-/// What is still to be printed.
+/// A pending output step.
 enum Step<'v> {
     Value(ValueRef<'v>),
     Field(&'v str),
@@ -13,13 +14,19 @@ enum Step<'v> {
 }
 
 impl Value<'_> {
-    /// Kind and content as one line of ASCII.
+    /// Returns the value's type and content as one line of ASCII.
     ///
-    /// `N` null, `T` and `F`, `i1` int, `l1` long, `d3ff0000000000000` double by its bits (any NaN as
-    /// `d7ff8000000000000`, -0.0 as 0.0), `t0` date in ms, `"text"` string, `b00ff` bytes, `L"class"[..]` list,
-    /// `M"class"{key=value}` map, `O"class"{"field"=value}` object, `@0` a container printed before, counted from 0 in
-    /// printed order. The class is left out where there is none. In text, printable ASCII but `"` and `\` stands for
-    /// itself and every other UTF-16 unit is `\u` and four lower-case hex digits.
+    /// - `N` is null, and `T` and `F` are booleans.
+    /// - `i1` is an int, `l1` a long, and `t0` a date in milliseconds.
+    /// - `d3ff0000000000000` is a double, given by its bits. Any NaN is `d7ff8000000000000`, and
+    ///   -0.0 is printed as 0.0.
+    /// - `"text"` is a string, and `b00ff` a byte array.
+    /// - `L"class"[..]` is a list, `M"class"{key=value}` a map, and `O"class"{"field"=value}` an
+    ///   object. An absent class is omitted.
+    /// - `@0` refers to an earlier container, counted from 0 in output order.
+    ///
+    /// In strings, printable ASCII other than `"` and `\` is printed literally. Every other UTF-16
+    /// unit is printed as `\u` and four lower-case hex digits.
     pub fn describe(&self) -> String {
         let mut out = String::new();
         let mut numbers: BTreeMap<u32, usize> = BTreeMap::new();
@@ -48,7 +55,7 @@ fn describe_one<'v>(
         Kind::Int(value) => write!(out, "i{value}"),
         Kind::Long(value) => write!(out, "l{value}"),
         Kind::Double(value) if value.is_nan() => write!(out, "d7ff8000000000000"),
-        // The sum is 0.0 for -0.0 too, and the value itself for any other.
+        // Adding 0.0 turns -0.0 into 0.0 and leaves all other values unchanged.
         Kind::Double(value) => write!(out, "d{:016x}", (value + 0.0).to_bits()),
         Kind::Date(value) => write!(out, "t{value}"),
         Kind::Str(text) => return quote(out, text.encode_utf16()),
@@ -83,7 +90,7 @@ fn container<'v>(
         quote(out, class.encode_utf16());
     }
     out.push(open);
-    // Last step first: they are taken from the end.
+    // `steps` is a stack, so the new steps are reversed below.
     let mark = steps.len();
     let comma = |first: bool| Step::Text(if first { "" } else { "," });
     for (index, item) in at.items().enumerate() {

@@ -1,14 +1,18 @@
-//! Comparing values by structure.
+//! Structural equality of values.
 
 use std::collections::BTreeMap;
 
 use super::{Kind, Value, ValueRef};
 
-/// Same kinds, classes, names and content in the same order. A shared reference equals a copy of its target; cycles
-/// are equal when no step along them tells them apart. NaN equals NaN.
+/// Two values are equal if they have the same types, classes, field names and content, in the same
+/// order.
 ///
-/// Containers found side by side are assumed equal and merged into one set, after Hopcroft and Karp's test of
-/// automata: at most as many merges as there are nodes, whatever the cycles.
+/// A shared reference equals a copy of its target. Cyclic values are equal if no traversal can
+/// distinguish them. NaN equals NaN.
+///
+/// This is Hopcroft and Karp's equivalence test for automata: each pair of containers is assumed
+/// equal and merged into one set. The number of merges is at most the number of nodes, even with
+/// cycles.
 impl PartialEq for Value<'_> {
     fn eq(&self, other: &Value<'_>) -> bool {
         let mut sets = Sets::default();
@@ -35,17 +39,17 @@ impl PartialEq for Value<'_> {
     }
 }
 
-/// Sets of containers of the two sides, by the one that stands for the set.
+/// Union-find structure over the containers of both values. Maps each member to its parent.
 #[derive(Default)]
 struct Sets(BTreeMap<Member, Member>);
 
-/// Side and node.
+/// A container, identified by its side (0 or 1) and node index.
 type Member = (u8, u32);
 
 impl Sets {
     fn find(&mut self, mut member: Member) -> Member {
         while let Some(&parent) = self.0.get(&member) {
-            // Every step is shortened to two: long chains are walked once.
+            // Shorten the path, so that long chains are not traversed repeatedly.
             if let Some(&grandparent) = self.0.get(&parent) {
                 self.0.insert(member, grandparent);
             }
@@ -54,7 +58,7 @@ impl Sets {
         member
     }
 
-    /// Whether the two were in different sets until now.
+    /// Merges the sets of `a` and `b`, and returns whether they were distinct.
     fn merge(&mut self, a: Member, b: Member) -> bool {
         let (a, b) = (self.find(a), self.find(b));
         if a != b {
@@ -64,7 +68,8 @@ impl Sets {
     }
 }
 
-/// `None` if the two differ, otherwise whether they are containers to be compared further.
+/// Compares two nodes without their children. Returns `None` if they differ, and otherwise whether
+/// they are containers that need a deeper comparison.
 fn same_content(a: ValueRef<'_>, b: ValueRef<'_>) -> Option<bool> {
     match (a.kind(), b.kind()) {
         (Kind::List, Kind::List) | (Kind::Map, Kind::Map) | (Kind::Object, Kind::Object) => {

@@ -1,4 +1,4 @@
-//! `Value`: anything the wire can carry, without a Rust type.
+//! `Value`, the dynamic representation of any Hessian value.
 
 mod build;
 mod cursor;
@@ -18,18 +18,22 @@ pub(crate) use write::Written;
 
 use crate::java_type::JavaType;
 
-/// A value of any kind: cycles and shared references as they are on the wire, class names and field order kept, lone
-/// surrogates kept. No class is ever constructed: an unknown one is data like any other.
+/// A dynamically typed Hessian value.
 ///
-/// The nodes lie in one arena and refer to each other by index, so a value is cheap to clone, to send and to drop,
-/// however deep it is. Values read together ([`Decoder::values`](crate::Decoder::values)) share an arena. Strings and
-/// bytes are lent from the input where they were one chunk of plain UTF-8.
+/// It preserves cycles, shared references, class names, field order and lone surrogates. Classes
+/// are never instantiated, so an unknown class is ordinary data.
+///
+/// The nodes are stored in one arena and refer to each other by index, so a value of any depth is
+/// cheap to clone, send and drop. Values decoded together
+/// ([`Decoder::values`](crate::Decoder::values)) share an arena. Single-chunk strings of plain
+/// UTF-8 and single-chunk byte arrays borrow from the input.
 #[derive(Clone)]
 pub struct Value<'a>(Repr<'a>);
 
 #[derive(Clone)]
 enum Repr<'a> {
-    /// Without children there is no need of an arena: a list of a million numbers read as `Vec<Value>` has none.
+    /// A scalar, stored without an arena. A large `Vec<Value>` of numbers therefore allocates no
+    /// arenas.
     Leaf(Node<'a>),
     Tree {
         arena: Arc<Arena<'a>>,
@@ -37,15 +41,16 @@ enum Repr<'a> {
     },
 }
 
-/// Nodes and what they point to.
+/// Storage for the nodes of a value, with their children, classes and names.
 pub(crate) struct Arena<'a> {
-    /// Tells bodies apart for as long as the program runs: a writer remembers what it wrote of each.
+    /// Process-wide ID of the body that the nodes belong to. An encoder uses it to track which
+    /// nodes it has written.
     id: u64,
     nodes: Vec<Node<'a>>,
-    /// Node indices: items of lists, keys and values of maps in turn, fields of objects.
+    /// Child node indexes: list items, alternating map keys and values, and object fields.
     children: Vec<u32>,
     classes: Vec<ClassInfo>,
-    /// Names of classes, fields and types, as bytes until somebody asks: most are only handed on.
+    /// Class, field and type names. They are kept as bytes, because most are only re-encoded.
     names: Vec<Cow<'a, [u8]>>,
 }
 
@@ -58,13 +63,13 @@ pub(crate) enum Node<'a> {
     Double(f64),
     Date(i64),
     Str(&'a str),
-    /// Not a `Cow`: a node is three words this way.
+    /// An owned string. A separate variant instead of a `Cow` keeps a node at three words.
     OwnedStr(Box<str>),
     /// A string with lone surrogates.
     Utf16(Box<[u16]>),
     Bytes(&'a [u8]),
     OwnedBytes(Box<[u8]>),
-    /// `class` is an index into `names`, or [`NO_NAME`].
+    /// A list. `class` is an index into `names`, or [`NO_NAME`].
     List {
         class: u32,
         children: Children,
@@ -73,7 +78,7 @@ pub(crate) enum Node<'a> {
         class: u32,
         children: Children,
     },
-    /// `class` is an index into `classes`.
+    /// An object. `class` is an index into `classes`.
     Object {
         class: u32,
         children: Children,
@@ -122,9 +127,11 @@ impl<'a> Node<'a> {
     }
 }
 
-/// What makes a container itself: a range of `Arena::children`, and its number among those of all arenas with the same
-/// id. What was read of one body by several calls has one id and the numbers of that body, so that a container that
-/// was read twice is still one when both are written.
+/// A container's range in `Arena::children`, and its identity.
+///
+/// `number` is unique among all arenas with the same ID. Values decoded from one body by separate
+/// calls share that body's ID and numbers, so a container that was decoded twice is still encoded
+/// as one object.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Children {
     start: u32,
@@ -132,10 +139,11 @@ pub(crate) struct Children {
     number: u32,
 }
 
-/// A class by its names: `name` and `field_count` fields from `first_field`.
+/// A class, as indexes into `Arena::names`: the class name, and `field_count` field names starting
+/// at `first_field`.
 #[derive(Clone, Copy)]
 struct ClassInfo {
-    /// Its number among the classes of all arenas with the same id.
+    /// Number of the class, unique among all arenas with the same ID.
     number: u32,
     name: u32,
     first_field: u32,
@@ -144,7 +152,7 @@ struct ClassInfo {
 
 const NO_NAME: u32 = u32::MAX;
 
-/// Names and classes that are searched for one that is there already.
+/// Maximum number of existing names or classes that are searched for a duplicate.
 const SEARCHED_MAX: usize = 256;
 
 impl<'a> Arena<'a> {
@@ -186,9 +194,9 @@ impl<'a> Arena<'a> {
         text(&self.names[name as usize])
     }
 
-    /// Index of a type name, added if it is new.
+    /// Returns the index of a type name, adding the name if it is new.
     fn name(&mut self, name: Cow<'a, [u8]>) -> u32 {
-        // The names of a value are few; the search stops where only an attacker gets to.
+        // Real values have few names. The limit keeps hostile input from making this quadratic.
         let known = self
             .names
             .iter()
@@ -234,13 +242,14 @@ impl<'a> Arena<'a> {
     }
 }
 
-/// An id for the arenas of one body.
+/// Allocates an ID for the arenas of one body.
 pub(crate) fn new_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A name as text. Only UTF-8 gets into an arena: builders take text, readers check.
+/// Converts a name to a string. Arenas contain only valid UTF-8, because builders take strings and
+/// decoders validate.
 fn text(name: &[u8]) -> &str {
     std::str::from_utf8(name).unwrap_or_default()
 }
@@ -248,7 +257,8 @@ fn text(name: &[u8]) -> &str {
 impl Clone for Arena<'_> {
     fn clone(&self) -> Self {
         Arena {
-            // Same nodes under the same indices: what was written of one was written of the other.
+            // The clone has the same nodes at the same indexes, so it keeps the same identity for
+            // encoding.
             id: self.id,
             nodes: self.nodes.clone(),
             children: self.children.clone(),
@@ -258,7 +268,7 @@ impl Clone for Arena<'_> {
     }
 }
 
-/// The arena of values that need none.
+/// Placeholder arena for scalar values.
 static EMPTY: Arena<'static> = Arena {
     id: u64::MAX,
     nodes: Vec::new(),
@@ -272,7 +282,7 @@ impl<'a> Value<'a> {
         Value(Repr::Leaf(node))
     }
 
-    /// The value with node `root` of an arena at its top.
+    /// Returns the value rooted at node `root` of an arena.
     fn tree(arena: &Arc<Arena<'a>>, root: u32) -> Self {
         let node = &arena.nodes[root as usize];
         if node.is_leaf() {
@@ -284,7 +294,7 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// The value without borrows from the input.
+    /// Converts the value into one that does not borrow from the input.
     pub fn into_owned(self) -> Value<'static> {
         match self.0 {
             Repr::Leaf(node) => Value::leaf(node.into_owned()),
@@ -305,7 +315,7 @@ impl Default for Value<'_> {
     }
 }
 
-/// The canonical text: finite whatever cycles there are.
+/// Prints the canonical description, which is finite even for cyclic values.
 impl fmt::Debug for Value<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe())

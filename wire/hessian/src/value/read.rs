@@ -1,4 +1,4 @@
-//! Reading a value into an arena.
+//! Decoding of a dynamic value into an arena.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,39 +11,40 @@ use crate::decode::{Decode, Decoder, Names, Number, Text, Walk, name_text};
 use crate::dialect::{Dialect, draft, last, tag};
 use crate::error::{Error, Result};
 
-/// Elements an arena costs: the smallest container takes a byte of the input and some hundreds of memory.
+/// Element budget charged per arena. The smallest container takes one byte of input but hundreds of
+/// bytes of memory.
 const ARENA_COST: usize = 16;
 
-/// Nodes to reserve room for: those of an argument of some twenty fields.
+/// Maximum number of nodes to preallocate, enough for an argument with about twenty fields.
 const NODES_USUAL: usize = 40;
 
-/// An arena that is being filled.
+/// State for decoding values into an arena.
 struct Collector<'a> {
     arena: Arena<'a>,
     /// First container number that belongs to this arena.
     base: u32,
     /// Node of each container from `base` on.
     containers: SmallVec<[u32; 16]>,
-    /// Nodes of earlier containers that were read again into this arena.
+    /// Nodes of the containers before `base` that were decoded again into this arena.
     earlier: BTreeMap<u32, u32>,
-    /// Arena class of each class number of the input.
+    /// Arena class index for each class index of the input.
     classes: SmallVec<[u32; 8]>,
     /// Children of the containers that are still open.
     pending: SmallVec<[u32; 64]>,
     open: SmallVec<[Open<'a>; 8]>,
 }
 
-/// A container that is being read.
+/// A container that is being decoded.
 struct Open<'a> {
     walk: Walk<'a>,
     node: u32,
     class: u32,
-    /// Where its children start among the pending ones.
+    /// Index of the container's first child in `pending`.
     mark: usize,
 }
 
 impl<'de> Decoder<'de> {
-    /// Reads one value of any kind.
+    /// Decodes one value of any type.
     pub fn value(&mut self) -> Result<Value<'de>> {
         self.definitions()?;
         let start = self.position();
@@ -61,8 +62,8 @@ impl<'de> Decoder<'de> {
         Ok(Value::tree(&Arc::new(collector.arena), root))
     }
 
-    /// Reads `count` values into one arena: references that cross from one to another stay references, for reading as
-    /// for writing.
+    /// Decodes `count` values into one arena, preserving references between them, including when
+    /// they are encoded again.
     pub fn values(&mut self, count: usize) -> Result<Vec<Value<'de>>> {
         let mut collector = Collector::new(self);
         let mut roots = Vec::new();
@@ -77,7 +78,8 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// Owned, so that a field of a type without lifetimes can hold it; [`Decoder::value`] lends.
+/// Decodes an owned value, so that a struct without lifetimes can hold it. Use [`Decoder::value`]
+/// to borrow from the input.
 impl<'de, 'a> Decode<'de> for Value<'a> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         d.value().map(Value::into_owned)
@@ -101,7 +103,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Reserves room for the outermost container with `count` children, and as much again for what is inside them.
+    /// Preallocates nodes for the outermost container's `count` children, and the same number for
+    /// their contents.
     fn reserve(&mut self, d: &Decoder<'a>, count: usize) {
         if self.arena.nodes.is_empty() {
             let room = (2 * count + 1).min(NODES_USUAL).min(d.left());
@@ -110,7 +113,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Reads one value, returns its node. Without recursion: depth costs memory, not stack.
+    /// Decodes one value and returns its node. It does not recurse, so deep nesting cannot overflow
+    /// the stack.
     fn read(&mut self, d: &mut Decoder<'a>) -> Result<u32> {
         loop {
             self.start(d)?;
@@ -126,7 +130,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Reads a value without content, or a container up to its content. Either becomes a child of what is open.
+    /// Decodes a scalar or opens a container, and adds it as a child of the innermost open
+    /// container.
     fn start(&mut self, d: &mut Decoder<'a>) -> Result<()> {
         if let Some(text) = d.short_text() {
             let node = self.arena.push(Node::Str(text));
@@ -160,7 +165,7 @@ impl<'a> Collector<'a> {
             self.pending.push(node);
             return Ok(());
         }
-        // Read before, outside of this arena.
+        // The target was decoded earlier, outside this arena, so decode it again.
         let resume = d.follow(number)?;
         let byte = d.byte()?;
         match d.walk_after(byte, Some(resume))? {
@@ -176,7 +181,7 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    /// Opens a container: its node is there before its content is, which may refer to it.
+    /// Opens a container. Its node is allocated first, because its children may refer to it.
     fn begin(&mut self, d: &Decoder<'a>, walk: Walk<'a>) {
         let (count, class) = match &walk {
             Walk::Object { head, left } => (*left as usize, self.class(d, head.class_index())),
@@ -196,7 +201,8 @@ impl<'a> Collector<'a> {
         });
     }
 
-    /// Closes the innermost container: its children are those that are pending since it was opened.
+    /// Closes the innermost container. The nodes pushed to `pending` since it was opened become its
+    /// children.
     fn close(&mut self) {
         let Some(Open {
             walk,
@@ -224,7 +230,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Notes the node of container `number` before its content is read: the content may refer to it.
+    /// Registers the node of container `number`, so that its children can refer to it.
     fn note(&mut self, number: u32, node: u32) {
         match number.checked_sub(self.base) {
             Some(index) if index as usize == self.containers.len() => self.containers.push(node),
@@ -268,7 +274,8 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// A name as UTF-8: as it stands, unless some name of the input has surrogates.
+/// Returns a name as UTF-8. Conversion is needed only if some name in the input contains
+/// surrogates.
 fn name_bytes(name: &[u8], surrogates: bool) -> Cow<'_, [u8]> {
     if !surrogates {
         return Cow::Borrowed(name);
@@ -279,7 +286,7 @@ fn name_bytes(name: &[u8], surrogates: bool) -> Cow<'_, [u8]> {
     }
 }
 
-/// The value without children that `byte` starts, if it does.
+/// Decodes a scalar if `byte` is a scalar tag.
 #[inline]
 fn leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
     Ok(Some(match byte {
@@ -287,7 +294,8 @@ fn leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node<'a>>> {
         tag::NULL => Node::Null,
         tag::TRUE => Node::Bool(true),
         tag::FALSE => Node::Bool(false),
-        // Neither dialect starts a leaf with these, nor the final version with those.
+        // The first three tags never start a scalar. The tags in the next arm do not in the final
+        // dialect.
         tag::MAP | tag::LIST | draft::OBJECT => return Ok(None),
         0x60..=0x7f | last::MAP_UNTYPED if d.dialect() == Some(Dialect::Final) => return Ok(None),
         _ => return other_leaf(d, byte),

@@ -1,14 +1,14 @@
-//! Writing a value: shared nodes once, references afterwards.
+//! Encoding of a dynamic value. A shared node is written once and then referenced.
 
 use super::{Arena, NO_NAME, Node, Repr, Value};
 use crate::encode::{Encode, Encoder};
 
-/// What a writer has written of the arenas of one id.
+/// The containers and classes that an encoder has written from the arenas with one ID.
 #[derive(Default)]
 pub(crate) struct Written {
-    /// What number each container has in the output, by its own.
+    /// Output reference number of each container, indexed by its arena number.
     numbers: Vec<u32>,
-    /// What number each class has in the output, by its own.
+    /// Output class index of each class, indexed by its arena number.
     classes: Vec<u32>,
 }
 
@@ -17,7 +17,7 @@ const NOT_WRITTEN: u32 = u32::MAX;
 /// A container that is being written.
 struct Open {
     node: u32,
-    /// Next child and end, in `Arena::children`.
+    /// Index of the next child in `Arena::children`. The children end at `end`.
     next: u32,
     end: u32,
 }
@@ -39,7 +39,7 @@ fn write_tree(arena: &Arena<'_>, root: u32, e: &mut Encoder<'_>) {
         if let Some(container) = written.write(arena, id, e) {
             open.push(container);
         }
-        // The next child of the innermost container that has one left.
+        // Advance to the next child, closing the containers that are complete.
         id = loop {
             match open.last_mut() {
                 Some(top) if top.next < top.end => {
@@ -61,7 +61,8 @@ fn write_tree(arena: &Arena<'_>, root: u32, e: &mut Encoder<'_>) {
 }
 
 impl Written {
-    /// Writes a reference to container `number` if it was written; otherwise notes that it is now.
+    /// Writes a back reference and returns true if container `number` was already written.
+    /// Otherwise marks it as written.
     fn refers(&mut self, number: u32, e: &mut Encoder<'_>) -> bool {
         let known = slot(&mut self.numbers, number);
         if *known != NOT_WRITTEN {
@@ -72,7 +73,8 @@ impl Written {
         false
     }
 
-    /// Writes a node up to its children.
+    /// Writes a scalar, a back reference or a container's header. Returns the container if its
+    /// children must follow.
     fn write(&mut self, arena: &Arena<'_>, id: u32, e: &mut Encoder<'_>) -> Option<Open> {
         let name = |class: u32| (class != NO_NAME).then(|| arena.text(class));
         let children = match &arena.nodes[id as usize] {
@@ -116,7 +118,7 @@ impl Written {
     }
 }
 
-/// The number noted under `index`.
+/// Returns the entry at `index`, growing the vector if necessary.
 fn slot(numbers: &mut Vec<u32>, index: u32) -> &mut u32 {
     let index = index as usize;
     if numbers.len() <= index {

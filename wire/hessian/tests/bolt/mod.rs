@@ -13,8 +13,10 @@ pub(crate) struct SofaRequest {
     pub(crate) method_arg_sigs: JavaArray<String>,
 }
 
-/// The content of a Bolt v1 request frame (`sofastack/sofa-bolt:RpcCommandEncoder`): a header of 22 bytes with the
-/// lengths of class (at 14), header (16) and content (18), then those three.
+/// Returns the content of a Bolt v1 request frame (`sofastack/sofa-bolt:RpcCommandEncoder`).
+///
+/// The 22-byte fixed header holds the lengths of the class name (at offset 14), header (16) and
+/// content (18), which follow in that order.
 pub(crate) fn bolt_content(frame: &[u8]) -> &[u8] {
     let length = |at: usize| usize::from(u16::from_be_bytes([frame[at], frame[at + 1]]));
     let content = 22 + length(14) + length(16);

@@ -1,8 +1,8 @@
-//! The values that Java wrote: lines of name and hex, made by `golden/Golden.java`.
+//! Values encoded by Java, as lines of a name and hex bytes. `golden/Golden.java` generates them.
 
 use diwan_hessian::Dialect;
 
-/// The files, by the dialect they are in.
+/// The corpus file of each dialect.
 pub(crate) const FILES: [(Dialect, &str); 2] = [
     (Dialect::Draft, include_str!("../golden/hessian-3.5.5.txt")),
     (
@@ -11,7 +11,7 @@ pub(crate) const FILES: [(Dialect, &str); 2] = [
     ),
 ];
 
-/// `(61*20)` stands for twenty times 61.
+/// Decodes hex, in which `(61*20)` means the byte 61 repeated twenty times.
 fn bytes_of(hex: &str) -> Vec<u8> {
     let plain = |hex: &str| -> Vec<u8> {
         let digits = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex digits");
@@ -30,7 +30,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
     bytes
 }
 
-/// Name and bytes of every case.
+/// Returns the name and bytes of every case.
 pub(crate) fn cases(file: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     file.lines()
         .map(|line| line.split_once(' ').expect("name and hex"))

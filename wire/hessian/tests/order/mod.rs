@@ -41,7 +41,8 @@ pub(crate) struct Address {
 }
 
 impl Order {
-    /// What `Order.sample()` of the Java service makes; the labels in the order `HashMap` gives them.
+    /// Returns the same order as `Order.sample()` of the Java service, with the labels in `HashMap`
+    /// iteration order.
     pub(crate) fn sample() -> Order {
         let text = |text: &str| text.to_string();
         Order {

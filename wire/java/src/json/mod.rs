@@ -1,4 +1,4 @@
-//! JSON for people, Hessian values for the wire.
+//! Conversion between human-readable JSON and Hessian values.
 
 mod time;
 mod to_java;
@@ -11,21 +11,24 @@ use serde_json::{Map, Number, Value as Json};
 
 pub use to_java::{ConversionError, Guess, guess, to_value};
 
-/// JSON of a value. Objects carry `$class`; what JSON cannot say is written as in arguments; a value that contains
-/// itself appears once, then as `{"$cycle": class}`.
+/// Converts a Hessian value to JSON.
+///
+/// Objects get a `$class` key. Types that JSON lacks use the same markers as in arguments, such as
+/// `$date`. A cyclic reference becomes `{"$cycle": class}`.
 pub fn from_value(value: &Value<'_>) -> Json {
     from_node(value.root(), &mut Open::new(true))
 }
 
-/// The same in the forms that releases without [`known`] can send again.
+/// Like `from_value`, but uses only the JSON forms that releases without [`known`] can convert
+/// back.
 pub fn from_value_as_before(value: &Value<'_>) -> Json {
     from_node(value.root(), &mut Open::new(false))
 }
 
-/// What is being written.
+/// State of a conversion, with the containers currently being converted.
 struct Open<'v> {
     nodes: Vec<ValueRef<'v>>,
-    /// Classes that everybody uses have a form of their own.
+    /// Whether common JDK classes get their dedicated JSON forms.
     knows_classes: bool,
 }
 
@@ -92,7 +95,7 @@ fn from_entries<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
         });
         return Json::Object(entries.collect());
     }
-    // Keys that are no strings, or twice the same: pairs.
+    // A map with non-string or duplicate keys becomes a list of pairs.
     let pairs = node
         .entries()
         .map(|(key, value)| Json::Array(vec![from_node(key, open), from_node(value, open)]));
@@ -108,7 +111,8 @@ fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
         return single("$decimal", from_node(value, open));
     }
     let class = match only {
-        // A constant of an enum that has a body of its own is of a class of its own.
+        // An enum constant with a body has its own class, such as `Color$1`. Use the enum's name
+        // instead.
         Some(("name", name)) if open.knows_classes && name.as_str().is_some() => {
             let number = class.rsplit_once('$');
             number.map_or(class, |(of, number)| {
@@ -124,7 +128,8 @@ fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     };
     let mut object = Map::from_iter([("$class".to_owned(), Json::from(class))]);
     for (name, value) in node.fields() {
-        // A field that a subclass declares again comes twice, the subclass's first: that one is the object's.
+        // A field that a subclass redeclares appears twice. Keep the first, which is the
+        // subclass's.
         if !object.contains_key(name) {
             object.insert(name.to_owned(), from_node(value, open));
         }
@@ -132,7 +137,7 @@ fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     Json::Object(object)
 }
 
-/// Classes whose fields are an accident of Java's insides.
+/// Converts a JDK class whose fields are implementation details to a readable JSON form.
 fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
     let number = |name: &str| node.get(name)?.as_i64();
     let date = |name: &str, class: &str| match node.get(name)?.kind() {
@@ -164,7 +169,7 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
         }
         "java.lang.StringBuilder" | "java.lang.StringBuffer" => {
             let (count, text) = (usize::try_from(number("count")?).ok()?, node.get("value")?);
-            // Latin 1, or two bytes a character.
+            // The content is Latin-1, or UTF-16 if `coder` is 1.
             let bytes: Vec<u8> = match text.kind() {
                 Kind::Bytes(bytes) => bytes.to_vec(),
                 _ => text.as_str()?.chars().map(|c| c as u8).collect(),
@@ -194,7 +199,8 @@ fn known(class: &str, node: ValueRef<'_>) -> Option<Json> {
     }
 }
 
-/// Limbs of a number whose text is written: that takes the square of their count.
+/// Maximum number of limbs of a `BigInteger` to format as decimal, because formatting takes
+/// quadratic time.
 const LIMBS_MAX: usize = 1_000;
 
 fn integer(is_negative: bool, mut magnitude: Vec<u32>) -> Option<String> {
@@ -289,10 +295,10 @@ mod tests {
     fn what_cannot_be_a_value_says_why() {
         for (text, problem) in [
             (r#"{"$class": 5}"#, "must be a string"),
-            (r#"{"$lnog": 5}"#, "is unknown"),
+            (r#"{"$lnog": 5}"#, "unknown marker"),
             (r#"{"$bytes": "0g"}"#, "hexadecimal"),
             (r#"{"$enum": "RED"}"#, "com.x.Color.RED"),
-            (r#"{"$long": 1.5}"#, "no long"),
+            (r#"{"$long": 1.5}"#, "not a valid long"),
         ] {
             let json: Json = serde_json::from_str(text).unwrap();
             let error = to_value(&json, None).unwrap_err();
@@ -324,7 +330,7 @@ mod tests {
         ];
         let json = from_value(&Value::object("java.lang.StringBuilder", builder));
         assert_eq!(json, "abc");
-        // A constant with a body is of a class of its own.
+        // An enum constant with a body has its own Java class.
         let constant = Value::object("com.x.PayWay$2", [("name", Value::str("ALIPAY"))]);
         assert_eq!(from_value(&constant)["$class"], "com.x.PayWay");
         assert_eq!(from_value_as_before(&constant)["$class"], "com.x.PayWay$2");
@@ -346,22 +352,22 @@ mod tests {
         for (text, problem) in [
             (
                 r#"{"amount": "much"}"#,
-                "Types$Order.amount: \"much\" is no java.math.BigDecimal",
+                "Types$Order.amount: \"much\" is not a valid java.math.BigDecimal",
             ),
             (
                 r#"{"status": "PAYED"}"#,
-                "Types$Order.status: \"PAYED\" is no com.shop.facade.Types$Status (it has NEW, PAID, CLOSED)",
+                "Types$Order.status: \"PAYED\" is not a valid com.shop.facade.Types$Status (expected one of NEW, PAID, CLOSED)",
             ),
-            (r#"{"id": 1.5}"#, "Types$Order.id: 1.5 is no long"),
+            (r#"{"id": 1.5}"#, "Types$Order.id: 1.5 is not a valid long"),
             (
                 r#"{"lines": [{"count": 3000000000}]}"#,
-                "Types$Order.lines: element 0: com.shop.facade.Types$Line.count: 3000000000 is no int",
+                "Types$Order.lines: element 0: com.shop.facade.Types$Line.count: 3000000000 is not a valid int",
             ),
             (
                 r#"{"lines": {}}"#,
-                "Types$Order.lines: an object is no java.util.List",
+                "Types$Order.lines: an object is not a valid java.util.List",
             ),
-            ("7", "7 is no com.shop.facade.Types$Order"),
+            ("7", "7 is not a valid com.shop.facade.Types$Order"),
         ] {
             let error = of(text).unwrap_err();
             assert!(error.to_string().contains(problem), "{text}: {error}");

@@ -1,12 +1,12 @@
-//! `java.time` as ISO 8601 writes it. On the wire its classes are handles, objects of numbers
-//! (`sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/java8`).
+//! Conversion between ISO 8601 strings and `java.time` values, which Hessian encodes as handle
+//! objects (`sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/java8`).
 
 use std::fmt::Write;
 
 use diwan_calendar::Date;
 use diwan_hessian::{Value, ValueRef};
 
-/// Key, class, handle.
+/// JSON marker key, Java class and Hessian handle class of each `java.time` type.
 const CLASSES: [(&str, &str, &str); 14] = [
     ("$localDate", "java.time.LocalDate", "LocalDateHandle"),
     ("$localTime", "java.time.LocalTime", "LocalTimeHandle"),
@@ -37,13 +37,13 @@ const CLASSES: [(&str, &str, &str); 14] = [
 ];
 const PACKAGE: &str = "com.caucho.hessian.io.java8.";
 
-/// The class that a key such as `$localDate` stands for.
+/// Returns the Java class of a marker key such as `$localDate`.
 pub fn class_of(key: &str) -> Option<&'static str> {
     let found = CLASSES.iter().find(|(known, ..)| *known == key);
     found.map(|(_, class, _)| *class)
 }
 
-/// The key and the text of a handle.
+/// Converts a handle to its marker key and ISO 8601 string.
 pub(super) fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, String)> {
     let handle = class.strip_prefix(PACKAGE)?;
     let (key, ..) = CLASSES.iter().find(|(_, _, known)| *known == handle)?;
@@ -124,7 +124,7 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
     })
 }
 
-/// Nothing, or three, six or nine digits, as Java writes them.
+/// Formats fractional seconds as Java does: nothing, or three, six or nine digits.
 fn fraction(nano: i64) -> String {
     match nano {
         0 => String::new(),
@@ -134,13 +134,14 @@ fn fraction(nano: i64) -> String {
     }
 }
 
-/// The handle of a text of a class; `None` if the text is none of it, or the class none of `java.time`.
+/// Parses `text` into the handle for `class`. Returns `None` if the text is invalid or the class is
+/// not a `java.time` type.
 pub(super) fn to_handle(class: &str, text: &str) -> Option<Value<'static>> {
     let (_, _, handle) = CLASSES.iter().find(|(_, known, _)| *known == class)?;
     handle_of(handle, text)
 }
 
-/// Whether a class is one of those that have a text.
+/// Returns whether `class` is a supported `java.time` type.
 pub(super) fn is_known(class: &str) -> bool {
     CLASSES.iter().any(|(_, known, _)| *known == class)
 }
@@ -251,7 +252,7 @@ fn date(text: &str) -> Option<Date> {
     (year.unsigned_abs() <= 999_999_999 && date.unix_days().is_some()).then_some(date)
 }
 
-/// Seconds of the day, and what is more in nanoseconds.
+/// Parses a time of day into seconds since midnight and nanoseconds.
 fn time(text: &str) -> Option<(i64, i64)> {
     let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = text.splitn(3, ':').map(|part| {
@@ -269,7 +270,7 @@ fn nano(fraction: &str) -> Option<i64> {
     is_number.then(|| format!("{fraction:0<9}").parse().ok())?
 }
 
-/// Where the offset begins: after the time.
+/// Returns the position of the UTC offset, which follows the time.
 fn offset_at(text: &str) -> Option<usize> {
     let time = text.find(['T', ' '])?;
     Some(time + text[time..].find(['Z', '+', '-'])?)
@@ -288,7 +289,7 @@ fn offset(text: &str) -> Option<i64> {
     (seconds <= 18 * 3_600).then_some(sign * seconds)
 }
 
-/// Seconds since 1970, and nanoseconds: a date with a time and an offset.
+/// Parses a date and time with an offset into seconds since the Unix epoch and nanoseconds.
 fn instant(text: &str) -> Option<(i64, i64)> {
     let (of, zone) = text.split_at(offset_at(text)?);
     let (of_date, of_time) = of.split_once(['T', ' '])?;
@@ -297,7 +298,8 @@ fn instant(text: &str) -> Option<(i64, i64)> {
     Some((days * 86_400 + seconds - offset(zone)?, nano))
 }
 
-/// A text as milliseconds since 1970: `java.util.Date`. It must say its offset: what a server's own is nobody knows here.
+/// Parses a `java.util.Date` into milliseconds since the Unix epoch. The offset is required,
+/// because the server's time zone is unknown.
 pub(super) fn date_ms(text: &str) -> Option<i64> {
     let (seconds, nano) = instant(text)?;
     seconds.checked_mul(1_000)?.checked_add(nano / 1_000_000)

@@ -1,4 +1,5 @@
-//! Values of Java from JSON: what is declared decides, then what is known of classes, then what the JSON looks like.
+//! Conversion of JSON to Java values. The type comes from the declaration, then from known classes,
+//! and otherwise from the shape of the JSON.
 
 use diwan_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
 use serde_json::{Map, Number, Value as Json};
@@ -11,7 +12,8 @@ use crate::types::{Types, of_type, raw};
 #[error("{0}")]
 pub struct ConversionError(String);
 
-/// A value of a declared type, or of the type that the JSON suggests, with the signature for it.
+/// Converts JSON to a value of the declared type, or of an inferred type if there is none. Also
+/// returns the type's name for the method signature.
 pub fn to_value(
     json: &Json,
     declared: Option<&str>,
@@ -25,7 +27,7 @@ pub fn to_value(
     Ok((value, signature))
 }
 
-/// What a value without a declared type looks like.
+/// The type inferred for a JSON value that has no declared type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Guess {
     Null,
@@ -36,12 +38,12 @@ pub enum Guess {
     Text,
     List,
     Map,
-    /// Said by `$class`, `$long` and the like.
+    /// A type given explicitly by a marker such as `$class` or `$long`.
     Said(String),
 }
 
 impl Guess {
-    /// The type that is sought first.
+    /// Returns the preferred Java type for this guess.
     pub fn signature(&self) -> &str {
         match self {
             Self::Null => "java.lang.Object",
@@ -85,7 +87,8 @@ pub fn guess(json: &Json) -> Guess {
     }
 }
 
-/// The class that an object says, in our form or in those of fastjson and Jackson, which machines for Seata have.
+/// Returns the class that an object names: in `$class`, or in `@type` as written by fastjson and
+/// Jackson in Seata's saga definitions.
 fn class_said(fields: &Map<String, Json>) -> Option<&Json> {
     fields.get("$class").or_else(|| fields.get("@type"))
 }
@@ -94,7 +97,7 @@ fn is_class_key(key: &str) -> bool {
     matches!(key, "$class" | "@type")
 }
 
-/// Jackson writes the class of a list before it: `["java.util.ArrayList", [..]]`.
+/// Recognises Jackson's typed list form, `["java.util.ArrayList", [..]]`.
 fn list_said(items: &[Json]) -> Option<(&str, &[Json])> {
     match items {
         [Json::String(class), Json::Array(items)]
@@ -106,14 +109,16 @@ fn list_said(items: &[Json]) -> Option<(&str, &[Json])> {
     }
 }
 
-/// The one key that says what the value is, if there is one.
+/// Returns the type marker, such as `$long`, and its value, if the object has no other keys except
+/// `$class`.
 fn mark(fields: &Map<String, Json>) -> Option<(&str, &Json)> {
     let (key, inner) = fields.iter().find(|(key, _)| *key != "$class")?;
     let is_alone = fields.len() == 1 || fields.len() == 2 && fields.contains_key("$class");
     (is_alone && key.starts_with('$')).then_some((key, inner))
 }
 
-/// The type that a key says; `$enum` names its own, `$map` has none.
+/// Returns the Java type of a marker key. Returns `None` for `$enum`, whose value names the class,
+/// and for `$map`.
 fn of_mark(key: &str) -> Option<&'static str> {
     Some(match key {
         "$int" => "int",
@@ -133,7 +138,7 @@ fn of_mark(key: &str) -> Option<&'static str> {
 
 fn convert(json: &Json, declared: Option<&str>, types: &Types) -> Result<Value<'static>, String> {
     let declared = declared.filter(|of| !is_any(raw(of)));
-    let no = |what: &str| format!("{what} is no {}", declared.unwrap_or_default());
+    let no = |what: &str| format!("{what} is not a valid {}", declared.unwrap_or_default());
     match json {
         Json::Null => Ok(Value::null()),
         Json::Bool(flag) => match declared.map(raw) {
@@ -148,7 +153,7 @@ fn convert(json: &Json, declared: Option<&str>, types: &Types) -> Result<Value<'
     }
 }
 
-/// Types that say nothing of a value.
+/// Returns whether a declared type is too general to guide the conversion.
 fn is_any(declared: &str) -> bool {
     matches!(
         declared,
@@ -179,7 +184,7 @@ fn of_number(
     types: &Types,
 ) -> Result<Value<'static>, String> {
     let whole = number.as_i64();
-    let problem = |wanted: &str| format!("{number} is no {wanted}");
+    let problem = |wanted: &str| format!("{number} is not a valid {wanted}");
     let within = |wanted: &str, least: i64, most: i64| {
         let int = whole.filter(|it| (least..=most).contains(it));
         let int = int.and_then(|it| i32::try_from(it).ok());
@@ -198,7 +203,7 @@ fn of_number(
             "java.util.Date" | "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time"
             | "java.util.Calendar",
         ) => {
-            let ms = whole.ok_or_else(|| problem("date in ms"))?;
+            let ms = whole.ok_or_else(|| problem("date in milliseconds"))?;
             Ok(of_date(ms, declared.unwrap_or_default()))
         }
         Some("boolean" | "java.lang.Boolean") => Err(problem("boolean")),
@@ -213,7 +218,7 @@ fn of_number(
                 let double = number.as_f64();
                 double
                     .map(Value::double)
-                    .ok_or_else(|| problem("number that Java has"))
+                    .ok_or_else(|| problem("Java number"))
             }
         },
     }
@@ -238,7 +243,7 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
     let Some(class) = declared else {
         return plain();
     };
-    let problem = || format!("{text:?} is no {class}");
+    let problem = || format!("{text:?} is not a valid {class}");
     match class {
         "java.lang.String" | "java.lang.CharSequence" => plain(),
         "char" | "java.lang.Character" => match text.encode_utf16().count() {
@@ -283,7 +288,10 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
         "java.util.Date" | "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time"
         | "java.util.Calendar" => {
             let ms = time::date_ms(text).ok_or_else(|| {
-                format!("{} (milliseconds, or 2020-09-13T20:26:40+08:00)", problem())
+                format!(
+                    "{} (expected milliseconds, or a time such as 2020-09-13T20:26:40+08:00)",
+                    problem()
+                )
             })?;
             Ok(of_date(ms, class))
         }
@@ -292,15 +300,19 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
             of_number(&number, declared, types)
         }
         _ if time::is_known(class) => time::to_handle(class, text).ok_or_else(problem),
-        // A field's own class is not known here, and counts there.
+        // The enum's class is unknown here. The server uses the field's declared class.
         "java.lang.Enum" => Ok(constant(class, text)),
         _ if class.starts_with("java.") || class.starts_with('[') => plain(),
-        // A class that a text is of: an enum.
+        // A string for an application class can only be an enum constant.
         _ => match types.constants(class) {
             Some(constants) if constants.iter().any(|known| known == text) => {
                 Ok(constant(class, text))
             }
-            Some(constants) => Err(format!("{} (it has {})", problem(), constants.join(", "))),
+            Some(constants) => Err(format!(
+                "{} (expected one of {})",
+                problem(),
+                constants.join(", ")
+            )),
             None if types.is_object(class) => Err(problem()),
             None => Ok(constant(class, text)),
         },
@@ -334,9 +346,9 @@ fn of_list(
     if let Some(class) = class
         && (is_number(class) || class == "java.lang.String" || types.is_object(class))
     {
-        return Err(format!("a list is no {class}"));
+        return Err(format!("a list is not a valid {class}"));
     }
-    // Of `byte` it would be bytes, of `char` a string.
+    // `byte[]` and `char[]` are not encoded as lists, but as bytes and as a string.
     let element = class
         .and_then(element_of)
         .filter(|element| !matches!(*element, "byte" | "char"));
@@ -373,7 +385,7 @@ fn of_object(
     let class = match class_said(fields) {
         Some(Json::String(class)) => Some(class.as_str()).filter(|class| is_class(class)),
         Some(_) => return Err("\"$class\" must be a string".into()),
-        // What is declared names the class.
+        // Without an explicit class, use the declared type.
         None => declared.map(raw).filter(|class| is_class(class)),
     };
     let Some(class) = class else {
@@ -385,7 +397,7 @@ fn of_object(
                     "java.lang.String" | "boolean" | "java.util.List"
                 ))
         {
-            return Err(format!("an object is no {declared}"));
+            return Err(format!("an object is not a valid {declared}"));
         }
         let entries = fields.iter().filter(|(key, _)| !is_class_key(key));
         let entries = entries.map(|(key, json)| {
@@ -422,7 +434,7 @@ fn is_list_of_maps(json: &Json) -> bool {
     first.is_some_and(|first| first.is_object() && guess(first) == Guess::Map)
 }
 
-/// Whether a JSON object of this type is an object, and no map.
+/// Returns whether a JSON object of this type becomes a Java object rather than a map.
 fn is_class(class: &str) -> bool {
     let is_of_java = class.starts_with("java.") || class.starts_with("javax.");
     !is_of_java && !class.starts_with('[') && class.contains('.')
@@ -459,10 +471,12 @@ fn of_marked(
     }
     let Some(said) = of_mark(key) else {
         return Err(format!(
-            "{key:?} is unknown: $int, $long, $double, $decimal, $integer, $date, $uuid, $localDate and the like, $bytes, $enum, $map, $class"
+            "unknown marker {key:?}; valid markers include $int, $long, $double, $decimal, \
+             $integer, $date, $uuid, $localDate, $bytes, $enum, $map and $class"
         ));
     };
-    // A decimal for a `double`, a Timestamp for a Date: what is declared takes it, if it can.
+    // A declared numeric or string type overrides a numeric marker, such as `$decimal` for a
+    // `double`.
     let said = class.and_then(Json::as_str).unwrap_or(said);
     let takes = |declared: &&str| {
         is_number(said) && (is_number(declared) || *declared == "java.lang.String")

@@ -1,8 +1,9 @@
-//! What a class file says: the class, its fields with their types, the methods of an interface (Java Virtual Machine Specification, chapter 4).
+//! Parser for Java class files, which extracts the class name, field types and interface methods
+//! (Java Virtual Machine Specification, chapter 4).
 
 use super::Class;
 
-/// Nothing of use is in a larger one.
+/// Maximum size of a class file.
 pub(super) const CLASS_BYTES_MAX: usize = 8 << 20;
 
 const INTERFACE: u16 = 0x0200;
@@ -36,7 +37,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Texts by their place, and for a class the place of its name.
+/// The constant pool. Each entry is a string, or the index of a string such as a class name.
 struct Constants<'a>(Vec<(Option<&'a str>, u16)>);
 
 impl<'a> Constants<'a> {
@@ -49,7 +50,7 @@ impl<'a> Constants<'a> {
             match tag {
                 1 => {
                     let length = reader.u16()?;
-                    // Names that are not plain UTF-8 are not asked for.
+                    // Names that are not valid UTF-8 are never looked up, so they are dropped.
                     constant.0 = std::str::from_utf8(reader.take(length.into())?).ok();
                 }
                 7 | 8 | 16 | 19 | 20 => constant.1 = reader.u16()?,
@@ -80,7 +81,7 @@ impl<'a> Constants<'a> {
 struct Member<'a> {
     flags: u16,
     name: &'a str,
-    /// With its generic types, if it has any.
+    /// The generic signature if there is one, and otherwise the descriptor.
     descriptor: &'a str,
 }
 
@@ -105,7 +106,7 @@ fn member<'a>(reader: &mut Reader<'a>, constants: &Constants<'a>) -> Option<Memb
     })
 }
 
-/// A class with its name; `None` for what is no class file.
+/// Parses a class file into its name and description. Returns `None` if it is invalid.
 pub(super) fn read(bytes: &[u8]) -> Option<(String, Class)> {
     let mut reader = Reader { bytes, at: 0 };
     if reader.u32()? != 0xCAFE_BABE {
@@ -142,7 +143,7 @@ pub(super) fn read(bytes: &[u8]) -> Option<(String, Class)> {
         if flags & INTERFACE == 0 || method.flags & (STATIC | SYNTHETIC) != 0 {
             continue;
         }
-        // A method's own type parameters stand before its arguments.
+        // Skip the method's type parameters, which precede its arguments.
         let arguments = method.descriptor.split_once('(')?.1.split_once(')')?.0;
         let arguments = Types(arguments).collect();
         class
@@ -154,7 +155,8 @@ pub(super) fn read(bytes: &[u8]) -> Option<(String, Class)> {
     Some((name, class))
 }
 
-/// The types of a descriptor or a signature, as people write them: `java.util.List<com.x.Line>`, `[I`.
+/// Iterator over the types in a descriptor or signature, as names such as
+/// `java.util.List<com.x.Line>` or `[I`.
 struct Types<'a>(&'a str);
 
 impl Iterator for Types<'_> {
@@ -167,7 +169,7 @@ impl Iterator for Types<'_> {
     }
 }
 
-/// Signatures of sane programs are not that deep.
+/// Maximum nesting depth of a signature.
 const DEPTH_MAX: usize = 32;
 
 fn one(text: &str, depth: usize) -> Option<(String, &str)> {
@@ -189,7 +191,7 @@ fn one(text: &str, depth: usize) -> Option<(String, &str)> {
         '+' | '-' => one(rest, depth + 1),
         '[' => {
             let (element, rest) = one(rest, depth + 1)?;
-            // Without the types in it: an array is said by its class.
+            // An array's name uses the raw element type, without type arguments.
             Some((diwan_hessian::array_of(super::raw(&element)), rest))
         }
         'L' => {
@@ -206,7 +208,7 @@ fn one(text: &str, depth: usize) -> Option<(String, &str)> {
                 }
                 rest = &rest[1..];
             }
-            // A class within a generic one.
+            // An inner class of a generic class.
             while let Some(inner) = rest.strip_prefix('.') {
                 let end = inner.find([';', '<', '.'])?;
                 name = format!("{name}${}", &inner[..end]);

@@ -1,9 +1,9 @@
-//! The classes of a jar, and of the jars within it, as Spring Boot packs them.
+//! Iteration over the classes of a jar, including the nested jars that Spring Boot packages.
 
 use super::class::CLASS_BYTES_MAX;
 use diwan_zip::{ZipError, entries};
 
-/// The largest jar within a jar.
+/// Maximum size of a nested jar.
 const JAR_BYTES_MAX: usize = 256 << 20;
 
 /// A jar file cannot be read.
@@ -17,12 +17,14 @@ pub enum JarError {
     Nested(String, Box<JarError>),
 }
 
-/// Is given the name of a class file, and the file.
+/// Callback that receives the name and content of a class file.
 type Found<'a> = dyn FnMut(&str, &[u8]) -> Result<(), JarError> + 'a;
 
-/// Hands out each class file.
+/// Calls `found` for each class file.
+///
 /// # Errors
-/// It is no jar, or a part of it cannot be read; the text says which.
+///
+/// Returns an error if the input is not a jar or an entry cannot be read.
 pub(super) fn classes(jar: &[u8], found: &mut Found<'_>) -> Result<(), JarError> {
     each(jar, true, found)
 }
@@ -34,7 +36,7 @@ fn each(jar: &[u8], is_outer: bool, found: &mut Found<'_>) -> Result<(), JarErro
             each(&content, false, found)
                 .map_err(|error| JarError::Nested(entry.name.clone(), error.into()))?;
         }
-        // Other releases of Java's have copies of their own.
+        // Skip the copies for other Java versions, which multi-release jars keep in `META-INF/`.
         let is_class = entry.name.ends_with(".class") && !entry.name.starts_with("META-INF/");
         if is_class && !entry.name.ends_with("-info.class") {
             found(&entry.name, &entry.content(CLASS_BYTES_MAX)?)?;

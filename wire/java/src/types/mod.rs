@@ -1,5 +1,5 @@
-//! What is known of an application's classes: the types of fields, the constants of enums, the methods of interfaces. `diwan saga types` reads it
-//! from the application's jar.
+//! Type information about an application's classes: field types, enum constants and interface
+//! methods. `diwan saga types` extracts it from the application's jar.
 
 mod class;
 mod jar;
@@ -11,19 +11,19 @@ use serde::{Deserialize, Serialize};
 
 pub use jar::JarError;
 
-/// Classes by name.
+/// An application's classes, by name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Types {
     classes: BTreeMap<String, Class>,
-    /// `class.field`, and the type that a server wanted there.
+    /// Field types learned from a server's errors, keyed by `class.field`.
     #[serde(skip)]
     learnt: Mutex<BTreeMap<String, &'static str>>,
 }
 
-/// Fields that are remembered.
+/// Maximum number of learned field types.
 const LEARNT_MAX: usize = 10_000;
-/// What Java's Hessian says of a value that does not fit a field, and what would
+/// Fragments of Java Hessian's type mismatch errors, each with the type that the field needs
 /// (`sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io`).
 const WANTED: [(&str, &str); 7] = [
     ("StringValueDeserializer", "java.math.BigDecimal"),
@@ -35,7 +35,7 @@ const WANTED: [(&str, &str); 7] = [
     ("expected boolean", "boolean"),
 ];
 
-/// What is known of one.
+/// Type information about one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Class {
@@ -43,20 +43,20 @@ pub struct Class {
     extends: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     fields: BTreeMap<String, String>,
-    /// Of an enum.
+    /// Constant names, if the class is an enum.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     constants: Vec<String>,
-    /// Of an interface: the types of the arguments of each method of a name.
+    /// Parameter types of each overload by method name, if the class is an interface.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     methods: BTreeMap<String, Vec<Vec<String>>>,
 }
 
-/// A type without the types in it.
+/// Returns a type's name without its type arguments.
 pub fn raw(of: &str) -> &str {
     of.split_once('<').map_or(of, |(raw, _)| raw).trim()
 }
 
-/// The type at a place between the angle brackets.
+/// Returns the type argument at `index`, such as `V` in `Map<K,V>` for index 1.
 pub fn of_type(of: &str, index: usize) -> Option<&str> {
     let inner = of.split_once('<')?.1.strip_suffix('>')?;
     let (mut depth, mut start, mut place) = (0_usize, 0, 0);
@@ -72,11 +72,11 @@ pub fn of_type(of: &str, index: usize) -> Option<&str> {
     None
 }
 
-/// Classes do not extend each other deeper.
+/// Maximum depth of inheritance that is followed.
 const PARENTS_MAX: usize = 64;
 
 impl Types {
-    /// Adds the classes of a jar that are in one of the packages, or all.
+    /// Adds the classes of a jar that are in one of `packages`, or all classes if it is empty.
     pub fn add_jar(&mut self, jar: &[u8], packages: &[String]) -> Result<(), JarError> {
         let add = &mut |name: &str, bytes: &[u8]| {
             let (name, class) =
@@ -84,7 +84,7 @@ impl Types {
             let is_wanted =
                 packages.is_empty() || packages.iter().any(|of| name.starts_with(of.as_str()));
             if is_wanted && class != Class::default() {
-                // Of several the first one is loaded.
+                // If a class occurs several times, the first one wins, as in a class loader.
                 self.classes.entry(name).or_insert(class);
             }
             Ok(())
@@ -96,20 +96,20 @@ impl Types {
         self.classes.len()
     }
 
-    /// A class and those that it extends.
+    /// Returns a class followed by its superclasses.
     fn lineage(&self, name: &str) -> impl Iterator<Item = &Class> {
         let first = self.classes.get(name);
         let next = |class: &&Class| self.classes.get(class.extends.as_deref()?);
         std::iter::successors(first, next).take(PARENTS_MAX)
     }
 
-    /// What a class extends.
+    /// Returns the names of a class's superclasses.
     pub fn parents(&self, class: &str) -> impl Iterator<Item = &str> {
         self.lineage(class)
             .filter_map(|class| class.extends.as_deref())
     }
 
-    /// The type of a field, if it is known.
+    /// Returns the type of a field, if it is known.
     pub fn field(&self, class: &str, name: &str) -> Option<&str> {
         let of = self.lineage(class).find_map(|class| class.fields.get(name));
         let learnt = || {
@@ -119,20 +119,27 @@ impl Types {
         of.map(String::as_str).or_else(learnt)
     }
 
-    /// A list of objects goes into a field of which nothing is known: a server takes maps there, and its program stumbles over them later.
+    /// Warns once that a list of objects is sent as a list of maps, because the field's type is
+    /// unknown.
+    ///
+    /// The server accepts the maps, but the application fails later when it uses them.
     pub fn warn_of_maps(&self, class: &str, field: &str) {
         let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
         let name = format!("{class}.{field}");
         if learnt.len() < LEARNT_MAX && !learnt.contains_key(&name) {
             tracing::warn!(
                 field = name,
-                "the objects of this list are sent as maps: their class says a file that `diwan saga types` writes, or `$class`"
+                "sending the objects in this list as maps because their class is unknown; add \
+                 `$class`, or provide a types file from `diwan saga types`"
             );
             learnt.insert(name, "java.lang.Object");
         }
     }
 
-    /// Learns from a server that could not read an argument, and has carried nothing out, which type a field has. Whether that is new.
+    /// Learns a field's type from a server's deserialization error, and returns whether the
+    /// information is new.
+    ///
+    /// After such an error the server has not executed the call.
     pub fn learn(&self, refusal: &str) -> bool {
         let Some((_, said)) = refusal.split_once("DeserializationException: ") else {
             return false;
@@ -148,19 +155,19 @@ impl Types {
         learnt.len() < LEARNT_MAX && learnt.insert(field.to_owned(), of) != Some(*of)
     }
 
-    /// The constants of an enum.
+    /// Returns the constants of an enum.
     pub fn constants(&self, class: &str) -> Option<&[String]> {
         let class = self.classes.get(class)?;
         (!class.constants.is_empty()).then_some(&class.constants)
     }
 
-    /// Whether it is a known class whose objects have fields.
+    /// Returns whether `class` is a known class that has fields.
     pub fn is_object(&self, class: &str) -> bool {
         let mut lineage = self.lineage(class);
         lineage.any(|class| !class.fields.is_empty())
     }
 
-    /// The arguments' types of the methods with this name.
+    /// Returns the parameter types of each overload of a method.
     pub fn methods(&self, interface: &str, name: &str) -> Vec<&[String]> {
         let methods = self
             .classes

@@ -1,4 +1,4 @@
-//! What requests and answers are made of.
+//! Types shared by gRPC requests and responses (definition.proto).
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub struct RetryPolicy {
     pub strategy: Option<Backoff>,
 }
 
-/// What `RetryPolicy.strategy` may be.
+/// The variants of `RetryPolicy.strategy`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Backoff {
     #[prost(message, tag = "2")]
@@ -222,7 +222,7 @@ pub struct Settings {
     pub pub_sub: Option<PubSub>,
 }
 
-/// What `Settings.pub_sub` may be.
+/// The variants of `Settings.pub_sub`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum PubSub {
     #[prost(message, tag = "5")]

@@ -1,4 +1,4 @@
-//! Enumerations.
+//! Enums of the gRPC protocol.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]

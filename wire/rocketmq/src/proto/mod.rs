@@ -1,6 +1,9 @@
 //! The messages of the gRPC clients, package `apache.rocketmq.v2`, without lite topics.
 //! Source: apache/rocketmq-apis:apache/rocketmq/v2/{definition,service}.proto
-#![allow(clippy::large_enum_variant, reason = "there is one at a time")]
+#![allow(
+    clippy::large_enum_variant,
+    reason = "these values are not stored in bulk"
+)]
 
 mod definition;
 mod kinds;
@@ -10,7 +13,7 @@ pub use definition::*;
 pub use kinds::*;
 pub use service::*;
 
-/// The service that all methods belong to.
+/// Name of the gRPC service.
 pub const SERVICE: &str = "apache.rocketmq.v2.MessagingService";
 
 /// `google.protobuf.Duration`.
@@ -37,7 +40,7 @@ impl Duration {
         Self { seconds, nanos }
     }
 
-    /// Negative ones are none.
+    /// Returns the duration in milliseconds. A negative duration is 0.
     pub fn ms(&self) -> u64 {
         ms(self.seconds, self.nanos)
     }
@@ -49,7 +52,7 @@ impl Timestamp {
         Self { seconds, nanos }
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the time in milliseconds since the Unix epoch.
     pub fn ms(&self) -> u64 {
         ms(self.seconds, self.nanos)
     }
@@ -68,8 +71,8 @@ fn ms(seconds: i64, nanos: i32) -> u64 {
         .saturating_add(nanos / 1_000_000)
 }
 
-/// What has no more to say than how it went: the answers to Heartbeat, EndTransaction, ForwardMessageToDeadLetterQueue,
-/// NotifyClientTermination and SyncLiteSubscription.
+/// A response that contains only a status. Used for Heartbeat, EndTransaction,
+/// ForwardMessageToDeadLetterQueue, NotifyClientTermination and SyncLiteSubscription.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]

@@ -1,4 +1,4 @@
-//! Requests and answers.
+//! Requests and responses of the gRPC service (service.proto).
 
 use super::*;
 
@@ -90,7 +90,7 @@ pub struct ReceiveMessageResponse {
     pub content: Option<Received>,
 }
 
-/// What `ReceiveMessageResponse.content` may be.
+/// The variants of `ReceiveMessageResponse.content`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Received {
     #[prost(message, tag = "1")]
@@ -227,7 +227,7 @@ pub struct TelemetryCommand {
     pub command: Option<Telemetry>,
 }
 
-/// What `TelemetryCommand.command` may be.
+/// The variants of `TelemetryCommand.command`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Telemetry {
     #[prost(message, tag = "2")]

@@ -1,10 +1,15 @@
-//! LZ4: in frames since Seata 2.6, before in blocks that nobody but the library lz4-java writes:
+//! LZ4 compression. Seata 2.6 and later use the LZ4 frame format. Earlier versions use the block
+//! format of lz4-java:
+//!
 //! ```text
 //! "LZ4Block" | token u8 | compressed length u32 | length u32 | checksum u32 | bytes
 //! ```
-//! Integers are little-endian. The token's upper half is the method (1: as it is, 2: LZ4), the lower one says how long a block may be.
-//! A block without bytes ends them.
-//! Sources: lz4/lz4-java:src/java/net/jpountz/lz4/{LZ4BlockInputStream,LZ4BlockOutputStream,LZ4FrameInputStream}.java.
+//!
+//! Integers are little-endian. The token's high nibble is the method (1 for uncompressed, 2 for
+//! LZ4), and its low nibble encodes the maximum block size. An empty block ends the stream.
+//!
+//! Sources:
+//! lz4/lz4-java:src/java/net/jpountz/lz4/{LZ4BlockInputStream,LZ4BlockOutputStream,LZ4FrameInputStream}.java.
 
 use std::io::{Read, Write};
 
@@ -18,55 +23,57 @@ const MAGIC: [u8; 8] = *b"LZ4Block";
 const HEAD_BYTES: usize = MAGIC.len() + 13;
 const RAW: u8 = 0x10;
 const LZ4: u8 = 0x20;
-/// Of the shortest block that can be announced.
+/// Base-2 logarithm of the maximum block size at level 0.
 const LEVEL_ZERO_BITS: u8 = 10;
-/// Blocks are written in this level: 64 KiB.
+/// Level used for writing, which gives blocks of 64 KiB.
 const LEVEL: u8 = 6;
 const SEED: u32 = 0x9747_b28c;
-/// Java drops the upper four bits.
+/// Mask of the checksum. lz4-java drops the upper four bits.
 const CHECKSUM_BITS: u32 = 0x0fff_ffff;
 
-/// What is wrong with a block.
+/// Error from decoding an lz4-java block.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("byte {offset}: {problem}")]
 pub struct Lz4Error {
-    /// Where the block begins.
+    /// Byte offset of the block.
     pub offset: usize,
-    /// What is wrong with it.
+    /// Cause of the error.
     pub problem: Lz4Problem,
 }
 
-/// What is wrong with a block.
+/// Cause of an error in an lz4-java block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Lz4Problem {
-    /// There is less than it says, or no last block.
-    #[error("it ends too early")]
+    /// The block is truncated, or the final empty block is missing.
+    #[error("truncated block")]
     Short,
-    /// It does not begin as blocks do.
-    #[error("no block begins here")]
+    /// The block does not start with the magic bytes.
+    #[error("invalid block magic")]
     Magic,
-    /// Its lengths or its method cannot be.
-    #[error("method {token:#04x} with {compressed} bytes for {plain}")]
+    /// The method or the lengths are invalid.
+    #[error(
+        "invalid block header: token {token:#04x}, compressed length {compressed}, uncompressed length {plain}"
+    )]
     Head {
         /// Method and level.
         token: u8,
-        /// Length.
+        /// Compressed length in bytes.
         compressed: u32,
-        /// Length of what comes out.
+        /// Uncompressed length in bytes.
         plain: u32,
     },
-    /// What it holds is broken.
-    #[error("it cannot be decompressed")]
+    /// The compressed data is corrupt.
+    #[error("corrupt compressed data")]
     Broken,
-    /// What it holds is something else.
-    #[error("the checksum is another")]
+    /// The decompressed data does not match the checksum.
+    #[error("checksum mismatch")]
     Checksum,
 }
 
-/// Of frames.
+/// Magic bytes of the LZ4 frame format.
 const FRAME_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
-/// Whether these are not blocks.
+/// Returns whether `bytes` use the LZ4 frame format rather than lz4-java's blocks.
 pub(super) fn is_frame(bytes: &[u8]) -> bool {
     bytes.starts_with(&FRAME_MAGIC)
 }
@@ -77,7 +84,7 @@ pub(super) fn frame_reader(bytes: &[u8]) -> impl Read {
 
 pub(super) fn compress_frame(bytes: &[u8], out: &mut Vec<u8>) {
     let mut writer = FrameEncoder::new(&mut *out);
-    // Nothing fails that is written to memory.
+    // Writing to memory cannot fail.
     let _ = writer.write_all(bytes);
     let _ = writer.finish();
 }
@@ -157,7 +164,7 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
 fn head(out: &mut Vec<u8>, method: u8, compressed: usize, plain: usize, checksum: u32) {
     out.extend(MAGIC);
     out.push(method | LEVEL);
-    // Blocks are short.
+    // Blocks are at most 64 KiB, so the lengths fit.
     out.extend((compressed as u32).to_le_bytes());
     out.extend((plain as u32).to_le_bytes());
     out.extend(checksum.to_le_bytes());

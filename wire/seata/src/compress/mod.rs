@@ -1,5 +1,5 @@
-//! Compressed bodies. What comes out is bounded, whatever was put in.
-//! Sources: apache/incubator-seata:compressor/seata-compressor-{gzip,deflater,lz4,zstd}/.
+//! Compression of bodies, with a limit on the decompressed size. Sources:
+//! apache/incubator-seata:compressor/seata-compressor-{gzip,deflater,lz4,zstd}/.
 
 mod lz4;
 mod zstd;
@@ -13,7 +13,7 @@ use thiserror::Error;
 
 pub use lz4::{Lz4Error, Lz4Problem};
 
-/// The largest body after decompression.
+/// Maximum size of a body after decompression.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 /// The output buffer grows in steps up to this size.
 const GROWN_BYTES_MAX: usize = 1 << 20;
@@ -21,13 +21,13 @@ const GROWN_BYTES_MAX: usize = 1 << 20;
 /// A compressor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compressor {
-    /// As it is.
+    /// No compression.
     None,
     /// gzip.
     Gzip,
-    /// LZ4 in frames, as since Seata 2.6.
+    /// LZ4 frame format, used since Seata 2.6.
     Lz4,
-    /// LZ4 in the library lz4-java's own blocks, as before.
+    /// Block format of lz4-java, used before Seata 2.6.
     Lz4Blocks,
     /// zlib.
     Deflater,
@@ -36,7 +36,7 @@ pub enum Compressor {
 }
 
 impl Compressor {
-    /// All of them.
+    /// All supported compressors.
     pub const ALL: [Self; 6] = [
         Self::None,
         Self::Gzip,
@@ -46,7 +46,7 @@ impl Compressor {
         Self::Zstd,
     ];
 
-    /// Its number in a frame.
+    /// Returns the compressor's code for the frame header.
     pub fn byte(self) -> u8 {
         match self {
             Self::None => 0,
@@ -57,7 +57,7 @@ impl Compressor {
         }
     }
 
-    /// Which one has this number and wrote these bytes, if it is spoken here.
+    /// Returns the supported compressor for a code. `bytes` distinguishes the two LZ4 formats.
     pub(crate) fn of(byte: u8, bytes: &[u8]) -> Option<Self> {
         match byte {
             0 => Some(Self::None),
@@ -71,21 +71,21 @@ impl Compressor {
     }
 }
 
-/// What was compressed cannot be read.
+/// Error from decompressing a body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CompressionError {
-    /// There would be too much of it.
-    #[error("more than {BODY_BYTES_MAX} bytes would come out")]
+    /// The decompressed body exceeds the size limit.
+    #[error("the decompressed size exceeds {BODY_BYTES_MAX} bytes")]
     TooLarge,
-    /// It is not what it says it is.
+    /// The compressed data is corrupt.
     #[error("{compressor:?}: {why}")]
     Broken {
-        /// Of whom.
+        /// The compressor that failed.
         compressor: Compressor,
-        /// What it says.
+        /// The decompressor's error message.
         why: String,
     },
-    /// LZ4's blocks are not what they should be.
+    /// An lz4-java block is invalid.
     #[error("Lz4: {0}")]
     Lz4(#[from] Lz4Error),
 }
@@ -110,7 +110,7 @@ pub(crate) fn decompress(
     }
 }
 
-/// A byte more than is allowed, at most.
+/// Reads at most one byte more than the limit, so that the caller can detect an oversized body.
 fn read(reader: impl Read) -> Result<Vec<u8>, String> {
     let mut plain = Vec::new();
     let mut reader = reader.take(BODY_BYTES_MAX as u64 + 1);
@@ -129,13 +129,13 @@ fn read(reader: impl Read) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Appends what is compressed.
+/// Appends `bytes` in compressed form.
 pub(crate) fn compress(compressor: Compressor, bytes: &[u8], out: &mut Vec<u8>) {
     match compressor {
         Compressor::None => out.extend(bytes),
         Compressor::Gzip => {
             let mut writer = GzEncoder::new(&mut *out, flate2::Compression::fast());
-            // Nothing fails that is written to memory.
+            // Writing to memory cannot fail.
             let _ = writer.write_all(bytes);
             let _ = writer.finish();
         }

@@ -1,5 +1,8 @@
-//! Zstandard. Java's side asks a frame's head how long its content is, and makes room for just that: so the head says it.
-//! Source: apache/incubator-seata:compressor/seata-compressor-zstd/src/main/java/org/apache/seata/compressor/zstd/ZstdUtil.java.
+//! Zstandard compression. Seata sizes its output buffer from the content size in the frame header,
+//! so this module always writes that field.
+//!
+//! Source:
+//! apache/incubator-seata:compressor/seata-compressor-zstd/src/main/java/org/apache/seata/compressor/zstd/ZstdUtil.java.
 
 use std::io::Read;
 
@@ -8,12 +11,13 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::BODY_BYTES_MAX;
 
-/// Four bytes of magic, then the descriptor, then the window's.
+/// Offset of the frame header descriptor. It follows four magic bytes and precedes the window
+/// descriptor.
 const DESCRIPTOR: usize = 4;
 const HEAD_BYTES: usize = 6;
-/// In the descriptor: the content's size is there, in four bytes.
+/// Descriptor bits that announce a four-byte content size.
 const SIZE_IN_FOUR_BYTES: u8 = 0b1000_0000;
-/// In the descriptor: the content's size, whether there is no window, and the dictionary.
+/// Mask of the descriptor's content size, single segment and dictionary ID flags.
 const SIZE_WINDOW_DICTIONARY: u8 = 0b1110_0011;
 
 pub(super) fn reader(bytes: &[u8]) -> Result<impl Read, String> {
@@ -24,7 +28,7 @@ pub(super) fn reader(bytes: &[u8]) -> Result<impl Read, String> {
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     let mut frame = compress_to_vec(bytes, CompressionLevel::Fastest);
     let size = u32::try_from(bytes.len());
-    // The encoder leaves the size out; see RFC 8878, 3.1.1.1.
+    // The encoder omits the content size, so insert it (RFC 8878, 3.1.1.1).
     if let (Ok(size), Some(descriptor)) = (size, frame.get_mut(DESCRIPTOR))
         && *descriptor & SIZE_WINDOW_DICTIONARY == 0
     {

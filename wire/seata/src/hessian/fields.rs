@@ -1,4 +1,4 @@
-//! The fields that messages have, whichever message it is.
+//! The union of the fields of all messages.
 
 use std::str::FromStr;
 
@@ -11,7 +11,7 @@ use crate::{
     Identified, Identify, Message, Outcome, Xid,
 };
 
-/// What was read of one.
+/// The fields decoded from one message.
 #[derive(Default)]
 pub(super) struct Fields {
     pub(super) class: String,
@@ -79,7 +79,7 @@ impl Fields {
             }
             "msgs" | "resultMessages" => self.messages = messages(d, inner)?,
             "msgIds" => self.ids = ids(d)?,
-            // Java's own: its channel and its handler, both null.
+            // Skip other fields, such as Java's channel and handler, which are null.
             _ => d.skip()?,
         }
         Ok(())
@@ -100,7 +100,7 @@ impl Fields {
         })
     }
 
-    /// Java leaves it away after failures.
+    /// Returns the global status. Seata omits it in a failure response.
     pub(super) fn global_status(&self) -> GlobalStatus {
         self.global_status.unwrap_or(GlobalStatus::UnKnown)
     }
@@ -158,7 +158,7 @@ impl Fields {
             outcome: self.outcome()?,
             xid: self.xid,
             branch_id: self.branch_id,
-            // Java leaves it away after failures.
+            // Seata omits the status in a failure response.
             status: self.branch_status.unwrap_or(BranchStatus::Unknown),
         })
     }
@@ -186,7 +186,7 @@ fn text(d: &mut Decoder<'_>) -> Result<String, HessianError> {
     Ok(d.str()?.unwrap_or_default().into_owned())
 }
 
-/// A constant of an enum, if there is one.
+/// Reads an enum constant, or returns `None` for null.
 fn constant<T: FromStr>(
     d: &mut Decoder<'_>,
     field: &'static str,

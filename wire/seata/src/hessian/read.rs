@@ -1,4 +1,4 @@
-//! Reading.
+//! Decoding of Hessian messages.
 
 use diwan_hessian::{Decoder, Dialect, Limits};
 
@@ -8,20 +8,20 @@ use crate::binary::MERGED_MAX;
 use crate::body::Names;
 use crate::{BranchReport, BranchStatus, Message};
 
-/// Far more than messages have.
+/// Decoding limits, far above the needs of any valid message.
 const LIMITS: Limits = Limits {
     depth_max: 16,
     elements_max: 4_000_000,
 };
 
-/// Whether a message stands in a merged one, which none may do that is merged itself.
+/// Whether a message is inside a merged message, where it must not be a merged message itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Inner {
     No,
     Yes,
 }
 
-/// Reads a body. What stands behind the message is ignored.
+/// Decodes a body, ignoring trailing bytes.
 pub(crate) fn decode(body: &[u8]) -> Result<(Message, Names), HessianError> {
     let mut decoder = Decoder::with(body, Some(Dialect::Final), LIMITS);
     message(&mut decoder, Inner::No)
@@ -31,7 +31,7 @@ pub(super) fn messages(d: &mut Decoder<'_>, inner: Inner) -> Result<Vec<Message>
     if inner == Inner::Yes {
         return Err(HessianError::Class {
             offset: d.position(),
-            class: "a merged message in a merged message".into(),
+            class: "nested merged message".into(),
         });
     }
     let mut messages = Vec::new();

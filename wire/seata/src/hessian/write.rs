@@ -1,4 +1,4 @@
-//! Writing.
+//! Encoding of Hessian messages.
 
 use diwan_hessian::{Dialect, Encoder};
 
@@ -9,18 +9,18 @@ use crate::{
     Identify, Message, Outcome, Xid,
 };
 
-/// What a field holds.
+/// The value of a field.
 enum Field<'a> {
-    /// Empty ones are null.
+    /// A string. An empty string is written as null.
     Text(&'a str),
     Int(i32),
     Long(i64),
     Bool(bool),
-    /// Of an enum: its class after the root, and a constant's name.
+    /// An enum constant: its class name relative to Seata's `core` package, and its name.
     Constant(&'static str, &'static str),
     Null,
     List(&'a [Message]),
-    /// In Java an array.
+    /// Messages that are written as a Java array.
     Array(&'a [Message]),
     Ids(&'a [i32]),
 }
@@ -178,7 +178,7 @@ fn branch_ended(of: &BranchEnded) -> Fields<'_> {
     fields
 }
 
-/// The package of a message's class after the root, the class, and its fields.
+/// Returns a message's relative package, class name and fields.
 fn object(message: &Message) -> (&'static str, &'static str, Fields<'_>) {
     let (class, fields) = match message {
         Message::GlobalBegin { timeout_ms, name } => (
@@ -272,7 +272,7 @@ fn object(message: &Message) -> (&'static str, &'static str, Fields<'_>) {
     (TRANSACTION, class, fields)
 }
 
-/// The messages that belong to a connection, not to a transaction.
+/// Returns the class and fields of a registration or merged message.
 fn of_connections(message: &Message) -> (&'static str, Fields<'_>) {
     match message {
         Message::Merge { messages, ids } => (
@@ -300,6 +300,6 @@ fn of_connections(message: &Message) -> (&'static str, Fields<'_>) {
             ("RegisterRMRequest", fields)
         }
         Message::RegisterRmResult(one) => ("RegisterRMResponse", identified(one)),
-        _ => unreachable!("the messages of transactions have been named"),
+        _ => unreachable!("the caller handles all transaction messages"),
     }
 }

@@ -1,6 +1,8 @@
-//! Messages in protocol buffers: the length of a message's name (u32), its name, its bytes. Numbers that stand for something are those
-//! of Seata's own codec, but for the reasons of failures.
-//! Source: apache/incubator-seata:serializer/seata-serializer-protobuf/.
+//! The protobuf serializer. A body is a u32 name length, the message's name and its protobuf
+//! encoding.
+//!
+//! Enum values match Seata's default codec, except for exception codes. Source:
+//! apache/incubator-seata:serializer/seata-serializer-protobuf/.
 
 mod read;
 mod shapes;
@@ -15,47 +17,48 @@ use crate::binary::MERGED_MAX;
 pub(crate) use read::decode;
 pub(crate) use write::encode;
 
-/// A body is no message in protocol buffers.
+/// Error from decoding a protobuf body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProtobufError {
-    /// The name at the beginning is not there.
-    #[error("byte 0: a name of {announced} bytes is announced, {left} are left")]
+    /// The message name is truncated.
+    #[error("byte 0: message name truncated: {announced} bytes needed, {left} left")]
     Name {
-        /// What stands there.
+        /// The declared length of the name.
         announced: u32,
-        /// What is left for it.
+        /// Number of bytes left.
         left: usize,
     },
-    /// No message has this name, or not here.
-    #[error("{0:?} is no message here")]
+    /// The name is not a Seata message, or is not allowed inside a merged message.
+    #[error("unknown or misplaced message {0:?}")]
     Message(String),
-    /// It is not what its name says.
+    /// The content is not a valid message of the named type.
     #[error("{name}: {error}")]
     Content {
-        /// What it should be.
+        /// Name of the message type.
         name: String,
-        /// What is wrong.
+        /// The protobuf decoder's error.
         error: DecodeError,
     },
-    /// Too many messages in one.
-    #[error("{0} messages in one, {MERGED_MAX} are the most")]
+    /// A merged message contains too many messages.
+    #[error("a merged message has {0} messages, which exceeds the maximum of {MERGED_MAX}")]
     TooMany(usize),
-    /// A number stands for nothing.
-    #[error("{number} is no {what}")]
+    /// A number is not a valid value of its field.
+    #[error("{number} is not a valid {what}")]
     Value {
-        /// What it should be.
+        /// Description of the field.
         what: &'static str,
-        /// What stands there.
+        /// The invalid number.
         number: i32,
     },
 }
 
-/// Of the messages' names, after the root.
+/// Package of the message names, relative to Seata's root package.
 const PACKAGE: &str = "protocol.protobuf.";
-/// Before the names of messages in merged ones.
+/// Prefix of the type URLs inside merged messages.
 const TYPE_URL: &str = "type.googleapis.com/";
 
-/// Reasons of failures, in the order of their numbers: others than in Seata's own codec, and fewer.
+/// Exception codes, indexed by protobuf number. The protobuf enum has fewer values than the default
+/// codec's, and numbers them differently.
 const CODES: [ExceptionCode; 18] = [
     ExceptionCode::Unknown,
     ExceptionCode::LockKeyConflict,
@@ -77,7 +80,7 @@ const CODES: [ExceptionCode; 18] = [
     ExceptionCode::FailedStore,
 ];
 
-/// The number of the nearest reason that there is.
+/// Returns the protobuf number of the closest available exception code.
 fn code_number(code: ExceptionCode) -> i32 {
     let code = match code {
         ExceptionCode::LockKeyConflictFailFast => ExceptionCode::LockKeyConflict,

@@ -1,4 +1,4 @@
-//! Reading.
+//! Decoding of protobuf messages.
 
 use super::shapes::{self, Any, Merged, Only};
 use super::{CODES, PACKAGE, ProtobufError};
@@ -11,7 +11,7 @@ use crate::{
 
 type Read<T> = Result<T, ProtobufError>;
 
-/// Reads a body.
+/// Decodes a body.
 pub(crate) fn decode(body: &[u8]) -> Read<(Message, Names)> {
     let Some((length, rest)) = body.split_first_chunk::<4>() else {
         return Err(ProtobufError::Name {
@@ -208,19 +208,19 @@ fn value<T>(what: &'static str, number: i32, of: impl FnOnce(u8) -> Option<T>) -
 }
 
 fn branch_type(number: i32) -> Read<BranchType> {
-    value("kind of branch", number, BranchType::from_byte)
+    value("branch type", number, BranchType::from_byte)
 }
 
 fn branch_status(number: i32) -> Read<BranchStatus> {
-    value("status of a branch", number, BranchStatus::from_byte)
+    value("branch status", number, BranchStatus::from_byte)
 }
 
 fn global_status(number: i32) -> Read<GlobalStatus> {
-    value("status of a transaction", number, GlobalStatus::from_byte)
+    value("global transaction status", number, GlobalStatus::from_byte)
 }
 
 fn exception_code(number: i32) -> Read<ExceptionCode> {
-    value("reason of a failure", number, |byte| {
+    value("transaction exception code", number, |byte| {
         CODES.get(usize::from(byte)).copied()
     })
 }

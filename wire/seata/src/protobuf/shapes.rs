@@ -1,5 +1,8 @@
-//! What messages look like. Java's classes extend each other; here each holds what it extends as its first field.
-//! Source: apache/incubator-seata:serializer/seata-serializer-protobuf/src/main/resources/protobuf/.
+//! Protobuf definitions of the messages. Each message embeds its Java superclass as its first
+//! field.
+//!
+//! Source:
+//! apache/incubator-seata:serializer/seata-serializer-protobuf/src/main/resources/protobuf/.
 
 use prost::Message;
 
@@ -37,7 +40,7 @@ pub(super) struct Response {
     pub(super) code: i32,
 }
 
-/// Messages that have nothing but what they extend.
+/// A message that has no fields other than its superclass.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(super) struct Only<T: Message + Default> {

@@ -1,4 +1,4 @@
-//! Writing.
+//! Encoding of protobuf messages.
 
 use super::shapes::{self, Any, Base, Merged, Only, Request, Response, Result};
 use super::{PACKAGE, TYPE_URL, code_number};
@@ -13,7 +13,7 @@ use crate::{
 pub(crate) fn encode(names: Names, message: &Message, out: &mut Vec<u8>) {
     let (name, content) = shape(names, message);
     let name = full_name(names, name);
-    // Names are short.
+    // Names are short, so the length fits.
     out.extend((name.len() as u32).to_be_bytes());
     out.extend(name.as_bytes());
     out.extend(content);
@@ -23,7 +23,7 @@ fn full_name(names: Names, name: &str) -> String {
     [names.root(), PACKAGE, name, "Proto"].concat()
 }
 
-/// The name of a message, and its bytes.
+/// Returns a message's name and its protobuf encoding.
 fn shape(names: Names, message: &Message) -> (&'static str, Vec<u8>) {
     let base = Base {
         kind: kind(message).into(),
